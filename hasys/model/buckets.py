@@ -1,4 +1,7 @@
-"""A farm shares its clients by a hash of 256 values, the buckets; a set of them is a number, bit b for bucket b."""
+"""Sets of buckets, the 256 hash values by which a farm distributes its clients.
+
+A set of buckets is an integer in which bit b stands for bucket b.
+"""
 
 from __future__ import annotations
 
@@ -9,19 +12,19 @@ ALL_BUCKETS = (1 << BUCKET_COUNT) - 1
 
 
 def to_hex(buckets: int) -> str:
-    """As grants and keep-alives carry it: 64 digits."""
+    """Encode a set of buckets as 64 hexadecimal digits, the format used in grants and keep-alives."""
     return f"{buckets:064x}"
 
 
 def from_hex(text: str) -> int:
-    """Raises ``ValueError``."""
+    """Decode the output of :func:`to_hex`. Raise ``ValueError`` if the text is malformed."""
     if len(text) != BUCKET_COUNT // 4 or not all(char in "0123456789abcdef" for char in text):
         raise ValueError(f"{text[:80]!r} is no set of buckets")
     return int(text, 16)
 
 
 def iter_buckets(buckets: int) -> Iterator[int]:
-    """Each of them as a set of its own, the lowest first."""
+    """Yield each bucket of the set as a single-bucket set, lowest first."""
     while buckets:
         bucket = buckets & -buckets
         yield bucket
@@ -29,8 +32,11 @@ def iter_buckets(buckets: int) -> Iterator[int]:
 
 
 class BucketCounter:
-    """In how many sets each bucket is. Adding a set takes as long for two nodes as for a hundred: all 256 counts are
-    kept digit by digit in base 2, and a digit of all of them is one number."""
+    """A count, for every bucket, of the sets that contain it.
+
+    The 256 counts are stored bit-sliced: one integer holds the same binary digit of all counts. Adding a set therefore
+    takes about as long with a hundred nodes as with two.
+    """
 
     def __init__(self) -> None:
         self._digits: list[int] = []
@@ -42,12 +48,12 @@ class BucketCounter:
             self._digits.append(buckets)
 
     def remove(self, buckets: int) -> None:
-        """A set that was added."""
+        """Remove a set that was added earlier."""
         for position, digit in enumerate(self._digits):
             self._digits[position], buckets = digit ^ buckets, ~digit & buckets
 
     def in_other_sets(self, own: int) -> int:
-        """The buckets that are in another set than this one, which was added."""
+        """Return the buckets that belong to any set other than ``own``, which must have been added."""
         at_least_once = more_than_once = 0
         for position, digit in enumerate(self._digits):
             at_least_once |= digit

@@ -1,4 +1,4 @@
-"""Which control groups of others a group may name as its own, to be killed with it (``runsIn``, units of systemd)."""
+"""Validate the external cgroups that are killed together with a group (``runsIn`` and systemd units)."""
 
 from __future__ import annotations
 
@@ -8,12 +8,15 @@ from fnmatch import fnmatchcase
 _COMPONENT = re.compile(r"[\w.@:+*?\\-]{1,255}", re.ASCII)
 _STRIP_WILDCARDS = str.maketrans("", "", "*?")
 _MIN_LITERAL_CHARS = 3
-"""Characters that a name with wildcards must give."""
+"""The minimum number of literal characters in a name that contains wildcards."""
 _SHARED_CGROUPS = ("system.slice", "user.slice", "machine.slice", "init.scope", "docker", "user.slice/user-0.slice")
 
 
 def path_error(path: str) -> str:
-    """Why this path below the root of the hierarchy is not that of one program; empty: it is."""
+    """Return why the path cannot be the cgroup of a single program, or "" if it can.
+
+    The path is relative to the root of the cgroup hierarchy.
+    """
     path = path.strip("/")
     parts = path.split("/")
     if not all(map(_COMPONENT.fullmatch, parts)) or {".", ".."} & set(parts):

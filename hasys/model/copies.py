@@ -1,8 +1,10 @@
-"""Which copies of a replicated database may take over, and on which line its history goes on.
+"""The record of which replicas of a database may take over, and of the current timeline.
 
-One record for each database, kept in its group: so no assignment and no change of this record pass each other by. Who
-runs the group asks for the changes; each rule that refuses one stands here. A *line* is a timeline of PostgreSQL whose
-number was given here, and is never given twice.
+Each database has one record. It is stored in the database's group, so that changes to the record are ordered with
+changes to the assignment. The node that runs the group requests the changes, and this module contains every rule that
+can refuse one. Timeline numbers are PostgreSQL's; they are allocated here and never reused.
+
+The field names, and the class names of the changes, match the protobuf schema and must not change.
 """
 
 from __future__ import annotations
@@ -14,52 +16,64 @@ from hasys.model.errors import Refused
 
 @dataclass(frozen=True, slots=True)
 class ReplicaRecord:
-    """What is recorded of one database."""
+    """The replication state that the store records for one database."""
 
     system: str = ""
-    """Identifier of the database cluster; empty: it never ran under hasys."""
+    """The system identifier of the database cluster. Empty if the database has never run under hasys."""
     primary: str = ""
-    """The node whose copy was last opened for writing."""
+    """The node whose replica was most recently opened for writing."""
     epoch: int = 0
-    """Of the group when it was."""
+    """The group's epoch when that replica was opened for writing."""
     partner: str = ""
-    """The one other node that has every confirmed commit; empty: none."""
+    """The synchronous standby, which is the only other node that has every acknowledged commit.
+
+    Empty if there is none.
+    """
     line: int = 0
-    """That the primary writes."""
+    """The timeline on which the primary writes."""
     number: int = 0
-    """The highest that was given to a line."""
+    """The highest timeline number allocated so far."""
     floor: int = 0
-    """A position in the log that every copy which may take over has reached."""
+    """A WAL position that every replica eligible for failover has reached."""
     generation: int = 0
-    """Grows with each change: one that was asked for by who knew an older record is refused."""
+    """A counter that increases with every change. A request based on an older generation is refused."""
     given_up: int = 0
-    """A line whose end an operator gave up: who has that keeps its data until somebody moves them away."""
+    """A timeline whose end an operator abandoned.
+
+    A node that has that part keeps its data until a user moves it away.
+    """
 
     def force_primary(self, node: str) -> ReplicaRecord:
-        """From now on the copy on ``node`` counts, whatever it lacks."""
+        """Return a record in which the replica on ``node`` is authoritative, even if it lacks commits."""
         if self.can_serve(node):
             return self
-        given_up = self.line or self.given_up  # 0: the copy that was chosen before this one did not lead
+        given_up = self.line or self.given_up  # 0: the previously forced replica was never promoted
         return replace(
             self, primary=node, partner="", line=0, floor=0, generation=self.generation + 1, given_up=given_up
         )
 
     def can_serve(self, node: str) -> bool:
-        """May the group run there? A first start decides whose data count."""
+        """Return whether the group may run on ``node``.
+
+        Before the first start every node may, and that start determines whose data is authoritative.
+        """
         return not self.system or node in (self.primary, self.partner)
 
 
 @dataclass(frozen=True, slots=True)
 class Begin:
-    """A copy is about to be promoted: give its line a number."""
+    """A request to allocate a timeline number for a replica that is about to be promoted."""
 
     known: int
-    """The highest that the copy's files know: somebody may have promoted it without hasys."""
+    """The highest timeline in the replica's files. The replica may have been promoted outside hasys."""
 
 
 @dataclass(frozen=True, slots=True)
 class Lead:
-    """It was promoted, and confirms nothing yet: from now on it is the only copy that counts."""
+    """A request to make a promoted replica the only authoritative one.
+
+    The replica has not acknowledged a commit yet.
+    """
 
     number: int
     system: str
@@ -68,7 +82,11 @@ class Lead:
 
 @dataclass(frozen=True, slots=True)
 class Pair:
-    """The partner has everything, and every commit waits for it; empty: none does, and none will be waited for."""
+    """A request to set or clear the synchronous standby.
+
+    The standby ``partner`` has all commits, and every new commit waits for it. If ``partner`` is empty, commits do not
+    wait for any standby.
+    """
 
     partner: str
     floor: int
@@ -78,7 +96,10 @@ Change = Begin | Lead | Pair
 
 
 def apply_change(record: ReplicaRecord, change: Change, node: str, epoch: int, generation: int) -> ReplicaRecord:
-    """The record after a change that ``node``, which runs the group at ``epoch``, asks for. Raises ``Refused``."""
+    """Return the record after a change requested by ``node``, which runs the group at ``epoch``.
+
+    Raise ``Refused`` if the change is not allowed.
+    """
     if generation != record.generation:
         raise Refused(f"the record of the copies has changed: generation {record.generation}, not {generation}")
     if not record.can_serve(node):

@@ -1,9 +1,15 @@
-"""Which copies of a group's directories have every confirmed change, and who may change that.
+"""The in-sync set of a group's replicated directories, and the rules for changing it.
 
-One record for each group, kept in its status beside the assignment: *the set*. A copy's *life* ends with a reboot, an
-unmount or a write-back error; a copy is *whole* while its life is the one that the set names. Every change raises the
-generation, and is refused to who knew an older one: so a late request does no harm, and an unknown outcome is settled
-by asking for another change, never by reading.
+The *in-sync set* names the replicas that have every acknowledged change. Each group has one such record, stored in its
+status next to the assignment. A replica's *incarnation* (``life``) ends with a reboot, an unmount or a write-back
+error. A replica is *in sync* as long as its incarnation is the one that the set names.
+
+Every change increments the generation, and a request based on an older generation is refused. A delayed request is
+therefore harmless. A caller that does not know the outcome of a request settles it by requesting another change, never
+by reading the record.
+
+The names of the dataclasses and their fields are written to disk, sent to the directory worker and matched to protobuf
+fields. They must not change.
 """
 
 from __future__ import annotations
@@ -15,44 +21,62 @@ from typing import TypeAlias
 from hasys.model.errors import Refused
 
 OFFLINE_GENERATION_STEP = 64
-"""By this much a decision without the store outruns what the store may still carry out from before."""
+"""The generation increment of a change made without the store.
+
+It outruns earlier requests that the store may still apply.
+"""
 SITE_GENERATION_STEP = 1 << 20
-"""The same when another site takes over: the first one may have gone on for days."""
+"""The generation increment of a site takeover. The previous site may have kept running for days."""
 SUPERSEDE_GENERATION_STEP = 16
-"""By this much the generation grows when one of two copies was left behind: what that one decided alone is over."""
+"""The generation increment when one of two replicas was left behind.
+
+It voids the changes that replica made on its own.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class CopySet:
-    """What is recorded of one group's directories."""
+    """The in-sync set of one group's directories."""
 
     members: Mapping[str, str] = field(default_factory=dict)
-    """The nodes whose copies have every confirmed change, with their lives. Empty: nobody knows yet."""
+    """The incarnation of each replica that has every acknowledged change, by node. Empty if this is not known yet."""
     writer: str = ""
-    """The node that began last."""
+    """The primary, which is the node that most recently began to write."""
     epoch: int = 0
-    """Of the group when it did."""
+    """The group's epoch when the primary began to write."""
     begun: int = 0
-    """The generation that this made: another one than a writer's own means that its time is over."""
+    """The generation at which the primary began. A primary that sees a value other than its own has been superseded."""
     generation: int = 0
     line: str = ""
-    """New whenever the one who begins may lack what others have: their copies are then set aside before they join."""
+    """The timeline. It changes whenever a new primary may lack data that other replicas have.
+
+    Those replicas then quarantine their data before they resync.
+    """
     permitted: str = ""
-    """A node that may begin although its copy is not whole: no whole one was heard, or an operator wants it so."""
+    """A node that may become primary although its replica is not in sync.
+
+    This happens if no in-sync replica was reachable, or if an operator forced it.
+    """
     lossy: bool = False
-    """A whole copy may exist that was not heard when that was permitted."""
+    """Whether an in-sync replica may exist that was unreachable when ``permitted`` was set."""
     kept: bool = False
-    """Two nodes without a witness: the writer may change the set in its own notes alone, also when the store cannot be
-    reached. So nobody else begins before it gave the set back."""
+    """Whether the primary owns the set, as it does in a two-node cluster without a witness.
+
+    The primary may then change the set in its own metadata alone, even while the store is unreachable. No other node
+    may become primary until the owner has returned the set with :class:`GiveBack`.
+    """
 
     def in_sync_nodes(self, incarnations: Mapping[str, str]) -> frozenset[str]:
-        """Of the nodes that are heard, with the lives of their copies: who has everything. The group starts there."""
+        """Return the nodes whose replicas are in sync, which are the nodes where the group can start.
+
+        ``incarnations`` maps each reachable node to the current incarnation of its replica.
+        """
         return frozenset(
             node for node, incarnation in self.members.items() if incarnation and incarnations.get(node) == incarnation
         )
 
     def can_serve(self, node: str, incarnation: str) -> bool:
-        """May the group start there?"""
+        """Return whether the group may start on ``node``, whose replica has this incarnation."""
         return node in self.members and node in (*self.in_sync_nodes({node: incarnation}), self.permitted)
 
     def is_chosen(self, node: str) -> bool:
@@ -60,83 +84,102 @@ class CopySet:
         return self.permitted == node and self.members == {node: ""}
 
     def permit_primary(self, node: str, incarnations: Mapping[str, str]) -> CopySet:
-        """Let a member begin that is not whole. Only when no whole copy was heard for one failover bound."""
+        """Return a record that allows a member to become primary although it is not in sync.
+
+        Call this only after no in-sync replica has been reachable for one failover bound.
+        """
         if node not in self.members:
             raise Refused(f"the copy on {node} lacks confirmed changes: {_join_names(self.members)} have them")
         any_unreachable = any(other not in incarnations for other in self.members if other != node)
         return replace(self, permitted=node, lossy=any_unreachable, generation=self.generation + 1)
 
     def give_back(self, metadata: Notes | None) -> GiveBack:
-        """What its writer says when it writes no more. ``metadata``: of its copy; older ones say that it never confirmed
-        anything since it began."""
+        """Return the change that the primary requests when it has stopped writing.
+
+        ``metadata`` belongs to the primary's replica. If it is older than this record, the primary has not acknowledged
+        anything since it began.
+        """
         stored = metadata.copies if metadata is not None else self
         return GiveBack(stored if stored.writer == self.writer and stored.begun >= self.begun else self)
 
     def force_primary(self, node: str, generation_step: int = 1) -> CopySet:
-        """An operator's word: the copy on ``node`` counts from now on, whatever it lacks. ``generation_step``: others may have
-        gone on, of which nobody here has heard."""
+        """Return a record in which, by an operator's decision, the replica on ``node`` is authoritative.
+
+        The replica may lack changes. Pass a large ``generation_step`` if other nodes may have advanced the generation
+        without this cluster's knowledge.
+        """
         generation = self.generation + generation_step
         return replace(self, members={node: ""}, permitted=node, lossy=True, kept=False, generation=generation)
 
 
 @dataclass(frozen=True, slots=True)
 class Notes:
-    """What a copy knows of itself; it stands on the copy's own file system. Without notes there is no copy."""
+    """The metadata of a replica, stored on the replica's own file system. Without metadata there is no replica."""
 
     identity: str = ""
-    """Of the directories that this is a copy of."""
+    """The identity of the directories that are replicated."""
     copies: CopySet = field(default_factory=CopySet)
-    """The set as this copy last heard it."""
+    """The in-sync set as this replica last saw it."""
     line: str = ""
-    """Of the history that this copy is a part of: that of the set, except during a join."""
+    """The timeline of this replica's data. It equals the timeline of the in-sync set, except during a resync."""
     floor: int = 0
-    """It serves no writer that knows an older generation."""
+    """The minimum generation. The replica refuses a primary with an older generation."""
     joining: bool = False
-    """It is a mixture of old and new: good for nobody until the join is over."""
+    """Whether a resync is incomplete. The replica is inconsistent and unusable until the resync finishes."""
     since: int = 0
-    """The generation of the store's record from which ``copies`` was decided without the store; 0: the store did."""
+    """The generation of the store's record from which ``copies`` was derived without the store. 0 if the store decided
+    it.
+    """
     until: int = 0
-    """A copy that is behind is as the writer's was at this time, in nanoseconds since 1970; 0: it never was."""
+    """For a lagging replica, the time at which the primary had the same data, in nanoseconds since 1970. 0 if it never
+    did.
+    """
     clock: str = ""
-    """The node whose time that is."""
+    """The node whose clock ``until`` refers to."""
     modified: bool = False
-    """Another program changed files while hasys did not protect them. The replica serves only if a user says so."""
+    """Whether another program changed files while hasys did not protect them.
+
+    Only a user can then let the replica serve.
+    """
     released: bool = False
-    """The group was deleted or the node left it, so the directories have been ordinary ones since."""
+    """Whether the group was deleted or the node left it, so that the directories have been ordinary ones since."""
 
     def newest_set(self, record: CopySet) -> CopySet:
-        """The set as this copy or the store knows it. What was decided without the store is over once that went on: of
-        two nodes that went on apart from each other, the one whose report came first counts."""
+        """Return the newer of this replica's in-sync set and the store's ``record``.
+
+        A set decided without the store is void once the store's record has superseded it. If two nodes diverged, the
+        node that reported first wins.
+        """
         superseded = self.since and record.generation >= self.since + SUPERSEDE_GENERATION_STEP
         return self.copies if self.copies.generation > record.generation and not superseded else record
 
     def is_in_sync(self, node: str, incarnation: str, record: CopySet) -> bool:
-        """May the group start from this copy without asking anybody?"""
+        """Return whether the group may start from this replica without consulting another node."""
         return node in self.newest_set(record).in_sync_nodes({node: incarnation}) and not self.joining
 
 
 @dataclass(frozen=True, slots=True)
 class Begin:
-    """The group was assigned to the node, and its guard permits the start: it writes from now on.
+    """A request to become the primary, made once the group is assigned to the node and its guard permits the start.
 
-    The store accepts this only from who has the assignment; all other changes also after it went elsewhere, so that an
-    orderly stop can still lose a copy.
+    The store accepts this request only from the assigned node. It accepts the other changes even after the group has
+    been reassigned, so that a primary can still drop a replica during a graceful stop.
     """
 
     life: str
     line: str
-    """Drawn at random, and used when this copy may lack something."""
+    """A random timeline identifier, used if this replica may lack changes."""
     on_oath: bool = False
-    """An operator swore that the others are dead."""
+    """Whether the node runs under a quorum override, with which an operator declared the other nodes dead."""
     keeps: bool = False
-    """See :attr:`CopySet.kept`."""
+    """Whether the new primary owns the set. See :attr:`CopySet.kept`."""
     won: bool = False
-    """The disk that decides between two nodes gave the group to this one: the other one confirmed nothing alone."""
+    """Whether this node won the arbiter disk, which means that the other node has acknowledged nothing on its own."""
 
 
 @dataclass(frozen=True, slots=True)
 class Add:
-    """The copy there has everything."""
+    """A request to add a replica that has all changes to the in-sync set."""
 
     node: str
     life: str
@@ -144,34 +187,46 @@ class Add:
 
 @dataclass(frozen=True, slots=True)
 class Drop:
-    """Nothing will be waited for from these copies. Who is not in the set does not matter."""
+    """A request to remove replicas from the in-sync set, so that writes stop waiting for them.
+
+    Non-members are ignored.
+    """
 
     nodes: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Settle:
-    """Only the generation grows: whatever was asked before and not answered can do nothing any more."""
+    """A request that only increments the generation, which invalidates all earlier unanswered requests."""
 
     above: int = 0
-    """It is to be greater than this one, too."""
+    """The new generation must also exceed this value."""
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """What was decided without the store, by who had the right to go on alone, and noted on its disk."""
+    """A report of an in-sync set that the primary decided without the store and saved on its own disk.
+
+    Only a node that had the right to continue without quorum sends this report.
+    """
 
     copies: CopySet
     since: int
-    """``begun`` of the record that it went on from: if somebody else began since then, two histories met."""
+    """The ``begun`` value of the record that the node started from.
+
+    If another node has begun since, the replicas diverged.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class GiveBack:
-    """The node writes no more, and goes on alone no more: another one may begin. See :attr:`CopySet.kept`."""
+    """A request to return ownership of the set, so that another node may become primary.
+
+    The node has stopped writing and no longer continues without quorum. See :attr:`CopySet.kept`.
+    """
 
     copies: CopySet
-    """The last that it decided, or that it knows of."""
+    """The last in-sync set that the node decided or learned of."""
 
 
 Change: TypeAlias = Begin | Add | Drop | Settle | Report | GiveBack
@@ -180,9 +235,10 @@ Change: TypeAlias = Begin | Add | Drop | Settle | Report | GiveBack
 def apply_change(
     record: CopySet, change: Change, node: str, epoch: int, generation: int, assigned: str | None = None
 ) -> CopySet:
-    """The record after a change that ``node``, with the group since ``epoch``, asks for. Raises ``Refused``.
+    """Return the record after a change requested by ``node``, which has held the group since ``epoch``.
 
-    ``assigned``: where the group is, if each of two nodes may have gone on without the other: that one's word counts.
+    Pass the node that currently has the group as ``assigned`` if each of two nodes may have continued without the
+    other. Only that node's report is then accepted. Raise ``Refused`` if the change is not allowed.
     """
     if isinstance(change, Report):
         return _apply_report(record, change, node, assigned)
@@ -201,18 +257,18 @@ def apply_change(
 
 
 def apply_offline(record: CopySet, change: Change, node: str, epoch: int) -> CopySet:
-    """The same, decided by ``node`` itself, which has the right to go on without the store. Raises ``Refused``.
+    """Apply a change on behalf of ``node``, which has the right to continue without the store.
 
-    It stands in the node's own notes before anything is confirmed under it, and is reported once the store is back.
+    The caller saves the result in its replica metadata before it acknowledges any write under it, and reports the
+    result once the store is reachable again. Raise ``Refused`` if the change is not allowed.
     """
     if isinstance(change, Add | Report | GiveBack):
         raise Refused("only the store adds a copy")
     if isinstance(change, Begin):
         if not (change.on_oath or change.won) and not (record.kept and record.writer == node):
             raise Refused(f"{node} did not write last: it may begin when both nodes see each other")
-        if node in record.members and not record.in_sync_nodes(
-            {node: change.life}
-        ):  # it was rebooted: no other copy is heard
+        # rebooted, and no other replica is reachable
+        if node in record.members and not record.in_sync_nodes({node: change.life}):
             record = replace(record, permitted=node, lossy=len(record.members) > 1)
     updated = apply_change(record, change, node, epoch, record.generation)
     generation = record.generation + OFFLINE_GENERATION_STEP
@@ -220,10 +276,11 @@ def apply_offline(record: CopySet, change: Change, node: str, epoch: int) -> Cop
 
 
 def initial_set(metadata: Mapping[str, Notes | None], first: str = "") -> CopySet:
-    """The set of a group whose store knows none, from the notes of *all* its nodes; None: there is no copy yet.
+    """Derive the in-sync set of a group for which the store has no record.
 
-    ``first`` names the replica to begin with (spec.firstCopy). It counts where no replica has notes, and where the
-    notes are those of a group that was deleted.
+    ``metadata`` must cover *all* nodes of the group, with None for a node that has no replica yet. ``first`` names the
+    replica to begin with (``spec.firstCopy``). It applies if no replica has metadata, or if the metadata belongs to a
+    group that was deleted.
     """
     recorded = {node: meta for node, meta in metadata.items() if meta is not None and meta.copies.generation}
     if not recorded:
@@ -259,7 +316,7 @@ def _first_after_deletion(metadata: Mapping[str, Notes | None], last: CopySet, f
     if first not in metadata:
         raise Refused(f"spec.firstCopy names {first}, which has not reported a replica")
     if metadata[first] is not None and first not in last.members and first not in modified:
-        # The field is probably left over from the day when the group was first created.
+        # The field is probably left over from when the group was first created.
         raise Refused(
             f"spec.firstCopy names {first}, but only {_join_names(last.members)} had all changes when the group was "
             "deleted: change or remove that field"
@@ -273,8 +330,12 @@ def _first_after_deletion(metadata: Mapping[str, Notes | None], last: CopySet, f
 
 
 def resolve_divergence(record: CopySet, metadata: Iterable[Notes]) -> CopySet:
-    """The same for two nodes of which each may go on without the other. To be asked while nobody writes, and only when
-    all notes were heard: if both went on, that of the last writer counts, and the other one's files are set aside."""
+    """Return the current in-sync set for two nodes of which each may continue without the other.
+
+    This is the counterpart of :func:`merge_offline_changes`. Call it only while no node writes and the metadata of all
+    replicas is available. If both nodes continued, the set of the last primary wins, and the other node's files are
+    quarantined.
+    """
     newer = [meta.copies for meta in metadata if meta.since and meta.newest_set(record) is meta.copies]
     if not newer or not record.members or record.permitted:
         return record
@@ -283,21 +344,25 @@ def resolve_divergence(record: CopySet, metadata: Iterable[Notes]) -> CopySet:
 
 
 def merge_offline_changes(record: CopySet, metadata: Iterable[Notes]) -> CopySet:
-    """The record, or a newer one from the notes of a copy: its writer went on alone, and died before it could report.
+    """Return the record, or a newer in-sync set found in the metadata of a replica.
 
-    To be asked before a group starts anywhere. While the right to go on alone may still be with a node, nobody else
-    starts before that node's notes were heard. Raises ``Refused`` when two histories met.
+    A newer set exists if a primary continued without the store and died before it could report. Call this before a
+    group starts on any node. While a node may still have the right to continue without quorum, no other node may start
+    until that node's metadata is available. Raise ``Refused`` if the replicas have diverged.
     """
     newest = max((meta.copies for meta in metadata), key=lambda copies: copies.generation, default=record)
     if newest.generation <= record.generation or not record.members or record.permitted:
-        return record  # permitted: somebody has decided already without those notes
+        return record  # permitted: a decision was already made without this metadata
     if not _is_same_primary(record, newest) and record.begun > newest.begun - OFFLINE_GENERATION_STEP:
         raise Refused(f"{record.writer} began to write while {newest.writer} went on alone: say whose copy counts")
     return replace(newest, generation=newest.generation + 1)
 
 
 def _is_same_primary(record: CopySet, decided: CopySet) -> bool:
-    """Is it the same writer? Then the store at most carried out late what that asked for before it was alone."""
+    """Return whether both sets have the same primary and epoch.
+
+    If so, the store can at most have applied delayed requests that the primary sent before it lost contact.
+    """
     return (record.writer, record.epoch) == (decided.writer, decided.epoch)
 
 
@@ -350,7 +415,7 @@ def _apply_report(record: CopySet, report: Report, node: str, assigned: str | No
 def _apply_give_back(record: CopySet, change: GiveBack, node: str) -> CopySet:
     last = change.copies
     if not record.kept or {record.writer, last.writer} != {node} or last.begun < record.begun:
-        raise Refused(f"{node} has nothing to give back")  # or it has begun again since it asked
+        raise Refused(f"{node} has nothing to give back")  # or it began again after sending the request
     newest = last if last.generation > record.generation else record
     return replace(newest, generation=newest.generation + 1, kept=False)
 

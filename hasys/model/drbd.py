@@ -1,8 +1,10 @@
-"""What DRBD says of a replicated volume, as text and as values. Pure.
+"""Parse the status that DRBD reports for a replicated volume. This module performs no I/O.
 
-Two kinds of kernels: one with DRBD 8.4 (that of Debian 12, for one) says everything in ``/proc/drbd``; one with DRBD 9
-says there which version it is and leaves the rest to ``drbdsetup status --json``. Sources: DRBD 8.4 user's guide,
-"Status information in /proc/drbd"; drbdsetup-9.0(8); the fields of the JSON as drbd-utils 9 prints them.
+DRBD 8.4 (in the kernel of Debian 12, for example) reports everything in ``/proc/drbd``. DRBD 9 reports only its version
+there and the rest through ``drbdsetup status --json``.
+
+Sources: the DRBD 8.4 user's guide, "Status information in /proc/drbd"; drbdsetup-9.0(8); the JSON fields as drbd-utils
+9 prints them.
 """
 
 from __future__ import annotations
@@ -17,14 +19,17 @@ from hasys.model.errors import HasysError
 
 PRIMARY, UP_TO_DATE = "Primary", "UpToDate"
 STAND_ALONE = "StandAlone"
-"""No connection, and none is tried: after a split brain, or because somebody asked for it."""
+"""The state in which DRBD is not connected and does not try to connect, after a split brain or a manual disconnect."""
 FAILED_DISK_STATES = frozenset(("Diskless", "Failed"))
-"""States of a local disk that do not get better by waiting."""
+"""The states of a local disk that do not recover by themselves."""
 _DISCONNECTED_STATES = frozenset((
     STAND_ALONE, "Disconnecting", "Unconnected", "Timeout", "BrokenPipe", "NetworkFailure", "ProtocolError",
     "TearDown", "WFConnection", "Connecting", "WFReportParams",
 ))  # fmt: skip
-"""States of a connection that is none. DRBD 8.4 has one word for the connection and for what goes on over it."""
+"""The states in which there is no connection.
+
+DRBD 8.4 uses one field for both the connection and the replication state.
+"""
 _VERSION = re.compile(r"^version: ([0-9]{1,3})\.", re.ASCII | re.MULTILINE)
 _MINOR = re.compile(r"^ *([0-9]{1,7}): cs:(.*)$", re.ASCII | re.MULTILINE)
 _STATES = re.compile(
@@ -42,31 +47,34 @@ _STATE_NAME = re.compile(r"[A-Za-z]{1,32}", re.ASCII)
 _NODE_NAME = re.compile(r"[ -~]{1,128}", re.ASCII)
 _MAX_NUMBER = 1 << 53
 _STALLED_ESTIMATE = 987654321
-"""What drbdsetup estimates when nothing moves."""
+"""The number of seconds that drbdsetup estimates when there is no progress."""
 
 
 class StatusParseError(HasysError):
-    """What DRBD said is not understood; the text says where."""
+    """DRBD's output could not be parsed. The message says which output."""
 
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """The other side of one connection."""
+    """The remote end of one DRBD connection."""
 
     name: str
-    """As drbd.conf names the node; empty: DRBD 8.4 has one peer and does not name it."""
+    """The node's name in drbd.conf. Empty for DRBD 8.4, which has a single, unnamed peer."""
     state: str
-    """Of the connection, or of what goes on over it: ``Connected``, ``Established``, ``SyncTarget``, ``StandAlone``."""
+    """The connection or replication state, such as ``Connected``, ``Established``, ``SyncTarget`` or ``StandAlone``."""
     role: str
     disk: str
     out_of_sync: int
-    """KiB that are known to differ."""
+    """The amount of data known to differ, in KiB."""
     client: bool = False
-    """It has no disk on purpose: DRBD 9 uses it, or asks it as the third vote. It never has a copy."""
+    """Whether the peer is intentionally diskless, as a DRBD 9 client or quorum tiebreaker. It never has a replica."""
     protocol: str = "C"
-    """A and B confirm a write before the other disk has it. For DRBD 9 see :func:`with_protocols`."""
+    """The replication protocol. A and B acknowledge a write before the peer's disk has it.
+
+    For DRBD 9, see :func:`with_protocols`.
+    """
     seconds_left: int | None = field(default=None, compare=False)
-    """Seconds until the copies are the same, or compared, as DRBD estimates them. None: nothing goes on."""
+    """DRBD's estimate of the time until the resync or verification ends. None if neither is in progress."""
 
     @property
     def is_connected(self) -> bool:
@@ -74,7 +82,7 @@ class Peer:
 
     @property
     def is_in_sync(self) -> bool:
-        """It has every write that was confirmed."""
+        """Whether the peer has every acknowledged write."""
         return self.is_connected and self.disk == UP_TO_DATE and self.protocol == "C"
 
     def __str__(self) -> str:
@@ -83,13 +91,13 @@ class Peer:
 
 @dataclass(frozen=True, slots=True)
 class Volume:
-    """One replicated device, as this node sees it."""
+    """One replicated device, as seen from this node."""
 
     role: str
     disk: str
-    """State of the local disk: ``UpToDate``, ``Inconsistent``, ``Outdated``, ``Diskless`` ..."""
+    """The state of the local disk, such as ``UpToDate``, ``Inconsistent``, ``Outdated`` or ``Diskless``."""
     size: int
-    """KiB; 0: unknown."""
+    """The size in KiB, or 0 if it is unknown."""
     peers: tuple[Peer, ...]
     blocked: str = ""
     """Why writes currently hang or fail although the disk is healthy; empty if they do not."""
@@ -100,23 +108,26 @@ class Volume:
 
     @property
     def replicas(self) -> tuple[Peer, ...]:
-        """The peers that keep a copy."""
+        """The peers that store a replica."""
         return tuple(peer for peer in self.peers if not peer.client)
 
     @property
     def out_of_sync(self) -> int:
-        """KiB by which the peer that differs most is known to differ."""
+        """The amount of data known to differ from the most outdated peer, in KiB."""
         return max((peer.out_of_sync for peer in self.replicas), default=0)
 
     @property
     def percent_in_sync(self) -> float:
-        """Percent, beside the peer that differs most. Of a size that is not known: all or nothing."""
+        """The percentage of data that is in sync with the most outdated peer. It is 0 or 100 if the size is unknown."""
         if not self.size:
             return 0.0 if self.out_of_sync else 100.0
         return 100.0 * max(0, self.size - self.out_of_sync) / self.size
 
     def start_blocker(self) -> str:
-        """Why nothing may be started on it now: its data may not be the latest, or are another node's. "" nothing."""
+        """Return why nothing may start on this volume now, or "" if there is no obstacle.
+
+        The local data may be outdated, or another node may be using the volume.
+        """
         if self.disk != UP_TO_DATE:
             return f"the local disk is {self.disk}, not {UP_TO_DATE}"
         for peer in self.peers:
@@ -127,7 +138,7 @@ class Volume:
         return ""
 
     def replication_problems(self) -> str:
-        """What keeps the copies from being the same, without running figures; "" nothing."""
+        """Describe what keeps the replicas from being in sync, or return "". The text has no changing numbers."""
         problems = [self.blocked] if self.blocked else []
         if self.disk != UP_TO_DATE:
             problems.append(f"the local disk is {self.disk}")
@@ -147,9 +158,9 @@ def _stand_alone_message(peer: Peer) -> str:
     return f"{STAND_ALONE}: DRBD gave the connection to {peer} up: a split brain, or it was told to disconnect"
 
 
-# ---------------------------------------------------------------- texts
+# ---------------------------------------------------------------- parsing
 def major_version(text: str) -> int:
-    """Of DRBD in this kernel, by ``/proc/drbd``. Raises :class:`StatusParseError`."""
+    """Return DRBD's major version from the text of ``/proc/drbd``. Raise :class:`StatusParseError` if it has none."""
     match = _VERSION.search(text)
     if match is None:
         raise StatusParseError("/proc/drbd does not tell its version")
@@ -157,8 +168,10 @@ def major_version(text: str) -> int:
 
 
 def from_proc(text: str, minor: int, size: int) -> Volume | None:
-    """The device of that minor number in ``/proc/drbd`` of DRBD 8.4; None: it is not up. ``size``: KiB, 0 unknown.
-    Raises :class:`StatusParseError`."""
+    """Parse one device from the ``/proc/drbd`` of DRBD 8.4. Return None if the device is not up.
+
+    ``size`` is the device's size in KiB, or 0 if it is unknown. Raise :class:`StatusParseError` on unexpected input.
+    """
     blocks = list(_MINOR.finditer(text))
     for index, block in enumerate(blocks):
         if int(block[1]) != minor:
@@ -184,8 +197,11 @@ def from_proc(text: str, minor: int, size: int) -> Volume | None:
 
 
 def from_json(text: str, resource: str, minor: int) -> Volume | None:
-    """The device of that minor number in ``drbdsetup status RESOURCE --json`` of DRBD 9; None: the resource does not
-    have it. Raises :class:`StatusParseError`."""
+    """Parse one device from the output of ``drbdsetup status RESOURCE --json`` of DRBD 9.
+
+    Return None if the resource has no device with this minor number. Raise :class:`StatusParseError` on unexpected
+    input.
+    """
     try:
         status = json.loads(text)
     except (ValueError, RecursionError):
@@ -210,7 +226,7 @@ def from_json(text: str, resource: str, minor: int) -> Volume | None:
 def with_protocols(volume: Volume, show_output: str) -> Volume:
     """Return the volume with each peer's protocol, which DRBD 9 prints only in ``drbdsetup show RESOURCE``.
 
-    That output omits the default, protocol C. A peer that it does not list cannot be taken for synchronous.
+    That output omits the default, protocol C. A peer that the output does not list cannot be assumed to be synchronous.
     """
     protocols = {}
     for connection in show_output.split("connection {")[1:]:
@@ -222,7 +238,7 @@ def with_protocols(volume: Volume, show_output: str) -> Volume:
 
 
 def _peer_devices(connection: Mapping[str, Any], volume: int) -> list[Mapping[str, Any]]:
-    """What a connection says of a volume; one that never came about says nothing of any."""
+    """Return a connection's entries for a volume. A connection that was never established gets one empty entry."""
     devices = [device for device in _as_list(connection["peer_devices"]) if _get_number(device, "volume") == volume]
     return devices or [{}]
 

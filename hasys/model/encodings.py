@@ -1,7 +1,8 @@
-"""Text files as people save them: UTF-8 with and without a byte order mark, UTF-16, the code page of Korean Windows.
+"""Decode text files in the encodings that users save them in.
 
-Everything else is refused with the way out, and so is what might be Korean as well as something else: a wrong guess
-would put garbage into a cluster without a word.
+UTF-8 with or without a byte order mark, UTF-16 and CP949 (Korean Windows) are accepted. Anything else is refused with
+advice on converting it, and so is text that could be either Korean or another language. A wrong guess would silently
+store garbage in the cluster.
 """
 
 from __future__ import annotations
@@ -12,12 +13,15 @@ from collections.abc import Callable
 from hasys.model.errors import Refused
 
 _BOM = "\ufeff"
-"""A byte order mark that was decoded: at the start, and wherever files were joined."""
+"""A decoded byte order mark. It appears at the start of a file, and wherever files were concatenated."""
 
 
 def decode(name: str, data: bytes, on_inferred: Callable[[str], object] | None = None) -> str:
-    """The text, its lines ending in "\\n". ``on_inferred`` is given one line when the code page is not marked in the file.
-    Raises :class:`Refused` with file, line, cause and way out."""
+    """Decode the contents of the file ``name`` and normalize its line endings to newlines.
+
+    If the code page had to be inferred, call ``on_inferred`` with a one-line notice. Raise :class:`Refused` with the
+    file, the line, the cause and a remedy if the data cannot be decoded.
+    """
     text, inferred = _detect_and_decode(name, data)
     if inferred and on_inferred is not None:
         on_inferred(f"{name}: read as Korean text ({inferred})")
@@ -26,7 +30,7 @@ def decode(name: str, data: bytes, on_inferred: Callable[[str], object] | None =
 
 
 def _detect_and_decode(name: str, data: bytes) -> tuple[str, str]:
-    """The text, and the code page if it had to be inferred."""
+    """Return the text and the name of the code page, which is empty unless it had to be inferred."""
     codec = _detect_wide_codec(data)
     if codec:
         try:
@@ -50,9 +54,11 @@ def _detect_and_decode(name: str, data: bytes) -> tuple[str, str]:
 
 
 def _detect_wide_codec(data: bytes) -> str:
-    """The codec of text in units of two bytes (or four), "" for other. Without a mark, ASCII characters tell: each has
-    a zero byte, always on the same side."""
-    if data.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):  # begins like UTF-16: asked first
+    """Return the codec name if the data is UTF-16 or UTF-32, and "" otherwise.
+
+    Without a byte order mark, ASCII characters reveal UTF-16: each has a zero byte, always on the same side.
+    """
+    if data.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):  # first: its BOM starts like UTF-16's
         return "utf-32"
     if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return "utf-16"
@@ -65,8 +71,11 @@ def _detect_wide_codec(data: bytes) -> str:
 
 
 def _decode_korean(data: bytes) -> str | None:
-    """The text, if it can hardly be anything but Korean. Read as CP949, Chinese has Chinese characters in it, and
-    Japanese and Western text syllables beyond the 2,350 of EUC-KR, which Korean almost never needs."""
+    """Decode the data as CP949 if it is almost certainly Korean, and return None otherwise.
+
+    Decoded as CP949, Chinese text contains Chinese characters. Japanese and Western text contain syllables outside the
+    2,350 of EUC-KR, which Korean almost never needs.
+    """
     try:
         text = data.decode("cp949")
     except UnicodeDecodeError:
@@ -76,5 +85,5 @@ def _decode_korean(data: bytes) -> str | None:
     for letter in letters:
         if not "\uac00" <= letter <= "\ud7a3" and not "\u3131" <= letter <= "\u318e":
             return None
-        rare += len(letter.encode("euc_kr")) > 2  # spelled out in eight bytes: none of the 2,350
+        rare += len(letter.encode("euc_kr")) > 2  # syllables outside the 2,350 take eight bytes
     return text if letters and rare * 8 <= len(letters) else None

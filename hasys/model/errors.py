@@ -1,43 +1,43 @@
-"""What a caller may do about a failure. Few classes, one question each: try again, mend the input, or give up?"""
+"""The error hierarchy. An error's class tells the caller whether to retry, fix the input or give up."""
 
 from __future__ import annotations
 
 
 class HasysError(Exception):
-    """Base; its text is one clear line: what, where, how to mend."""
+    """The base class of all hasys errors. The message is one line that says what failed, where, and how to fix it."""
 
 
 class Refused(HasysError):
-    """The request is wrong or unsafe as it stands; nothing changed. Mend it, do not repeat it."""
+    """The request is invalid or unsafe, and nothing was changed. Fix the request instead of retrying it."""
 
 
 class Conflict(Refused):
-    """The object changed since it was read: read again, then decide again."""
+    """The object changed after it was read. Read it again before deciding what to do."""
 
 
 class NotFound(Refused):
-    """No such object."""
+    """The object does not exist."""
 
 
 class Unavailable(HasysError):
-    """No leader, or no server reached: nothing changed; the same call may succeed later."""
+    """There is no leader, or no server was reached. Nothing was changed, and the same call may succeed later."""
 
 
 class NoMajority(Unavailable):
-    """A server answered: for some seconds there has been no leader, so a majority is missing. Waiting does not help."""
+    """A server reported that there has been no leader for several seconds, so quorum is lost. Waiting does not help."""
 
 
 class Unreached(Unavailable):
-    """No server answered at all, not even to say that there is no leader."""
+    """No server responded at all, not even to report that there is no leader."""
 
 
 class Unknown(HasysError):
-    """The answer was lost: the change may or may not have happened. Read before repeating."""
+    """The response was lost, so the change may or may not have been applied. Read the state before retrying."""
 
 
 class TimedOut(Unknown):
-    """The deadline passed; the text says what is still under way."""
+    """The deadline passed. The message says what is still in progress."""
 
 
 class ConfigRefused(Refused):
-    """A configuration file is wrong: the text carries file, field and how to mend it."""
+    """A configuration file is invalid. The message names the file, the field and the fix."""

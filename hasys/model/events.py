@@ -1,8 +1,11 @@
-"""Every reason an event may carry: one table, so that the history reads the same everywhere.
+"""The catalog of event reasons and their message templates.
 
-What each means, and what to do about it, says docs/reference/events.md.
-An event answers "why did it move?" without a look into a log: cause, node, epoch, duration. Controllers and agents only
-name a reason and fill its template; an unknown reason is a programming error and raises.
+A single table keeps the history consistent everywhere. docs/reference/events.md explains what each reason means and
+what to do about it.
+
+An event carries the cause, node, epoch and duration, so that a user can see why a group moved without reading logs.
+Controllers and agents only name a reason and fill in its template. An unknown reason is a programming error and raises
+an exception.
 """
 
 from __future__ import annotations
@@ -12,32 +15,32 @@ from enum import StrEnum
 
 
 class Severity(StrEnum):
-    """How loudly an event asks for attention."""
+    """How urgently an event needs attention."""
 
     NORMAL = "Normal"
-    """Expected in operation."""
+    """The event is expected during normal operation."""
     WARNING = "Warning"
-    """Something failed and was dealt with, or redundancy is reduced."""
+    """A failure was handled, or redundancy is reduced."""
     CRITICAL = "Critical"
-    """A service is down or unprotected and an operator is needed."""
+    """A service is down or unprotected, and an operator must act."""
 
 
 @dataclass(frozen=True, slots=True)
 class EventReason:
-    """One row of the catalogue."""
+    """One entry of the catalog."""
 
     name: str
     severity: Severity
     template: str
-    """Text with ``{named}`` parts, filled by :func:`format_message`."""
+    """The message, with ``{named}`` placeholders that :func:`format_message` fills in."""
     timed: bool = False
-    """It has a duration; the page says what that measures."""
+    """Whether the event has a duration. docs/reference/events.md says what the duration measures."""
 
 
 N, W, C = Severity.NORMAL, Severity.WARNING, Severity.CRITICAL
 
 _REASONS = (
-    # groups: recorded by the controllers
+    # Group events, recorded by the controllers.
     EventReason("GroupAssigned", N, "{group} goes to {node}: {cause}", timed=True),
     EventReason("FailoverStarted", W, "{group} fails over from {previous} to {node}: {cause}", timed=True),
     EventReason("MoveStarted", N, "{group} moves from {previous} to {node}: {cause}", timed=True),
@@ -63,7 +66,7 @@ _REASONS = (
     EventReason("MoveTurnedBack", W, "{group} stays on {node}: {cause}"),
     EventReason("ClientsShared", N, "{group} shares its clients anew: {cause}"),
     EventReason("GroupDeleted", N, "{group} is deleted"),
-    # nodes: recorded by the controllers
+    # Node events, recorded by the controllers.
     EventReason("NodeReady", N, "{node} is ready", timed=True),
     EventReason("NodeNotReady", W, "{node} is not ready: {cause}", timed=True),
     EventReason("NodeLost", W, "{node} is lost: {cause}", timed=True),
@@ -88,7 +91,7 @@ _REASONS = (
     EventReason("OathEnded", W, "{group} is no longer held by {node} without a majority: {cause}"),
     EventReason("OathAdopted", W, "{group} stays on {node}, which held it without a majority: {cause}", timed=True),
     EventReason("FenceCleared", N, "{node} is back with another boot"),
-    # operations, cluster
+    # Operation and cluster events.
     EventReason("OperationSucceeded", N, "{operation}: {cause}", timed=True),
     EventReason("OperationFailed", W, "{operation}: {cause}", timed=True),
     EventReason("ClusterCreated", N, "cluster {name} begins with profile {profile}"),
@@ -97,12 +100,12 @@ _REASONS = (
         "LevelRaised", N, "cluster {name}: every member understands level {level}; what is new in it can be used"
     ),
     EventReason("MembersChanged", N, "{node}: addresses or role changed"),
-    # settings: recorded with each apply and delete
+    # Configuration changes, recorded with each apply and delete.
     EventReason("ObjectCreated", N, "{actor} created {object}"),
     EventReason("ObjectChanged", N, "{actor} changed {object}: {cause}"),
     EventReason("ObjectDeleted", N, "{actor} deleted {object}"),
     EventReason("MoreChanged", N, "{actor} created, changed or deleted {count} more objects"),
-    # resources: reported by agents
+    # Resource events, reported by agents.
     EventReason("ResourceStarted", N, "{resource} runs on {node}", timed=True),
     EventReason("ResourceStopped", N, "{resource} stopped on {node}", timed=True),
     EventReason("StopFailed", W, "{resource} did not stop by itself on {node}: {cause}"),
@@ -138,10 +141,10 @@ _REASONS = (
     EventReason("NameWritten", N, "{resource} on {node} leads clients there: {cause}"),
     EventReason("NameNotWritten", W, "{resource} on {node} does not lead clients there: {cause}"),
     EventReason("UndoFailed", W, "{resource}: its undo failed on {node}: {cause}"),
-    # certificates: reported by each member of itself
+    # Certificate events, reported by each member about itself.
     EventReason("CertificateEnds", W, "the certificate of {node} ends {cause}"),
     EventReason("CertificateRenewed", N, "the certificate of {node} was renewed, until {cause}"),
-    # monitors: reported by agents
+    # Monitor events, reported by agents.
     EventReason("DrillPassed", N, "{group} came up on {node} in a drill", timed=True),
     EventReason("DrillFailed", W, "{group} would not come up on {node}: {cause}"),
     EventReason("MonitorFailed", W, "monitor {resource} failed on {node}: {cause}"),
@@ -149,21 +152,21 @@ _REASONS = (
     EventReason("MonitorRestart", W, "monitor {resource} restarts on {node}: {cause}"),
     EventReason("AddressTaken", C, "another machine answers for {resource} of {node}: {cause}"),
     EventReason("Fenced", W, "{group} was fenced on {node}: {cause}"),
-    # guards: told by the agent when it can
+    # Guard events, forwarded by the agent as soon as it can.
     EventReason("GuardFenced", W, "the guard of {node} took down {group}: {cause}"),
     EventReason("FileSystemStopped", W, "a disk of {group} stays mounted on {node}: {cause}"),
     EventReason("NodeFencedItself", W, "{node} fenced itself: {cause}"),
     EventReason("NodeWentDown", W, "{node} is back: {cause}"),
 )
 CATALOG: dict[str, EventReason] = {row.name: row for row in _REASONS}
-"""Reasons by name."""
+"""All event reasons, by name."""
 
 MAX_MESSAGE_CHARS = 1024
-"""Longest event text, in characters: events are replicated."""
+"""The maximum length of an event message. It is bounded because events are replicated."""
 
 
 def get_reason(name: str) -> EventReason:
-    """The row of that name; KeyError names the catalogue."""
+    """Return the catalog entry with this name. Raise ``KeyError`` if there is none."""
     try:
         return CATALOG[name]
     except KeyError:
@@ -171,5 +174,8 @@ def get_reason(name: str) -> EventReason:
 
 
 def format_message(name: str, /, **values: object) -> str:
-    """The message of an event; missing parts raise KeyError, so a template and its use cannot drift apart."""
+    """Return the message of an event.
+
+    A missing value raises ``KeyError``, so that a template and its callers cannot drift apart unnoticed.
+    """
     return get_reason(name).template.format(**values)[:MAX_MESSAGE_CHARS]

@@ -1,4 +1,7 @@
-"""Names of farms and their seats: the seat of group ``web`` on node ``n1`` is the group ``web@n1``."""
+"""Names and constants for farms and their instances.
+
+The instance of the farm ``web`` on node ``n1`` is a group named ``web@n1``.
+"""
 
 from __future__ import annotations
 
@@ -6,31 +9,33 @@ import ipaddress
 import zlib
 
 MAX_INSTANCES_PER_NODE = 50
-"""Of one node: each takes up to 600 bytes of a keep-alive."""
+"""The limit exists because each farm instance takes up to 600 bytes of the node's keep-alive."""
 MULTICAST_PROBE_PROTOCOL = 253
-"""IP protocol of the packets by which the nodes of a farm test their multicast address (experimental, RFC 3692)."""
+"""The IP protocol number with which a farm's nodes test their multicast address (experimental, RFC 3692)."""
 _SEPARATOR = "@"
-"""No group that somebody names has it."""
+"""This character cannot occur in the name of a user-defined group."""
 
 
 def instance_name(farm: str, node: str) -> str:
-    """The group that is this farm's part on the node."""
+    """Return the name of the group that is the farm's instance on ``node``."""
     return f"{farm}{_SEPARATOR}{node}"
 
 
 def is_instance(group: str) -> bool:
-    """Whether the leader made it for a farm."""
+    """Return whether the group is a farm instance, which the leader generates."""
     return _SEPARATOR in group
 
 
 def farm_of(group: str) -> str:
-    """The farm of a seat; any other group is its own."""
+    """Return the farm that an instance belongs to. For any other group, return the group's own name."""
     return group.partition(_SEPARATOR)[0]
 
 
 def multicast_mac(address: str) -> bytes:
-    """Where each frame for this address of a farm goes, so that all of its nodes hear it: a locally administered
-    multicast address, the same on each node and another one for each farm."""
+    """Return the multicast MAC address through which all nodes of a farm receive the frames for an IP address.
+
+    The address is locally administered. It is the same on every node and different for each farm.
+    """
     ip = ipaddress.ip_address(address)
     if ip.version == 4:
         return b"\x03\x48" + ip.packed
@@ -38,5 +43,5 @@ def multicast_mac(address: str) -> bytes:
 
 
 def node_of(group: str) -> str:
-    """The node of a seat; empty for any other group."""
+    """Return the node of a farm instance, or "" for any other group."""
     return group.partition(_SEPARATOR)[2]

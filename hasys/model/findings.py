@@ -1,4 +1,4 @@
-"""What monitors find, and what follows."""
+"""Monitor failures and the actions that they trigger."""
 
 from __future__ import annotations
 
@@ -7,26 +7,29 @@ from enum import StrEnum
 
 
 class MonitorAction(StrEnum):
-    """What follows when a monitor has failed and a restart is not, or no longer, tried."""
+    """The action taken when a monitor has failed and restarts are disabled or exhausted."""
 
     ALERT = "Alert"
     FAILOVER = "Failover"
     STOP = "Stop"
     PREFER = "Prefer"
-    """Nothing is wrong with the node: another one is better."""
+    """The node is healthy, but another node is preferred."""
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A monitor that has failed on a node."""
+    """The failure of one monitor on one node."""
 
     monitor: str
     node: str
     action: MonitorAction
     message: str = ""
     epoch: int = 0
-    """Of the group when it looks on the Active only; 0: it looks on every node, whoever is Active."""
+    """The group's epoch if the monitor runs only on the Active node. 0 if it runs on every node."""
     since: float | None = None
-    """When this leader first saw it."""
+    """The time at which this leader first saw the failure."""
     grace_period: float = 0.0
-    """Seconds that other nodes may take to find the same: what all have lost is nobody's fault."""
+    """The seconds that other nodes may need to detect the same failure.
+
+    A failure that all nodes share counts against none.
+    """

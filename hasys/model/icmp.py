@@ -1,4 +1,4 @@
-"""Echo requests (RFC 792, RFC 4443), and the checksum of the Internet."""
+"""ICMP echo requests (RFC 792, RFC 4443) and the Internet checksum."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ _ECHO = struct.Struct("!BBHHHQ")
 
 
 def checksum(data: bytes) -> int:
-    """RFC 1071."""
+    """Return the Internet checksum of the data (RFC 1071)."""
     data += bytes(len(data) % 2)
     total: int = sum(struct.unpack(f"!{len(data) // 2}H", data))
     while total >> 16:
@@ -17,8 +17,11 @@ def checksum(data: bytes) -> int:
 
 
 def build_echo_request(icmp_type: int, identifier: int, sequence: int, pseudo_header_sum: int = 0) -> bytes:
-    """An echo request whose payload is the question's number. ``pseudo_header_sum``: the sum of the words of a pseudo header, that
-    an ICMPv6 checksum covers too; through a socket for ICMPv6 that is the kernel's work."""
+    """Build an echo request whose payload is its 64-bit sequence number.
+
+    ``pseudo_header_sum`` is the sum of the 16-bit words of the pseudo header, which an ICMPv6 checksum also covers. It
+    is not needed on an ICMPv6 socket, where the kernel computes the checksum.
+    """
     total = (
         (icmp_type << 8) + identifier + 2 * (sequence & 0xFFFF) + (sequence >> 16 & 0xFFFF) + (sequence >> 32 & 0xFFFF)
     )

@@ -1,13 +1,14 @@
-"""What every member of a cluster understands, as one number that only grows (docs/decisions, "A level for all").
+"""The cluster level: a number that says which features every member supports, and that never decreases.
 
-Commands are applied by every member alike: what one of them does not know it would refuse while the others carry it
-out, and their states would differ. So whoever leads lets nothing into the log, and a guard says nothing to a leader,
-that needs a higher level than all members have. The level in force is stored with the cluster; the leader raises it
-when the store of each member has told that it is there, and an older member that comes later ends where it reads that.
+All members must apply a command in the same way. If one member refused an unknown command while the others applied it,
+their states would diverge. The leader therefore appends nothing to the log, and a guard sends nothing to the leader,
+that needs a higher level than all members support. The current level is stored in the Cluster object. The leader raises
+it once the store of every member has reported support for it. An older member that joins later exits when it reads that
+change. See "A level for all" in docs/decisions.
 
-Adding a kind, a type of operation, a rule of the state machine or a word of the lease protocol: raise :data:`LEVEL` by
-one, say here that the new one needs it, and add a row to docs/reference/levels.md. Never give it a level that is there
-already: somebody may run a build of that level, which would get what it does not know.
+To add a kind, an operation type, a state machine rule or a part of the lease protocol, increment :data:`LEVEL`, record
+here that the feature needs the new level, and add a row to docs/reference/levels.md. Never assign an existing level to
+a new feature, because a deployed build of that level would receive data that it does not understand.
 """
 
 from __future__ import annotations
@@ -17,9 +18,9 @@ from collections.abc import Iterable
 from hasys.model.errors import Refused
 
 LEVEL = 19
-"""Of this code."""
+"""The level that this version supports."""
 BASE_LEVEL = 1
-"""Of code that says none."""
+"""The level of a version that does not report one."""
 
 _KIND_LEVELS = {
     "Fencing": 2, "ReplicatedVolume": 2, "PostgreSQL": 4, "Access": 7, "Manager": 7, "ReplicatedDirectory": 9,
@@ -32,53 +33,58 @@ DEGRADED_RESOURCES = 19
 DESTINATIONS = 18
 """A planned move records its destination in the group, and the replicas there are brought in sync before the stop."""
 CONFIG_FILE_CHECKS = 17
-"""A text of settings may have a check."""
+"""A ConfigFile can have a ``check_supported``."""
 DRILLS = 16
-"""A group remembers how it was drilled last."""
+"""A group records its last drill."""
 SITE_SWITCHOVER = 15
-"""Everything may go on at another site, and a group be stopped for a time."""
+"""The cluster can switch over to another site, and a group can be stopped for a limited time."""
 ASYNC_REPLICATION = 14
-"""Copies of replicated directories at another site get everything in rounds."""
+"""Replicas of directories at a remote site receive changes in asynchronous batches."""
 SITE_TAKEOVER = 13
-"""A site may take over, and the log of another one end."""
+"""A site can take over, which ends the log of the previous site."""
 FARM_STICKY_CHANGES = 12
-"""A farm that is stopped may share its clients in another way."""
+"""The ``farm.sticky`` setting of a stopped farm can change."""
 SITES = 11
-"""Members may stand at another site, and groups may come to a node by an operator's word alone."""
+"""Members can be at a remote site, and a group's node can be restricted to manual takeover."""
 FARMS = 10
-"""Groups may be of mode Farm, and need others; grants and keep-alives name buckets."""
+"""Groups can have the mode Farm and can depend on other groups. Grants and keep-alives carry buckets."""
 SCHEDULED_OPERATIONS = 8
-"""Operations may have a time: when they begin, or end."""
+"""Operations can have a start time or an end time."""
 PREFERENCES = 5
-"""Monitors may watch a copy of a database, and prefer a node."""
+"""Monitors can watch a database replica and can prefer a node."""
 GROUP_SIZE_LIMIT = 2
-"""The state machine bounds how many members a group has."""
+"""The state machine limits the number of members of a group."""
 DISK_FAILED = 2
-"""Keep-alives may say that the store of their node ended because of its disk."""
+"""Keep-alives can report that the node's store exited because of a disk failure."""
 GROUPS_IN_USE = 3
-"""Keep-alives may say which groups still run or are mounted on their node."""
+"""Keep-alives can report which groups still run or are mounted on the node."""
 PROBES = 3
-"""Guards ask stores whether they hear them (:mod:`hasys.lease.probing`)."""
+"""Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.probing`)."""
 
 
 def kind_level(kind: str) -> int:
-    """From which level on objects of this kind may be stored."""
+    """Return the level required to store objects of this kind."""
     return _KIND_LEVELS.get(kind, BASE_LEVEL)
 
 
 def operation_level(operation_type: str) -> int:
-    """From which level on operations of this type may be asked for."""
+    """Return the level required to request operations of this type."""
     return _OPERATION_LEVELS.get(operation_type, BASE_LEVEL)
 
 
 def common_level(levels: Iterable[int]) -> int:
-    """The level of members that have these, 0 being what an older one says; of nobody: that of this code."""
+    """Return the highest level that all of the members with these levels support.
+
+    Older members report 0, which counts as :data:`BASE_LEVEL`. Without members, return this version's level.
+    """
     return min((level or BASE_LEVEL for level in levels), default=LEVEL)
 
 
 def check_supported(required: int) -> None:
-    """Raises ``Refused`` where members understand more than this code: what it does not know comes after that in the
-    log, so it may go no further."""
+    """Raise ``Refused`` if the cluster requires a higher level than this version supports.
+
+    The member must stop at that point, because later log entries may use features that it does not know.
+    """
     if required > LEVEL:
         raise Refused(
             f"this version understands level {LEVEL}, the cluster needs {required}: "
@@ -87,7 +93,7 @@ def check_supported(required: int) -> None:
 
 
 def unsupported_message(feature: str, level: int) -> str:
-    """For people: why something is not accepted yet."""
+    """Return the message that tells a user that a feature is unavailable until the upgrade is complete."""
     return (
         f"{feature} needs every member to run a version that knows it (level {level}): "
         "finish the upgrade first, see 'hasys docs upgrade'"

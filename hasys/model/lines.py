@@ -1,4 +1,4 @@
-"""Text of others in logs and messages: one line, nothing that moves a cursor."""
+"""Log formatters, and escaping that keeps untrusted text on one line and free of terminal control characters."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from datetime import UTC, datetime
 
 
 def one_line(text: str) -> str:
-    """The text without anything that could move a cursor or begin another line: such characters are written out."""
+    """Return the text with line breaks, control characters and other unprintable characters escaped."""
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() else c.encode("unicode_escape", "replace").decode("ascii") for c in text)
 
 
 class OneLineFormatter(logging.Formatter):
-    """One line per record, whatever tracebacks and foreign texts contain."""
+    """A formatter that writes each record on one line, even if it contains a traceback or untrusted text."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """The record; line ends of tracebacks become " | "."""
+        """Format the record, joining the lines of a traceback with " | "."""
         record.message = one_line(record.getMessage())
         if self.usesTime():
             record.asctime = self.formatTime(record, self.datefmt)
@@ -36,21 +36,24 @@ _LOG_CONTEXT: ContextVar[tuple[str, int]] = ContextVar("_ABOUT", default=("", 0)
 
 
 def set_log_context(group: str, epoch: int = 0) -> None:
-    """What the records of this task, and of those that it starts from now on, are about; 0: no epoch is known."""
+    """Attach a group and an epoch to the log records of this task and of the tasks that it starts later.
+
+    An epoch of 0 means that the epoch is unknown.
+    """
     _LOG_CONTEXT.set((group, epoch))
 
 
 @dataclass(frozen=True, slots=True)
 class LogSource:
-    """Whose log it is. Empty: not said."""
+    """The process that writes a log. Empty fields are omitted from the output."""
 
     role: str = ""
-    """store | guard | agent | telemetry."""
+    """One of ``store``, ``guard``, ``agent`` and ``telemetry``."""
     node: str = ""
 
 
 class JsonFormatter(logging.Formatter):
-    """One JSON object per record: see :func:`format_json_line`."""
+    """A formatter that writes each record as one JSON object. See :func:`format_json_line`."""
 
     def __init__(self, source: LogSource = LogSource()) -> None:
         super().__init__()
@@ -64,8 +67,11 @@ class JsonFormatter(logging.Formatter):
 def format_json_line(
     timestamp: float, level: str, component: str, message: str, trace: str = "", source: LogSource = LogSource()
 ) -> str:
-    """``time`` (RFC 3339 UTC), ``level``, ``role``, ``node``, ``group``, ``epoch`` as far as they are known, ``component``,
-    ``message``, a fault's ``trace``. ``timestamp``: seconds of the wall clock. ASCII: no text of others moves a cursor."""
+    """Format a log entry as one line of JSON. ``timestamp`` is in seconds since 1970.
+
+    The keys are ``time`` (RFC 3339, UTC), ``level``, ``component`` and ``message``, plus ``role``, ``node``, ``group``,
+    ``epoch`` and ``trace`` if they are set. The output is ASCII, so untrusted text cannot control a terminal.
+    """
     time = datetime.fromtimestamp(timestamp, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
     group, epoch = _LOG_CONTEXT.get()
     context = {"role": source.role, "node": source.node, "group": group, "epoch": epoch}
@@ -75,8 +81,10 @@ def format_json_line(
 
 
 def log_to_stderr(log_format: str = "text", role: str = "", node: str = "") -> None:
-    """Send this process's log to standard error: time, level, part, text; as ``json`` one object per line.
-    ``HASYS_LOG`` names the least level."""
+    """Send this process's log to standard error, as text or, if ``log_format`` is ``json``, as JSON lines.
+
+    A text line has the time, level, component and message. The variable ``HASYS_LOG`` sets the minimum level.
+    """
     handler = logging.StreamHandler(sys.stderr)
     text_formatter = OneLineFormatter("%(asctime)s %(levelname)s %(name)s: %(message)s")
     handler.setFormatter(JsonFormatter(LogSource(role, node)) if log_format == "json" else text_formatter)

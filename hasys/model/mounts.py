@@ -1,4 +1,7 @@
-"""The kernel's table of mounts, as text and as values. Pure. Source: Linux Documentation/filesystems/proc.rst, 3.5."""
+"""Parse the kernel's mount table. This module performs no I/O.
+
+Source: Documentation/filesystems/proc.rst in Linux, section 3.5.
+"""
 
 from __future__ import annotations
 
@@ -7,36 +10,36 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 MOUNTINFO_PATH = "/proc/self/mountinfo"
-"""The table of the mount namespace that a process lives in."""
+"""The mount table of the calling process's mount namespace."""
 SHUTDOWN_OPTIONS = frozenset({"emergency_ro", "shutdown"})
-"""Words of a file system that the kernel stopped after an error, or that was shut down: it still says ``rw``."""
+"""The options that mark a file system as stopped after an error, or as shut down. It still shows ``rw``."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mount:
-    """One line of the table. Two are the same if they show the same file system at the same place."""
+    """One entry of the mount table. Two entries are equal if they show the same file system at the same mount point."""
 
     device: str
-    """``major:minor`` of the file system."""
+    """The ``major:minor`` device number of the file system."""
     point: str
     source: str
-    """What was mounted, as it was named: ``/dev/sdb1``, ``tmpfs``."""
+    """The mount source as it was given, such as ``/dev/sdb1`` or ``tmpfs``."""
     writable: bool
-    """Neither the mount nor the file system below it is read-only, and the kernel did not stop it."""
+    """Whether neither the mount nor its file system is read-only, and the kernel has not stopped the file system."""
     id: int = field(default=0, compare=False)
     parent: int = field(default=0, compare=False)
-    """``id`` of the mount that this one stands on."""
+    """The ``id`` of the parent mount."""
     type: str = field(default="", compare=False)
     root: str = field(default="/", compare=False)
-    """The folder of the file system that is seen at ``point``."""
+    """The directory of the file system that is visible at ``point``."""
     options: tuple[str, ...] = field(default=(), compare=False)
-    """Of the file system: the same for each of its mounts."""
+    """The superblock options, which are the same for every mount of the file system."""
     peer_groups: frozenset[str] = field(default=frozenset(), compare=False)
-    """What is mounted on others of these peer groups is seen here, too."""
+    """The peer groups from which mounts propagate to this one."""
 
 
 def parse_mountinfo(text: str) -> tuple[Mount, ...]:
-    """The mounts in the order in which they were made; lines of another form are left out."""
+    """Return the mounts in the order in which they were created. Skip malformed lines."""
     mounts = []
     for line in text.splitlines():
         mount_part, separator, super_block = line.partition(" - ")
@@ -61,20 +64,23 @@ def parse_mountinfo(text: str) -> tuple[Mount, ...]:
 
 
 def mount_at(mounts: Iterable[Mount], point: str) -> Mount | None:
-    """What is seen at a mount point: the last one mounted there."""
+    """Return the mount that is visible at a mount point, which is the last one mounted there."""
     return next((m for m in reversed(tuple(mounts)) if m.point == point), None)
 
 
 def mounts_under(mounts: Iterable[Mount], point: str) -> tuple[Mount, ...]:
-    """The mounts at and below a point, in the order in which they can be unmounted."""
+    """Return the mounts at and below a mount point, in an order in which they can be unmounted."""
     return tuple(m for m in reversed(tuple(mounts)) if f"{m.point}/".startswith(f"{point}/"))
 
 
 def is_mount_of(mount: Mount, device: str, device_number: str) -> bool:
-    """Does the mount show the file system of this device? ``device_number``: its ``major:minor``, empty when it is gone."""
+    """Return whether the mount shows the file system on ``device``.
+
+    ``device_number`` is the device's ``major:minor``, or empty if the device no longer exists.
+    """
     return mount.device == device_number if device_number else mount.source == device
 
 
 def _unescape(text: str) -> str:
-    """Spaces and the like are written in octal."""
+    """Decode the octal escapes that the kernel uses for spaces and similar characters."""
     return re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), text)

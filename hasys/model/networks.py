@@ -1,4 +1,4 @@
-"""What can be wrong with a node's network, in the words that agent, guard, leader and operators share."""
+"""The network faults of a node, as shared by the agent, the guard, the leader and status output."""
 
 from __future__ import annotations
 
@@ -7,53 +7,59 @@ from enum import IntEnum, StrEnum
 
 
 class FaultLevel(IntEnum):
-    """How bad it is: a node with a smaller fault serves better."""
+    """The severity of a network fault. A node with a lower level serves clients better.
+
+    The member names are part of the guard's protocol.
+    """
 
     UNSTEADY = 1
-    """It works now but was lost a moment ago: no reason to leave, and none to come."""
+    """The interface works but failed recently. Groups do not leave the node for this reason, and none move to it."""
     GATEWAY = 2
-    """Neighbours are reached, the gateway is not: clients beyond it are lost."""
+    """Neighbors are reachable but the gateway is not, so clients beyond the gateway are cut off."""
     SILENT = 3
-    """The link is up, and nobody on it answers."""
+    """The link is up, but no host on it responds."""
     LINK = 4
-    """No interface, set down, or no carrier."""
+    """The interface is missing, is down or has no carrier."""
 
 
 SEVERE_LEVEL = FaultLevel.SILENT
-"""From here on nobody is served."""
+"""The lowest level at which no client can be served."""
 
 
 def is_link_fault(interface: str, text: str) -> bool:
-    """Does the stored text of a trouble tell of :attr:`FaultLevel.LINK`?"""
+    """Return whether the stored text of an interface fault describes :attr:`FaultLevel.LINK`."""
     return text.startswith(f"interface {interface} ")
 
 
 class LostNetworks(StrEnum):
-    """For which loss a group leaves its node."""
+    """The policy for how many interfaces must fail before a group leaves its node."""
 
     ANY = "Any"
-    """One of the interfaces that its addresses use."""
+    """The group leaves if any interface that its addresses use fails."""
     ALL = "All"
-    """Every one of them."""
+    """The group leaves only if all of those interfaces fail."""
     NEVER = "Never"
 
 
 UDP_PORT_SUFFIX = "UDP port {port}"
 LARGE_PACKETS_SUFFIX = "with large packets"
-"""What does not arrive at an address that is reached otherwise; written behind it."""
+"""Suffixes for an otherwise reachable address that say which traffic does not arrive there."""
 LARGE_PACKETS_LOST = f"any address {LARGE_PACKETS_SUFFIX}"
-"""In the place of an address: what the leader has to say is often large."""
+"""Reported instead of an address if large packets reach none of them. The leader's messages are often large."""
 
 
 @dataclass(frozen=True, slots=True)
 class InterfaceFault:
-    """One interface that is not as it should be, as its node sees it."""
+    """A fault of one network interface, as seen by its node. The field names are part of the guard's protocol."""
 
     interface: str
     fault: FaultLevel
     text: str
-    """For people, with the interface's name and without running figures: it is stored."""
+    """A description for users that includes the interface name. It is stored, so it has no changing numbers."""
     unheard: tuple[str, ...] = ()
-    """SILENT: the members that were asked. Silence of a member that is off, or unplugged itself, proves nothing."""
+    """For ``SILENT``, the members that were probed.
+
+    The lack of a reply proves nothing if the member is off or is disconnected itself.
+    """
     gateway: bool = False
-    """SILENT: a gateway was asked too."""
+    """For ``SILENT``, whether a gateway was probed as well."""

@@ -1,4 +1,4 @@
-"""What operators ask for, as a decision looks at it."""
+"""Operations that operators request, in the form that placement decisions use."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from hasys.model.records import OperationRecord
 
 
 class OperationType(StrEnum):
-    """What an operator may ask for."""
+    """The types of operation. The values match the protobuf enum."""
 
     SWITCHOVER = "Switchover"
     FAILOVER = "Failover"
@@ -27,12 +27,12 @@ class OperationType(StrEnum):
     RESTART = "Restart"
     CANCEL = "Cancel"
     FENCE = "Fence"
-    """Asked for by the leader, not by an operator."""
+    """Requested by the leader, not by an operator."""
 
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """An operator's command that has not ended yet."""
+    """An operation that has not finished yet."""
 
     name: str
     type: OperationType
@@ -42,33 +42,33 @@ class Operation:
     reason: str = ""
     role: str = ""
     accept_loss: bool = False
-    """FAILOVER: also to a copy of a database that may lack confirmed commits."""
+    """For ``FAILOVER``, whether the target may be a database replica that lacks acknowledged commits."""
     accept_inconsistent: bool = False
-    """FAILOVER: also to a copy of directories whose files are old and new ones mixed."""
+    """For ``FAILOVER``, whether the target may be an inconsistent directory replica, with both old and new files."""
     actor: str = "admin"
     record: OperationRecord = field(default_factory=OperationRecord)
     since: float | None = None
-    """When this leader first saw it: its deadline counts from here."""
+    """The time at which this leader first saw the operation. The deadline counts from this time."""
     command: str = ""
-    """RUN, RESTART_PROCESS: what is done, in one line."""
+    """For ``RUN`` and ``RESTART_PROCESS``, a one-line description of what is executed."""
     timeout: float = 0.0
-    """RUN, FENCE: seconds that it may take."""
+    """For ``RUN`` and ``FENCE``, the time limit in seconds."""
     executor: str = ""
-    """FENCE: the node whose agent does it."""
+    """For ``FENCE``, the node whose agent performs the fencing."""
     outcome: str = ""
-    """RUN, RESTART_PROCESS, FENCE: how it ended, as its node reported; empty until then."""
+    """For ``RUN``, ``RESTART_PROCESS`` and ``FENCE``, the result that the node reported. Empty until it does."""
     succeeded: bool = False
     at: int = 0
-    """When it is to begin, by the wall, in seconds since 1970; 0: at once."""
+    """The scheduled start, in seconds since 1970. 0 means immediately."""
     until: int = 0
-    """PAUSE: when that ends by itself, the same way."""
+    """For ``PAUSE``, the time at which the pause expires, in seconds since 1970."""
     cancels: str = ""
-    """CANCEL: the operation that is not to begin."""
+    """For ``CANCEL``, the scheduled operation to cancel."""
     denied: str = ""
-    """Why who asked for it may not do so any more; empty: he may."""
+    """Why the requester is no longer authorized for this operation. Empty if they still are."""
 
     @property
     def cause(self) -> str:
-        """For history: who asked for what, and why."""
+        """A description for the event history of who requested the operation and why."""
         suffix = f": {self.reason}" if self.reason else ""
         return f"{self.type.value.lower()} by {self.actor}{suffix}"

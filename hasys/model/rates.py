@@ -1,4 +1,4 @@
-"""Bytes in a second, as people write them: ``200MB/s``."""
+"""Parse and format data rates and sizes, such as ``200MB/s``."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ import re
 _RATE = re.compile(r"(\d{1,6}(?:\.\d{1,3})?) ?([kMG]?)(i?)B/s", re.ASCII)
 _EXPONENTS = {"": 0, "k": 1, "M": 2, "G": 3}
 MIN_RATE = 1000
-"""A slower copy would never have caught up."""
+"""The lowest accepted rate, in bytes per second. A slower replica would never catch up."""
 
 
 def parse_rate(text: str) -> int:
-    """Bytes in a second; 0: that is no rate, or hardly any."""
+    """Return the rate in bytes per second, or 0 if the text is malformed or the rate is below :data:`MIN_RATE`."""
     match = _RATE.fullmatch(text)
     if match is None:
         return 0
@@ -21,7 +21,7 @@ def parse_rate(text: str) -> int:
 
 
 def format_bytes(count: float) -> str:
-    """``1.4 GB``; a rate gets its ``/s`` from the caller."""
+    """Format a size such as ``1.4 GB``. For a rate, the caller appends ``/s``."""
     for unit in ("B", "kB", "MB"):
         if count < 999.5:
             return f"{count:.3g} {unit}" if unit != "B" else f"{count:.0f} B"

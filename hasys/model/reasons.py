@@ -1,6 +1,6 @@
-"""Which line of what a program printed says why it failed. Pure.
+"""Find the line of a program's output that explains why the program failed.
 
-Often it is not the last one: nginx ends with "still could not bind()", pg_ctl with "Examine the log output."
+That is often not the last line: nginx ends with "still could not bind()", and pg_ctl with "Examine the log output."
 """
 
 from __future__ import annotations
@@ -10,10 +10,10 @@ import os
 import re
 
 TAIL_LINES = 6
-"""So many lines from the end are considered."""
+"""The number of trailing lines to consider."""
 MAX_LINE_CHARS = 200
 _OS_ERROR = re.compile("|".join(sorted({re.escape(os.strerror(number)) for number in errno.errorcode})))
-"""What the kernel said: ``No space left on device``."""
+"""Matches the messages of system errors, such as ``No space left on device``."""
 _ERROR_KEYWORDS = re.compile(
     r"error|fatal|emerg|panic|fail|cannot|can't|could not|unable|denied|refused|invalid|not found|unexpected",
     re.IGNORECASE,
@@ -21,7 +21,7 @@ _ERROR_KEYWORDS = re.compile(
 
 
 def best_error_line(output: str) -> str:
-    """The line of the last few that says most, the later one of equals; "" when nothing was printed."""
+    """Return the most informative of the last few lines, or "" if there is no output. Later lines win ties."""
     lines = [line for line in (item.strip() for item in output.splitlines()) if line][-TAIL_LINES:]
     best = max(enumerate(lines), key=lambda item: (_score(item[1]), item[0]), default=(0, ""))
     return best[1][:MAX_LINE_CHARS]

@@ -1,6 +1,9 @@
-"""What a decision changes: records that the store keeps, so that the next leader decides from the same.
+"""The records that placement decisions change.
 
-Changing one is ``replace(record, ...)``; ``hasys/store/records.py`` says how each is stored.
+The store persists them, so that a new leader starts from the same state.
+
+Records are immutable; use ``dataclasses.replace`` to change one. ``hasys/store/records.py`` maps them to protobuf
+messages by field name, so the field names must not change.
 """
 
 from __future__ import annotations
@@ -18,13 +21,15 @@ RECOVERY_JUMP = 1_000_000_000
 
 
 def boot_hash(boot_id: str) -> int:
-    """A short number for the start of the machine, from the boot id of its guard: the same when only the guard was
-    started anew, and all goes on. 0: none is known."""
+    """Return a number that identifies a boot of the machine, given the boot ID of its guard.
+
+    The number stays the same if only the guard restarts and everything else keeps running. It is 0 for an empty ID.
+    """
     return crc32(boot_id.partition(".")[0].encode()) or 1 if boot_id else 0
 
 
 class NodeState(StrEnum):
-    """The contract's node states."""
+    """The states of a node, as they appear in the API."""
 
     READY = "Ready"
     NOT_READY = "NotReady"
@@ -33,7 +38,7 @@ class NodeState(StrEnum):
 
 
 class Phase(StrEnum):
-    """The contract's group phases."""
+    """The phases of a group, as they appear in the API."""
 
     STOPPED = "Stopped"
     STARTING = "Starting"
@@ -47,26 +52,26 @@ class Phase(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Reboot:
-    """A group that asks for it has failed over from this node."""
+    """A pending reboot of a node, recorded when a group with ``rebootFailedNode`` fails over from it."""
 
     boot_id: str
-    """With another one the node has been started again."""
+    """The node's boot ID at the time. A different ID means that the node has rebooted."""
     group: str
     epoch: int
-    """Of the group there: its release must be confirmed first."""
+    """The group's epoch on the node. The node must confirm the release of this epoch before it reboots."""
     cause: str
     due: bool = False
-    """Its agent runs the reboot command."""
+    """Whether the node's agent should now run the reboot command."""
 
 
 Holder = tuple[str, int]
-"""A node and the epoch at which it had a group."""
+"""A node and the epoch at which it held a group."""
 NO_HOLDER: Holder = ("", 0)
 
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """Who should run a group. Never authority to act: that is the grant."""
+    """The node that should run a group. An assignment never authorizes a node to act; only a grant does."""
 
     node: str = ""
     epoch: int = 0
@@ -78,25 +83,28 @@ class Assignment:
     attempt: int = 0
     retry_step: str = ""
     last_node: str = ""
-    """Nobody has it: the node that had it last."""
+    """While the group is unassigned, the node that last had it."""
     earlier: tuple[Holder, ...] = ()
-    """Before the previous holder, newest first, each node once: not proven to be out either. None without a previous
-    one, which is all that the state machine and older versions look at."""
+    """The holders before the previous one that may not have released the group either, newest first, each node once.
+
+    Empty if there is no previous holder, because the state machine and older versions look only at that holder.
+    """
     carried: int = 0
-    """The node's own earlier epoch, which it never left: what runs there goes on. 0: it starts anew."""
+    """An earlier epoch that the same node never released, so that its resources keep running. 0 for a fresh start."""
     stopped: bool = False
-    """An operator stopped it, as ``cause`` says: nobody has it until somebody starts it."""
+    """Whether an operator stopped the group, as ``cause`` describes. It stays unassigned until it is started again."""
 
     @property
     def previous_holders(self) -> tuple[Holder, ...]:
-        """All who had it before, newest first, and are not proven to be out."""
+        """All earlier holders that may not have released the group, newest first."""
         return ((self.previous_node, self.previous_epoch), *self.earlier) if self.previous_node else ()
 
     def move_to(self, node: str, cause: str, *, operation: str = "", revoke: bool) -> Assignment:
-        """The next epoch, on ``node`` (empty: nobody); the present holder becomes the previous one.
+        """Return the assignment of the next epoch to ``node``, or to no node if ``node`` is empty.
 
-        With ``revoke`` the previous holder gets no more grants for it; without, it may stop in order first. Who had it
-        earlier and is not proven to be out stays recorded, as long as it is another node.
+        The current holder becomes the previous holder. With ``revoke`` it receives no more grants for the group;
+        otherwise it may stop gracefully first. Earlier holders that may not have released the group stay recorded,
+        unless they are the new or the current node.
         """
         assert node != self.node or revoke, "a move to the same node has nobody to wait for"
         holders = [(n, epoch) for n, epoch in self.previous_holders if n not in (node, self.node)]
@@ -117,22 +125,29 @@ class Assignment:
 
     @property
     def latest_node(self) -> str:
-        """The node that has the group, or had it last; empty: it never ran."""
+        """The node that has the group or last had it. Empty if the group has never run."""
         return self.node or self.last_node
 
     def adopt_override(self, node: str, override_epoch: int, cause: str) -> Assignment:
-        """The node that holds the group by an operator's oath keeps it, at an epoch above the oath's."""
+        """Return an assignment to the node that holds the group under a quorum override, at a higher epoch."""
         moved = self.move_to(node, cause, revoke=True)
         return replace(moved, epoch=max(moved.epoch, override_epoch + 1))
 
     def turn_back(self, cause: str) -> Assignment:
-        """The previous holder, which could not let go, goes on: nobody else had it since."""
+        """Return an assignment back to the previous holder, which could not release the group.
+
+        No other node has held the group in the meantime, so its resources keep running.
+        """
         moved = self.move_to(self.previous_node, cause, revoke=True)
         return replace(moved, carried=self.previous_epoch)
 
     def drop_released(self, may_hold: Set[str]) -> Assignment:
-        """Without those who had it before and are proven to be out: all but ``may_hold``. When the previous holder
-        goes, the newest that is left takes its place, and has nothing to stop in order any more."""
+        """Return the assignment without the earlier holders that have released the group, keeping those in
+        ``may_hold``.
+
+        If the previous holder is dropped, the newest remaining holder takes its place. That holder is revoked, because
+        it has nothing left to stop gracefully.
+        """
         previous, *earlier = [(n, e) for n, e in self.previous_holders if n != self.node and n in may_hold] or [
             NO_HOLDER
         ]
@@ -146,17 +161,17 @@ class Assignment:
         )
 
     def revoke_previous(self) -> Assignment:
-        """The previous holder gets no more grants."""
+        """Return an assignment under which the previous holder receives no more grants."""
         return replace(self, revoked=True)
 
     def retry(self, cause: str, *, step: str = "", operation: str = "") -> Assignment:
-        """The same node tries again what failed, at the same epoch."""
+        """Return an assignment with which the same node retries what failed, at the same epoch."""
         return replace(self, attempt=self.attempt + 1, retry_step=step, cause=cause, operation=operation)
 
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """Why a group could not run on a node, and how often in a row."""
+    """The reason why a group could not run on a node, and the number of consecutive failures."""
 
     epoch: int
     message: str
@@ -165,78 +180,95 @@ class Failure:
 
 @dataclass(frozen=True, slots=True)
 class NodeRecord:
-    """What is recorded of a node."""
+    """The stored state of a node."""
 
     state: NodeState | None = None
-    """None: none was recorded yet."""
+    """None if no state has been recorded yet."""
     message: str = ""
-    """Why it is in that state."""
+    """The reason for the state."""
     drained: bool = False
-    """An operator drained it."""
+    """Whether an operator drained the node."""
     shutdown_boot_id: str = ""
-    """Not empty: this boot of the node left in order and gets nothing."""
+    """The ID of the boot that shut down gracefully, or empty. No group is assigned to that boot."""
     fence_confirmed: bool = False
-    """An operator or a fence agent confirmed that it is off."""
+    """Whether an operator or a fence agent confirmed that the node is off."""
     fence_boot_id: str = ""
-    """The boot that was ended so."""
+    """The ID of the boot that was fenced."""
     cut: tuple[str, ...] = ()
-    """Addresses of its store that the leader's store does not reach, while it reaches another."""
+    """The addresses of the node's store that the leader's store cannot reach while it can reach another one."""
     networks: Mapping[str, str] = field(default_factory=dict)
-    """Interface -> what is wrong with it."""
+    """A description of the fault of each faulty interface."""
     watchdog: float = 0.0
-    """Seconds of its armed watchdog, which a leader goes by when the guard is silent; 0: none."""
+    """The timeout of the node's armed watchdog in seconds, or 0. The leader relies on it when the guard is
+    unreachable.
+    """
     stays_up: bool = False
-    """Nothing ends it when it can neither hear a leader nor let go of a disk: its silence frees none."""
+    """Whether the node keeps running when it can neither reach a leader nor release a disk.
+
+    The leader then cannot assume that the disks of the unreachable node are free.
+    """
     reboot: Reboot | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class FencingRecord:
-    """How far the fence of a node from outside is."""
+    """The progress of fencing a node through a fence agent."""
 
     operation: str = ""
-    """Under way."""
+    """The fence operation in progress, if any."""
     failed: str = ""
-    """Why the last attempt failed: an operator is needed."""
+    """Why the last attempt failed. If this is set, an operator must act."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupRecord:
-    """What is recorded of a group."""
+    """The stored state of a group."""
 
     assignment: Assignment = Assignment()
     phase: Phase = Phase.STOPPED
     reason: str = ""
     paused: bool = False
     paused_until: int = 0
-    """When the pause ends by itself, by the wall, in seconds since 1970; 0: it does not."""
+    """The time at which the pause expires, in seconds since 1970. 0 if it does not expire."""
     starts_at: int = 0
-    """When a stopped one starts by itself, by the wall, in seconds since 1970; 0: it does not."""
+    """The time at which a stopped group starts automatically, in seconds since 1970. 0 if it does not."""
     failures: Mapping[str, Failure] = field(default_factory=dict)
-    """Node -> why the group could not run there."""
+    """Why the group could not run, by node."""
     failovers: tuple[int, ...] = ()
-    """Epochs of the failovers that count for the group's limit."""
+    """The epochs of the failovers that count toward the group's failover limit."""
     alone: str = ""
-    """Why the loss of its node would not be survived, as the alert told; empty: it would, or nothing was told."""
+    """Why the group would not survive the loss of its node, as the last alert stated.
+
+    Empty if the group is redundant or no alert was raised.
+    """
     copies: Mapping[str, ReplicaRecord] = field(default_factory=dict)
-    """Resource -> which copies of its data may take over."""
+    """The record of which replicas may take over, by resource name."""
     directories: CopySet = field(default_factory=CopySet)
-    """Which copies of its replicated directories have everything."""
+    """The in-sync set of the group's replicated directories."""
     seed: int = 0
-    """Of a farm: of the hash that gives each client a bucket."""
+    """For a farm, the seed of the hash that maps clients to buckets."""
     shares: Mapping[str, int] = field(default_factory=dict)
-    """Of a farm: node -> the buckets that it should serve (:mod:`hasys.model.buckets`)."""
+    """For a farm, the buckets that each node should serve (:mod:`hasys.model.buckets`)."""
     waits: str = ""
-    """Groups that it needs and that do not run: its node begins nothing of it before them. What runs goes on."""
+    """The groups that this group depends on and that are not running.
+
+    The node starts no resource of this group until they run. Resources that already run are not stopped.
+    """
     stuck: bool = False
-    """One of them waits for an operator, or for a retry: the group stays where it runs, for it could not elsewhere."""
+    """Whether one of those groups waits for an operator or a retry.
+
+    The group then stays on its node, because it could not start on another one.
+    """
     destination: str = ""
-    """The node to which a planned move is about to go (:mod:`hasys.placement.destinations`); empty: none."""
+    """The target node of an upcoming planned move (:mod:`hasys.placement.destinations`), or empty."""
     destination_until: int = 0
-    """When the destination expires, in seconds since 1970."""
+    """The time at which the destination expires, in seconds since 1970."""
 
     def outdated_reason(self, node: str, ignored: Collection[str] = ()) -> str:
-        """Why the data on this node may lack something that was confirmed; empty: they have everything."""
+        """Return why the data on ``node`` may lack acknowledged writes, or "" if it is complete.
+
+        Skip the resources named in ``ignored``.
+        """
         records = ((name, record) for name, record in self.copies.items() if name not in ignored)
         return "; ".join(
             f"{name}: {_describe_in_sync(record)}" for name, record in records if not record.can_serve(node)
@@ -249,7 +281,7 @@ def _describe_in_sync(record: ReplicaRecord) -> str:
 
 
 class OperationState(StrEnum):
-    """The contract's states of an operation."""
+    """The states of an operation, as they appear in the API."""
 
     PENDING = "Pending"
     RUNNING = "Running"
@@ -259,19 +291,19 @@ class OperationState(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class OperationRecord:
-    """How far an operation is."""
+    """The stored progress of an operation."""
 
     state: OperationState = OperationState.PENDING
     epoch: int = 0
-    """The epoch it made, once begun."""
+    """The epoch that the operation created, once it has started."""
     message: str = ""
-    """How it ended."""
+    """The outcome of the operation."""
     duration: float = 0.0
-    """Seconds that it took until its end."""
+    """The total duration in seconds."""
 
     @property
     def is_running(self) -> bool:
-        """Begun; False: pending."""
+        """Whether the operation is in progress, as opposed to pending or finished."""
         return self.state is OperationState.RUNNING
 
 

@@ -1,4 +1,4 @@
-"""What node.yaml asks of ``hasys telemetry``, and what is wrong with it. Pure."""
+"""Parse and validate the ``telemetry`` section of node.yaml, which configures ``hasys telemetry``."""
 
 from __future__ import annotations
 
@@ -9,29 +9,29 @@ from typing import Any
 from urllib.parse import urlsplit
 
 PROMETHEUS_PORT = 7414
-"""Of the page for Prometheus."""
+"""The default port of the Prometheus endpoint."""
 MIN_PUSH_SECONDS, MAX_PUSH_SECONDS = 1.0, 3600.0
-"""Seconds between two pushes."""
+"""The bounds of the interval between two pushes."""
 
 
 @dataclass(frozen=True, slots=True)
 class TelemetryConfig:
-    """At least one of the page and the endpoint is set."""
+    """The telemetry settings of a node. The Prometheus endpoint, the OTLP endpoint or both are set."""
 
     address: str = ""
     port: int = 0
-    """Of the page for Prometheus; 0: there is none."""
+    """The port of the Prometheus endpoint, or 0 if it is disabled."""
     endpoint: str = ""
-    """URL of the OTLP (gRPC) collector; empty: nothing is pushed."""
+    """The URL of the OTLP (gRPC) collector. If it is empty, nothing is pushed."""
     interval: float = 15.0
-    """Seconds between two pushes of metrics."""
+    """The interval between two pushes of metrics, in seconds."""
     metrics: bool = True
     traces: bool = True
-    """What is pushed."""
+    """Whether metrics and traces are pushed."""
 
 
 RaiseInvalid = Callable[[str, str], Any]
-"""Field and why; raises."""
+"""A function that takes a field name and a reason, and raises an error."""
 
 
 def parse_telemetry(
@@ -40,7 +40,10 @@ def parse_telemetry(
     parse_interval: Callable[[Mapping[str, Any]], float],
     default_address: str,
 ) -> TelemetryConfig:
-    """The checked content of ``telemetry``. ``parse_interval`` reads ``otlp.interval``; ``default_address``: the node's first address."""
+    """Validate and return the ``telemetry`` section.
+
+    ``parse_interval`` reads ``otlp.interval``. ``default_address`` is the node's first address.
+    """
     sections = {}
     for name in ("prometheus", "otlp"):
         value = raw.get(name)
@@ -62,7 +65,7 @@ def parse_telemetry(
 
 
 def parse_listener(field: str, raw: Mapping[str, Any], refuse: RaiseInvalid, address: str, port: int) -> dict[str, Any]:
-    """``address`` and ``port`` of a page, with these defaults."""
+    """Return the ``address`` and ``port`` of an HTTP listener, using the given values as defaults."""
     _check_known_fields(field, raw, ("address", "port"), refuse)
     address, port = raw.get("address", address), raw.get("port", port)
     try:

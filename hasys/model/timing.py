@@ -1,8 +1,10 @@
-"""The one timing model: every duration that safety or liveness depends on, and the inequalities between them.
+"""The timing model: every duration that safety or liveness depends on, and the inequalities between them.
 
-All durations are seconds of a monotonic clock. No two nodes share a clock; each clock's rate is assumed to be within
-``RHO`` of true time. Sources: design "One timing model"; Gray and Cheriton, "Leases" (SOSP 1989), for counting a lease
-from before its request was sent.
+All durations are in seconds on a monotonic clock. Nodes do not share a clock, and each clock's rate is assumed to be
+within ``RHO`` of true time.
+
+Sources: "One timing model" in the design; Gray and Cheriton, "Leases" (SOSP 1989), for counting a lease from before its
+request was sent.
 """
 
 from __future__ import annotations
@@ -11,42 +13,53 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 
 RHO = 0.01
-"""Largest assumed rate error of a monotonic clock (1 %)."""
+"""The largest assumed rate error of a monotonic clock (1%)."""
 
 
 class InvalidTiming(ValueError):
-    """The timings contradict each other; the message carries both numbers and says which to change."""
+    """The timing values contradict each other. The message gives both values and says which to change."""
 
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """Durations in seconds. ``check`` must pass before anything uses them."""
+    """The timing values of a cluster, in seconds. :meth:`check` must pass before they are used.
+
+    The field names determine the keys in manifests and node.yaml, and match the protobuf fields.
+    """
 
     ttl: float
-    """Life of a grant, from the send time of the heartbeat round that proves the leader's majority."""
+    """The lifetime of a grant, counted from the send time of the heartbeat round that proves the leader's majority."""
     heartbeat: float
-    """The leader's period between heartbeat rounds."""
+    """The interval between the leader's heartbeat rounds."""
     keepalive: float
-    """A guard's period between keep-alive datagrams; half of it (:attr:`retry`) while an answer is missing."""
+    """The interval between a guard's keep-alives.
+
+    While a response is missing, the guard uses half of it (:attr:`retry`).
+    """
     leader_fallback: float
-    """A leader without a majority's answers for this long steps down; a node that confirms no grant for this long gets
-    no more. Must stay below ``election_min``; above two keep-alive periods, for what a keep-alive confirms is one
-    period old, and two when the next one comes."""
+    """The time after which a leader without responses from a majority steps down.
+
+    A node that confirms no grant for this long receives no more grants. The value must be below ``election_min``. It
+    must also exceed two keep-alive intervals, because a keep-alive confirms a grant that is one interval old, and that
+    grant is two intervals old when the next keep-alive arrives.
+    """
     election_min: float
-    """A follower that hears no leader for this long may ask for votes (the first timeout slot)."""
+    """The time without contact to a leader after which a follower may request votes (the first timeout slot)."""
     election_max: float
-    """The last timeout slot: every voter has asked for votes by then."""
+    """The last timeout slot. Every voter has requested votes by then."""
     rtt: float
-    """Largest round trip between members that the bound accounts for."""
+    """The longest round trip between members that the failover bound allows for."""
     fsync: float
-    """Longest fsync that the bound accounts for."""
+    """The longest fsync that the failover bound allows for."""
     fence_budget: float
-    """Left of a lease when the guard must begin to give up, so that fencing ends before the lease."""
+    """The remaining lease time at which the guard must start to fence, so that fencing finishes before the lease
+    expires.
+    """
     agent_grace: float = 10.0
-    """How long the guard keeps the lease without an agent before it fences."""
+    """How long the guard keeps a lease without an agent before it fences."""
 
     def check(self) -> Timing:
-        """Return self, or raise :class:`InvalidTiming` naming the first inequality that does not hold."""
+        """Return ``self``, or raise :class:`InvalidTiming` for the first inequality that does not hold."""
         for f in fields(self):
             if not getattr(self, f.name) > 0:
                 raise InvalidTiming(f"timing.{f.name} is {format_seconds(getattr(self, f.name))}: must be more than 0")
@@ -62,17 +75,20 @@ class Timing:
         return self
 
     def check_new(self) -> Timing:
-        """:meth:`check`, and what is asked of timings when they are chosen. What a version that asked less has stored
-        goes on, and costs a keep-alive period now and then."""
+        """Run :meth:`check` and the additional check that applies to newly chosen values.
+
+        Values that a less strict version stored remain valid. They occasionally cost one keep-alive interval.
+        """
         self.check()
         _check_below("2 x keepalive", 2 * self.keepalive, "leader_fallback", self.leader_fallback)
         return self
 
     def relaxed_for(self, ttl_max: float) -> Timing:
-        """By which guards are judged while some may still keep the periods of a longer TTL of up to ``ttl_max``.
+        """Return the timing by which to judge guards that may still use the intervals of a TTL of up to ``ttl_max``.
 
-        A guard learns of other periods by the answer to its next keep-alive; nobody may take it for lost before. What
-        they were a new leader does not know; the inequalities of :meth:`check` bound them: 1.5 x keepalive < ttl.
+        A guard learns new intervals from the response to its next keep-alive, and must not be considered lost before
+        then. A new leader does not know the old intervals, but the inequalities of :meth:`check` bound them: 1.5 x
+        keepalive < ttl.
         """
         if ttl_max <= self.ttl:
             return self
@@ -86,44 +102,51 @@ class Timing:
 
     @property
     def leader_change(self) -> float:
-        """Longest time from the last grant of a leader that dies to the first grant of the next one."""
+        """The longest time from the last grant of a failed leader to the first grant of its successor."""
         return self.heartbeat + self.keepalive + self.election_max + 2 * (self.rtt + self.fsync) + self.retry
 
     @property
     def retry(self) -> float:
-        """After this long without an answer, or while a group waits to be granted, a guard asks again."""
+        """The interval at which a guard repeats a keep-alive while a response is missing or a group waits for a
+        grant.
+        """
         return self.keepalive / 2
 
     @property
     def grant_expiry(self) -> float:
-        """After this long on another clock, a grant of ``ttl`` has ended on its holder's."""
+        """The time on another node's clock after which a grant of ``ttl`` has expired on the holder's clock."""
         return with_drift(self.ttl)
 
     @property
     def suspicion_timeout(self) -> float:
-        """Silence of a guard after which its groups are assigned elsewhere: late enough to forgive a hiccup, early
-        enough that the commit is done when the grant ends."""
+        """The time without contact to a guard after which its groups are reassigned.
+
+        It is long enough to tolerate a brief interruption, and short enough that the new assignment is committed by the
+        time the grant expires.
+        """
         return self.ttl - 2 * (self.rtt + self.fsync) - self.heartbeat
 
     @property
     def failover_bound(self) -> float:
-        """L1: longest time from the loss of an Active to its address being served elsewhere (addresses only).
+        """The longest time from the loss of an Active node until another node serves its address (bound L1).
 
-        The grant ends (counted on the new side), then at most an election that began late, one push, one retry.
+        The bound covers addresses only. It consists of the expiry of the grant, counted on the new node's side, or an
+        election that started late, followed by one push and one retry.
         """
         return max(self.grant_expiry, self.leader_change) + self.retry + 2 * (self.rtt + self.fsync)
 
 
 def with_drift(ttl: float) -> float:
-    """Time that must pass on one clock until a duration ``ttl`` has passed on any other: ttl (1 + rho) / (1 - rho).
+    """Return the time that must pass on one clock to be sure that ``ttl`` has passed on any other clock.
 
-    TTL (1 + 2 rho) is 0.02 % too short when both clocks are at their limits: docs/decisions/0002.
+    The result is ttl (1 + rho) / (1 - rho). The approximation ttl (1 + 2 rho) is 0.02% too short when both clocks are
+    at their limits; see docs/decisions/0002.
     """
     return ttl * (1 + RHO) / (1 - RHO)
 
 
 def format_seconds(seconds: float) -> str:
-    """A duration in manifest spelling: ``500ms``, ``1.5s``, ``10m``, ``1h``."""
+    """Format a duration as in a manifest, such as ``500ms``, ``1.5s``, ``10m`` or ``1h``."""
     for size, unit in ((3600, "h"), (60, "m")):
         if seconds >= size and seconds % size == 0:
             return f"{seconds / size:.0f}{unit}"
@@ -145,26 +168,32 @@ PROFILES: dict[str, Timing] = {
     "fast": Timing(0.5, 0.04, 0.06, 0.13, 0.15, 0.24, 0.005, 0.01, 0.05),
     "wan": Timing(5.0, 0.4, 0.6, 1.4, 1.6, 2.6, 0.3, 0.1, 0.25),
 }
-"""Named settings; ``default`` unless chosen at init. Each passes :meth:`Timing.check_new`. Whoever chooses one stores its
-figures: a later version may mean others by the name."""
+"""The named timing profiles. A cluster uses ``default`` unless another one is chosen at init.
+
+Each profile passes :meth:`Timing.check_new`. Choosing a profile stores its values, because a later version may define
+the name differently.
+"""
 
 LEGACY_PROFILES: dict[str, Timing] = {
     **PROFILES,
     "default": Timing(1.0, 0.115, 0.15, 0.35, 0.37, 0.49, 0.01, 0.02, 0.1),
 }
-"""What the name of a profile means where it stands alone: in an object or a node.yaml of a version that wrote no
-figures. Members of two versions must read the same there, so this never changes, whatever becomes of ``PROFILES``."""
+"""The meaning of a profile name in an object or node.yaml from a version that did not store the values.
+
+Members of different versions must interpret such a name identically, so these values never change, even if ``PROFILES``
+does.
+"""
 
 
 def timing_settings(timing: Timing) -> dict[str, tuple[str, float]]:
-    """The spelling of each figure in manifests and node.yaml -> its name here, and its value."""
+    """Map each timing key of manifests and node.yaml to the corresponding field name and value."""
     names = [field.name for field in fields(timing)]
     keys = [first + "".join(word.capitalize() for word in rest) for first, *rest in (n.split("_") for n in names)]
     return {key: (name, getattr(timing, name)) for key, name in zip(keys, names, strict=True)}
 
 
 def resolve_profile(name: str, overrides: Mapping[str, float], profiles: Mapping[str, Timing] = PROFILES) -> Timing:
-    """The checked timing of a profile with own figures laid over. Raises :class:`InvalidTiming`."""
+    """Return the named profile with ``overrides`` applied. Raise :class:`InvalidTiming` if the result is invalid."""
     try:
         base = profiles[name]
     except KeyError:

@@ -1,7 +1,7 @@
-"""What a placement decision looks at: one frozen picture of the cluster, without clocks, sockets or protobuf.
+"""The input of a placement decision: an immutable snapshot of the cluster, without clocks, sockets or protobuf.
 
-The store's controllers build it from the replicated objects and the leader's lease facts; scenarios build it from text.
-All times are seconds of the leader's monotonic clock; ``None`` means "never under this leader".
+The store's controllers build the view from the replicated objects and the leader's lease state. Test scenarios build it
+from text. All times are in seconds on the leader's monotonic clock, and ``None`` means "never under this leader".
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from hasys.model.timing import Timing
 
 
 class Role(StrEnum):
-    """What a member is for."""
+    """The role of a member."""
 
     VOTER = "Voter"
     WITNESS = "Witness"
@@ -28,11 +28,11 @@ class Role(StrEnum):
 
 
 MOVE_BLOCKED_MARKER = "a move would fail: "
-"""In the message of a disk that runs: what follows keeps it where it is."""
+"""In the status message of a running disk resource, this marker precedes the reason why the disk cannot move."""
 
 
 class ResourceState(StrEnum):
-    """The contract's resource states."""
+    """The states of a resource, as they appear in the API."""
 
     STOPPED = "Stopped"
     STARTING = "Starting"
@@ -44,74 +44,91 @@ class ResourceState(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Fencing:
-    """How a node is switched off from outside."""
+    """The configuration for powering off a node through a fence agent."""
 
     agent: str
     delay: float = 5.0
-    """Seconds that the node must have been lost."""
+    """The number of seconds that the node must have been lost before it is fenced."""
     nodes: tuple[str, ...] = ()
-    """Who may do it; empty: every other node."""
+    """The nodes that may run the fence agent. If this is empty, any other node may."""
     record: FencingRecord = field(default_factory=FencingRecord)
 
 
 @dataclass(frozen=True, slots=True)
 class NodeObservation:
-    """What this leader knows of a node: mostly by the last words of its guard."""
+    """What this leader has observed about a node, mostly from the latest keep-alive of its guard."""
 
     heard: float | None = None
-    """When its last authentic keep-alive came."""
+    """The time at which the last authenticated keep-alive arrived."""
     confirmed: float | None = None
-    """When it last proved that it hears us: a keep-alive that names a recent grant. Heard without this: deaf."""
+    """The time of the last keep-alive that named a recent grant, which proves that the node receives from the leader.
+
+    A node with a recent ``heard`` but no recent ``confirmed`` can send but not receive.
+    """
     armed: bool = False
-    """Its guard can fence (gate installed, cgroups usable)."""
+    """Whether the guard can fence, which requires an installed address filter and usable cgroups."""
     agent_alive: bool = False
     message: str = ""
-    """What its guard says: why it is not armed, or why it last fenced."""
+    """The guard's explanation of why it is not armed, or of why it last fenced."""
     boot_id: str = ""
-    """Of the guard that is heard now."""
+    """The boot ID of the guard that is currently reachable."""
     last_boot: str = ""
-    """Of the guard that was heard last, perhaps before this leader led: a machine that is off ran this one."""
+    """The boot ID of the guard that was last seen, possibly by an earlier leader.
+
+    A node that is off last ran this boot.
+    """
     released: Mapping[str, int] = field(default_factory=dict)
-    """Group -> epoch up to which this guard will never act again."""
+    """For each group, the epoch up to which this guard will never act again."""
     in_use: frozenset[str] = frozenset()
-    """Groups of which its guard said last that something runs or is mounted there."""
+    """The groups that still had a process or a mount on the node, according to the guard's last report."""
     serving: frozenset[str] = frozenset()
-    """Seats of farms whose application serves clients there, by its guard's word."""
+    """The farm instances whose application serves clients on the node, according to the guard."""
     connected_to: frozenset[str] = frozenset()
-    """Seats that clients are connected to though new ones go elsewhere."""
+    """The farm instances that still have client connections although new clients go to other nodes."""
     open: Mapping[str, int] = field(default_factory=dict)
-    """Seat -> the buckets that may be open there."""
+    """The buckets that may be open on the node, by farm instance."""
     networks: tuple[InterfaceFault, ...] = ()
-    """Its interfaces that are not well, by its own word."""
+    """The faulty interfaces that the node reports."""
     networks_since: float | None = None
-    """When this leader last heard another word about them."""
+    """The time at which the reported interface faults last changed under this leader."""
     watchdog: float = 0.0
-    """Seconds of the armed watchdog that its guard reports; 0: none."""
+    """The timeout in seconds of the armed watchdog that the guard reports, or 0 if there is none."""
     stays_up: bool = False
-    """Nothing ends it when it can neither hear a leader nor let go of a disk."""
+    """Whether the node keeps running when it can neither reach a leader nor release a disk."""
     disk_failed: bool = False
-    """By its own word its store's disk takes no writes; ``message`` says why."""
+    """Whether the node reports that its store's disk rejects writes. ``message`` gives the reason."""
     connected: bool = True
-    """Its store answers the leader's, all there is to know of a witness; or it has none."""
+    """Whether the node's store responds to the leader's store. True if the node has no store.
+
+    This is the only information available about a witness.
+    """
     needed: bool = False
-    """Without it the voters that answer and reach each other would be no majority."""
+    """Whether the voters that respond and can reach each other would lose their majority without this node."""
     cut: tuple[str, ...] | None = None
-    """Addresses of its store that the leader's store does not reach, while it reaches another; None: not known."""
+    """The addresses of the node's store that the leader's store cannot reach while it can reach another.
+
+    None if unknown.
+    """
     unable: Mapping[str, str] = field(default_factory=dict)
-    """Group -> what the node lacks to run it, by its agent's word. A hint: nothing is kept from going there."""
+    """For each group, what the node lacks to run it, according to its agent.
+
+    This is a hint and does not block placement.
+    """
     told: bool = True
-    """Its agent has told this leader what it lacks, if anything."""
+    """Whether the agent has reported to this leader what the node lacks, if anything."""
     follows: bool = True
-    """Its agent has confirmed what the store says of it now: so it would hear of a group to take over."""
+    """Whether the agent has acknowledged the node's current state in the store, so that it would notice an
+    assignment.
+    """
     state_since: float | None = None
-    """When this leader first saw the recorded state; None: it was before."""
+    """The time at which this leader first saw the recorded state. None if the state predates this leader."""
     connected_since: float | None = None
-    """When this leader first saw its store connected, and needed, as it is; None: from the beginning."""
+    """The time at which ``connected`` or ``needed`` last changed. None if neither has changed under this leader."""
 
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A member: what is recorded of it, and what the leader sees."""
+    """A member of the cluster, with its stored record and the leader's observations."""
 
     name: str
     role: Role = Role.VOTER
@@ -119,9 +136,9 @@ class Node:
     seen: NodeObservation = field(default_factory=NodeObservation)
     fencing: Fencing | None = None
     site: str = ""
-    """Where it stands; empty: the first one."""
+    """The node's site. Empty for the first site."""
     copies: bool = False
-    """It copies the log and has no vote, whatever its role."""
+    """Whether the node replicates the log without a vote, regardless of its role."""
 
     @property
     def runs_groups(self) -> bool:
@@ -129,11 +146,11 @@ class Node:
 
     @property
     def is_leaving(self) -> bool:
-        """Takes no groups, and gives away what it has."""
+        """Whether the node accepts no groups and hands over those that it has."""
         return self.record.drained or bool(self.record.shutdown_boot_id)
 
     def with_change_times(self, previous: Node, now: float) -> Node:
-        """With the times since when it is as it is: what differs from the last picture began now."""
+        """Return the node with its change times carried over from ``previous``, or set to ``now`` where it differs."""
         seen, before = self.seen, previous.seen
         unchanged = (seen.connected, seen.needed) == (before.connected, before.needed)
         state_since = before.state_since if self.record.state is previous.record.state else now
@@ -143,19 +160,19 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """A node that may run a group; the highest priority is preferred, then the name."""
+    """A node that may run a group. Candidates are ranked by highest priority, then by name."""
 
     node: str
     priority: int = 0
     weight: int = 1
-    """Of a farm: its part of the clients beside the others'."""
+    """For a farm, the node's share of the clients relative to the other nodes."""
     takeover: bool | None = None
-    """May the group come here by itself? None: if the node stands at the home site."""
+    """Whether the group may move here automatically. None means that it may if the node is at the primary site."""
 
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """A resource as its agent last reported it."""
+    """A resource, as its agent last reported it."""
 
     kind: str
     name: str
@@ -164,14 +181,14 @@ class Resource:
     state: ResourceState = ResourceState.UNKNOWN
     message: str = ""
     essential: bool = True
-    """False: its failure degrades the group and moves nothing (``onStartFailure: Continue``)."""
+    """If False, a failure degrades the group but does not move it (``onStartFailure: Continue``)."""
     version: int = 0
-    """Log index of its last change, status included."""
+    """The log index of the last change, including changes of the status."""
     deleting: bool = False
     boot: int = 0
-    """Of the node when it was reported (``boot_mark``); 0: not said."""
+    """The ``boot_hash`` of the node at the time of the report, or 0 if it was not reported."""
     degraded: bool = False
-    """It runs, but clients may not be served; ``message`` says why."""
+    """Whether the resource runs but may not be serving clients. ``message`` gives the reason."""
 
     @property
     def key(self) -> str:
@@ -180,30 +197,30 @@ class Resource:
 
 @dataclass(frozen=True, slots=True)
 class FailoverLimit:
-    """Anti ping-pong. Seconds."""
+    """A limit on automatic failovers that keeps a group from flapping between nodes. Times are in seconds."""
 
     failovers: int
     within: float
     quiet: float
-    """From the last failover until it may fail over by itself again."""
+    """The time from the last failover until the group may fail over automatically again."""
 
 
 @dataclass(frozen=True, slots=True)
 class DirectoryReplica:
-    """What a node says of its copy of a group's directories."""
+    """A node's last report about its replica of a group's directories."""
 
     incarnation: str = ""
-    """Empty: it cannot be used."""
+    """Empty if the replica is unusable."""
     notes: Notes | None = None
-    """None: there is no copy yet."""
+    """The replica metadata, or None if there is no replica yet."""
     has_files: bool = False
-    """There is none, but there are files."""
+    """Whether the directories contain files although there is no replica yet."""
     is_writing: bool = False
-    """The application writes to it."""
+    """Whether the application writes to this replica."""
     remote_followers: frozenset[str] = frozenset()
-    """Then: nodes at another site whose copies follow, and can have everything in a moment."""
+    """For the primary, the nodes at remote sites whose replicas follow it and can catch up quickly."""
     lagging: frozenset[str] = frozenset()
-    """Nodes of ``remote_followers`` that are too far behind to catch up during an orderly stop."""
+    """The nodes in ``remote_followers`` that are too far behind to catch up during a graceful stop."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,78 +232,95 @@ class DatabaseReplica:
 
 
 MAX_FAULT_TIMES = 8
-"""Times that are remembered of a node's monitors."""
+"""The number of entries kept in :attr:`GroupObservation.fault_times`."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupObservation:
-    """What only this leader knows of a group."""
+    """The state of a group that only this leader knows and that is not stored."""
 
     may_hold: frozenset[str] = frozenset()
-    """Nodes that may still hold it: no release of theirs is known, and their last grant for it may be running, or
-    something of it may linger there after that."""
+    """The nodes that may still hold the group.
+
+    They have not confirmed a release, and either their last grant may still be valid or resources may have outlived it.
+    """
     claims: Mapping[str, int] = field(default_factory=dict)
-    """Node -> epoch of an operator's oath by which it holds the group, and which this leader keeps alive for now."""
+    """The epoch of the quorum override under which each node holds the group.
+
+    This leader sustains these overrides for now.
+    """
     oaths: frozenset[str] = frozenset()
-    """Nodes with an oath that no leader limits: nobody else may hold it before they are heard or fence-confirmed."""
+    """The nodes with a quorum override that no leader limits.
+
+    No other node may hold the group until these nodes are reachable or confirmed to be fenced.
+    """
     epoch_since: float | None = None
-    """When this leader first saw the present epoch."""
+    """The time at which this leader first saw the current epoch."""
     phase_since: float | None = None
-    """When this leader first saw the present phase."""
+    """The time at which this leader first saw the current phase."""
     attempt_version: int = 0
-    """Log index at which the present attempt was first seen: failures before were of an earlier one. 0: unknown."""
+    """The log index at which the current attempt was first seen, or 0 if unknown.
+
+    Older failures belong to earlier attempts.
+    """
     failovers: Mapping[int, float] = field(default_factory=dict)
-    """Epoch of a failover that counts for the limit -> when this leader first saw it; without one: it was before."""
+    """The time at which this leader first saw each failover that counts toward the limit, by epoch.
+
+    A failover without an entry predates this leader.
+    """
     turned_away: Mapping[str, float] = field(default_factory=dict)
-    """Of a farm: node that had clients and should have none -> when this leader first saw that."""
+    """For a farm, the time at which this leader first saw that a node which had clients should have none, by node."""
     fault_times: tuple[float, ...] = ()
-    """Of a seat: when this leader saw monitors begin to speak against its node."""
+    """For a farm instance, the times at which this leader saw monitors start to fail on its node."""
     healthy_since: float | None = None
-    """And when they last ceased to; None: never under this leader, or they do."""
+    """The time at which those monitors last recovered.
+
+    None if they are failing or have not recovered under this leader.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A group: what is wanted, what its nodes report, what was decided, and what this leader knows."""
+    """A group, with its spec, the reports of its nodes, its stored record and the leader's observations."""
 
     name: str
     candidates: tuple[Candidate, ...] = ()
     manual: bool = False
     farm: bool = False
     owner: str = ""
-    """Of a seat: its farm. It has one node, and never another."""
+    """For a farm instance, the name of its farm. An instance has exactly one node, which never changes."""
     drain: float = 60.0
-    """Of a farm and its seats: seconds that the connections of a node have when it leaves."""
+    """For a farm and its instances, the seconds that existing connections get to finish when a node leaves."""
     needs: tuple[str, ...] = ()
     stop_timeout: float = 60.0
     limit: FailoverLimit | None = None
     failback: float | None = None
-    """Seconds of quiet after which it goes back to a better node; None: it stays."""
+    """The quiet period in seconds after which the group returns to a preferred node. None disables failback."""
     reboots: bool = False
-    """The node that a failover leaves is rebooted."""
+    """Whether a node is rebooted after the group has failed over from it."""
     interfaces: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    """Node -> interfaces that its addresses use there."""
+    """The interfaces that the group's addresses use, by node."""
     lost_networks: LostNetworks = LostNetworks.ANY
     needs_gateway: bool = True
-    """A node that does not reach its gateway serves worse than one that does."""
+    """Whether a node that cannot reach its gateway ranks below one that can."""
     deleting: bool = False
     resources: tuple[Resource, ...] = ()
     findings: tuple[Finding, ...] = ()
-    """Monitors that have failed."""
+    """The monitors that have failed."""
     closed: Mapping[str, str] = field(default_factory=dict)
-    """Node -> what its gates wait for there; a node that is not named has none closed."""
+    """The unmet preconditions on each node. A node without an entry meets all preconditions."""
     record: GroupRecord = field(default_factory=GroupRecord)
     forgotten: frozenset[str] = frozenset()
-    """Names in ``record.copies`` whose resource is gone."""
+    """The names in ``record.copies`` whose resource no longer exists."""
     has_directories: bool = False
-    """Some of its directories are replicated."""
+    """Whether the group has replicated directories."""
     copied: Mapping[str, DirectoryReplica] = field(default_factory=dict)
-    """Node -> its copy of them; who has said nothing yet is missing."""
+    """The replica of those directories on each node. Nodes that have not reported yet are missing."""
     first_copy: str = ""
-    """The node whose files count when there is no copy anywhere."""
+    """The node whose files are authoritative if no replica exists yet."""
     seen: GroupObservation = field(default_factory=GroupObservation)
     replicas: Mapping[str, Mapping[str, DatabaseReplica]] = field(default_factory=dict)
-    """PostgreSQL resource -> node -> the replica there."""
+    """The PostgreSQL replicas, by resource name and then by node."""
 
     @property
     def has_data(self) -> bool:
@@ -294,11 +328,14 @@ class Group:
         return self.has_directories or any(name not in self.forgotten for name in self.record.copies)
 
     def outdated_reason(self, node: str) -> str:
-        """Why the data on this node may lack something that was confirmed; empty: they have everything."""
+        """Return why the data on ``node`` may lack acknowledged writes, or "" if it is complete."""
         return self.record.outdated_reason(node, self.forgotten)
 
     def with_change_times(self, previous: Group, now: float, version: int) -> Group:
-        """With what the last picture knew, and since when it is as recorded: what differs began now, at this index."""
+        """Return the group with the observations of ``previous``, updated for what has changed since.
+
+        Changes are dated ``now``, at the log index ``version``.
+        """
         seen, record, before = previous.seen, self.record, previous.record
         if record is not before:
             moved = record.assignment.epoch != before.assignment.epoch
@@ -331,12 +368,12 @@ class Group:
 
     @property
     def is_faulted(self) -> bool:
-        """Of a seat: monitors speak against its node."""
+        """For a farm instance, whether a monitor with the action Failover or Stop has failed on its node."""
         return any(f.action in (MonitorAction.FAILOVER, MonitorAction.STOP) for f in self.findings)
 
     @property
     def is_moving(self) -> bool:
-        """A planned move is under way: the previous holder stops in order and has not let go."""
+        """Whether a planned move is in progress, with the previous holder still stopping gracefully."""
         assignment = self.assignment
         return (
             bool(assignment.previous_node)
@@ -347,8 +384,11 @@ class Group:
 
     @property
     def override_holder(self) -> str:
-        """The node that holds it by an operator's oath and will be assigned to it once everybody was heard; until then
-        the assignment is of the time before the oath. Empty: none."""
+        """The node that holds the group under a quorum override, or "" if there is none.
+
+        The group is assigned to that node once all nodes have been heard from. Until then, the assignment is the one
+        from before the override.
+        """
         assignment = self.assignment
         claims = {
             node: epoch
@@ -360,7 +400,10 @@ class Group:
 
     @property
     def disk_in_use(self) -> str:
-        """What keeps a disk of it in use on its node, whoever is killed: it cannot leave in order. Empty: nothing."""
+        """The reason why a disk would stay busy even after processes are killed, which prevents a graceful move.
+
+        Empty if there is no such reason.
+        """
         splits = (r.message.partition(MOVE_BLOCKED_MARKER) for r in self.resources if self.is_current(r))
         return "; ".join(reason for _, marker, reason in splits if marker)
 
@@ -368,17 +411,17 @@ class Group:
         return next((c for c in self.candidates if c.node == node), None)
 
     def monitor_failures(self, node: str, action: MonitorAction = MonitorAction.FAILOVER) -> str:
-        """What monitors with this action have against the node now; empty: nothing."""
+        """Describe the failed monitors with this action that count against the node, or return ""."""
         return "; ".join(f"monitor {f.monitor}: {f.message or 'failed'}" for f in self.findings_against(node, action))
 
     def findings_against(self, node: str, action: MonitorAction = MonitorAction.FAILOVER) -> list[Finding]:
-        """The findings with this action that count against the node now."""
+        """Return the findings with this action that currently count against the node."""
         assignment = self.assignment
         epoch = assignment.epoch if node == assignment.node else 0
         return [f for f in self.findings if f.node == node and f.action is action and f.epoch in (0, epoch)]
 
     def is_current(self, resource: Resource) -> bool:
-        """Does its last report speak of the present epoch, and a failure of the present attempt?"""
+        """Return whether the resource's last report is for the current epoch and, if it failed, the current attempt."""
         assignment = self.assignment
         earlier_attempt = resource.state is ResourceState.FAILED and resource.version < self.seen.attempt_version
         return resource.node == assignment.node and resource.epoch == assignment.epoch and not earlier_attempt
@@ -386,36 +429,49 @@ class Group:
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:
-    """Everything that :func:`hasys.placement.decide` looks at."""
+    """The complete input of :func:`hasys.placement.decide`."""
 
     timing: Timing
     leader_since: float
-    """When this leader's authority began."""
+    """The time from which this leader has had proof of its leadership."""
     silent_since: float
-    """No earlier leader granted anything after this."""
+    """The time after which no earlier leader issued a grant."""
     now: float
-    """The moment that it shows."""
+    """The time of this snapshot."""
     wall_time: float = 0.0
-    """The same by the leader's wall clock, in seconds since 1970: for what people asked for a time of day alone."""
+    """The same time on the leader's wall clock, in seconds since 1970. It is used only for times that users
+    scheduled.
+    """
     cold: bool = False
-    """This leader never saw another one: the cluster is starting, absence proves little yet."""
+    """Whether this leader has never seen another leader.
+
+    The cluster is then starting, and an absent node proves little.
+    """
     nodes: Mapping[str, Node] = field(default_factory=dict)
     groups: Mapping[str, Group] = field(default_factory=dict)
     operations: tuple[Operation, ...] = ()
-    """Oldest first."""
+    """The unfinished operations, oldest first."""
     by_tokens: bool = False
-    """Two nodes without a third voter: silence alone lets no leader move anything (docs/two-nodes.md)."""
+    """Whether the cluster has two nodes and no third voter, and so uses ownership tokens.
+
+    The leader then moves no group merely because a node is unreachable (docs/two-nodes.md).
+    """
     farms: bool = True
-    """Every member knows groups of mode Farm."""
+    """Whether every member supports groups of mode Farm."""
     prepares_moves: bool = True
-    """Every member knows the destination of a planned move."""
+    """Whether every member supports recording the destination of a planned move."""
     primary_site: str = ""
-    """The site to whose nodes groups go by themselves."""
+    """The site to whose nodes groups move automatically."""
     met_later_site: bool = False
-    """Another site has declared a takeover although this one still leads. It is a rival, or it has yielded."""
+    """Whether another site has declared a takeover although this one still leads.
+
+    That site is competing or has yielded.
+    """
     awaited_members: tuple[str, ...] = ()
-    """Members of other sites that have to answer before groups may run, which could run there too."""
+    """The members at other sites that must respond before a group that could also run there may start."""
     two_node_takeover: bool = False
-    """Of two nodes the one that is left takes over by itself, without a leader: policies arbiter and alone-allowed."""
+    """Whether the survivor of two nodes takes over without a leader, as under the policies arbiter and
+    alone-allowed.
+    """
     changing_instances: frozenset[str] = frozenset()
-    """Seats of farms where a change is about to end what runs: their clients go elsewhere first."""
+    """The farm instances that a change is about to stop. Their clients are moved to other nodes first."""

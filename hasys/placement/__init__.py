@@ -1,17 +1,22 @@
-"""Who should run what. Pure: values in, values out; no clock, no socket, no memory.
+"""Decide which node should run each group. The package is pure: it uses no clock, socket or stored state.
 
-``decide(view)`` (decide.py) is the only entry. In the order a reader wants them:
+The entry point is :func:`hasys.placement.decide.decide`. The modules, in a good reading order:
 
-- ``policy.py``      the role table: situation x policy -> outcome
-- ``outcomes.py``    one function per outcome
-- ``groups.py``      one look at a group, with ``moves.py``: a move in progress, ``holders.py``: who else may hold it
-- ``needs.py``       groups that start after others
-- ``operations.py``  operators' commands: checked, begun, ended
-- ``members.py``     states of nodes
-- ``conditions.py``    when a node counts as Ready or lost; ``choice.py`` which node is taken
-- ``phase.py``, ``roles.py``  what people see; ``flow.py`` the order of resources
-- ``decision.py``, ``draft.py``  what a decision is made of: changed records (``hasys/model/records.py``)
+- :mod:`hasys.placement.policy`: the role table, which maps a situation and a policy to an outcome.
+- :mod:`hasys.placement.outcomes`: one function for each outcome.
+- :mod:`hasys.placement.groups`: the reconcile pass for one group.
+- :mod:`hasys.placement.moves`: planned moves in progress.
+- :mod:`hasys.placement.holders`: other nodes that may still hold a group.
+- :mod:`hasys.placement.needs`: groups that start after other groups.
+- :mod:`hasys.placement.operations`: validating, starting and finishing operators' commands.
+- :mod:`hasys.placement.members`: the recorded state of nodes.
+- :mod:`hasys.placement.conditions`: when a node counts as Ready or lost.
+- :mod:`hasys.placement.choice`: which node is selected for a group.
+- :mod:`hasys.placement.phase` and :mod:`hasys.placement.roles`: the status that users see.
+- :mod:`hasys.placement.flow`: the start order of resources.
+- :mod:`hasys.placement.decision` and :mod:`hasys.placement.draft`: the result, a set of changed records.
 
-The picture it looks at is ``hasys.model.view``; ``hasys/store/controllers.py`` makes it and writes the records.
-Every rule is told as a story in ``tests/scenarios/data``.
+The input is the cluster view of :mod:`hasys.model.view`, and the records are defined in ``hasys/model/records.py``.
+``hasys/store/controllers.py`` builds the view and writes the records. Every rule has a scenario in
+``tests/scenarios/data``.
 """

@@ -1,4 +1,7 @@
-"""Which node should run a group: the highest priority among those that can, then the name. No scores, no memory."""
+"""Select the node that should run a group.
+
+Among the eligible nodes, the highest priority wins and the name breaks ties. There are no scores and no stored state.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from hasys.placement.conditions import condition_of, is_manual
 
 
 def rank_nodes(group: Group) -> list[str]:
-    """The group's nodes, preferred first."""
+    """Return the group's nodes in order of preference."""
     return [
         candidate.node
         for candidate in sorted(group.candidates, key=lambda candidate: (-candidate.priority, candidate.node))
@@ -21,7 +24,7 @@ def rank_nodes(group: Group) -> list[str]:
 
 
 def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
-    """Why this node cannot take the group now; empty: it can."""
+    """Return why the node cannot take the group now, or "" if it can."""
     info = view.nodes.get(node)
     if info is None:
         return "unknown node"
@@ -42,15 +45,17 @@ def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
 
 
 def explain_manual_only(node: str, group: Group, view: ClusterView) -> str:
-    """Why the group does not come to this node by itself, though it can run there; empty: it does."""
+    """Return why the group does not move to this node automatically although it can run there, or "" if it does."""
     if not is_manual(node, group, view):
         return ""
     return f"by an operator's word alone: hasys switchover {group.name} --to {node}"
 
 
 def _explain_lost_dependency(group: Group, view: ClusterView) -> str:
-    """Why it would run nowhere else, though it runs where it is: something that it needs has gone meanwhile. Empty: it
-    would, or has to try."""
+    """Return why a running group could not start on another node, which is that a dependency is gone.
+
+    Return "" if the group could start elsewhere, or has to try because its node is lost.
+    """
     holder = view.nodes.get(group.assignment.node)
     if not group.record.stuck or group.phase not in (Phase.RUNNING, Phase.DEGRADED):
         return ""
@@ -59,8 +64,10 @@ def _explain_lost_dependency(group: Group, view: ClusterView) -> str:
 
 
 def find_preflight_problem(node: str, group: Group, view: ClusterView) -> str:
-    """What the node itself says that it lacks to run the group; empty: nothing. Where no other is left it tries all the
-    same: it may have got that since."""
+    """Return what the node reports as missing to run the group, or "".
+
+    If no other node is left, the group is tried there anyway, because the problem may have been fixed since.
+    """
     info = view.nodes.get(node)
     if info is None or node == group.assignment.node:
         return ""
@@ -68,7 +75,7 @@ def find_preflight_problem(node: str, group: Group, view: ClusterView) -> str:
 
 
 def _find_replica_fault(node: str, group: Group) -> str:
-    """Return the fault of a replica that the record still counts as complete, as an idle primary drops no standby."""
+    """Return the fault of a replica that is still recorded as in sync, because an idle primary drops no standby."""
     for name, replicas in sorted(group.replicas.items()):
         record, replica = group.record.copies.get(name), replicas.get(node)
         if record is not None and record.partner == node and replica is not None and replica.state == "Broken":
@@ -77,19 +84,24 @@ def _find_replica_fault(node: str, group: Group) -> str:
 
 
 def find_unmet_precondition(node: str, group: Group) -> str:
-    """What the group's gates wait for before it may go to this node; empty: nothing. They bind every node but the one
-    that has the group, or had it last, and none before its first start."""
+    """Return the precondition that keeps the group from moving to this node, or "".
+
+    Preconditions do not apply to the node that holds the group or held it last, nor before the group's first start.
+    """
     return group.closed.get(node, "") if group.assignment.latest_node not in ("", node) else ""
 
 
 def describe_preconditions(group: Group) -> str:
-    """What the group waits for, node by node, to be put behind a reason: "; n2: gate replica: 87 is less than 95"."""
+    """Describe each node's unmet precondition as a suffix for a reason.
+
+    An example is "; n2: gate replica: 87 is less than 95".
+    """
     unmet = {node: find_unmet_precondition(node, group) for node in rank_nodes(group)}
     return "".join(f"; {node}: {reason}" for node, reason in unmet.items() if reason)
 
 
 def eligible_nodes(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> list[str]:
-    """Nodes that can take the group now and by itself, preferred first."""
+    """Return the nodes that can take the group now and automatically, in order of preference."""
     excluded = set(without)
     return [
         node
@@ -99,8 +111,11 @@ def eligible_nodes(group: Group, view: ClusterView, *, without: Iterable[str] = 
 
 
 def select_node(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str | None:
-    """The node to use: of a farm one that serves, then one that lacks nothing, then one that reaches its gateway, then
-    one against which no monitor speaks, then one where the group has not failed, then one that monitors prefer."""
+    """Return the best eligible node, or None if there is none.
+
+    The criteria, most important first, are that the node serves clients (for a farm), has no preflight problem, reaches
+    its gateway, has no failed monitor, has not seen the group fail, and is preferred by the monitors.
+    """
     instances = farms.instances_by_node(group, view) if group.farm else {}
     serving = {node for node, instance in instances.items() if farms.is_serving(instance, view)}
 
@@ -125,7 +140,7 @@ def select_node(group: Group, view: ClusterView, *, without: Iterable[str] = ())
 
 
 def select_by_monitors(group: Group, view: ClusterView) -> str | None:
-    """Where the group should rather be by its monitors with action Prefer; None: nowhere."""
+    """Return the node that the group's monitors with action Prefer favor over the current one, or None."""
     holder = group.assignment.node
     if not group.monitor_failures(holder, MonitorAction.PREFER):
         return None
@@ -145,8 +160,10 @@ def select_by_monitors(group: Group, view: ClusterView) -> str | None:
 
 
 def select_untried(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str | None:
-    """The preferred able node on which the group has not failed, and against which no monitor speaks, if any; one that
-    lacks something comes last."""
+    """Return the preferred eligible node on which neither the group nor a monitor has failed, or None.
+
+    Nodes with a preflight problem come last.
+    """
     nodes = (
         node
         for node in eligible_nodes(group, view, without=without)
@@ -156,7 +173,7 @@ def select_untried(group: Group, view: ClusterView, *, without: Iterable[str] = 
 
 
 def describe_obstacles(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str:
-    """Why no node can take the group, node by node: "n2: Lost, no keep-alive"."""
+    """Describe for each node why it cannot take the group, for example "n2: Lost, no keep-alive"."""
     excluded = set(without)
     nodes = [node for node in rank_nodes(group) if node not in excluded]
     reasons = {
@@ -169,7 +186,7 @@ def describe_obstacles(group: Group, view: ClusterView, *, without: Iterable[str
 
 
 def describe_drawbacks(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str:
-    """Like :func:`describe_obstacles`, with what is wrong with nodes that can take it."""
+    """Describe the nodes like :func:`describe_obstacles`, and also say what is wrong with the eligible ones."""
     excluded = set(without)
     parts = []
     for node in rank_nodes(group):

@@ -1,7 +1,7 @@
-"""How a node stands: in contact or lost, fit to take a group or not, and when that will have to be asked again.
+"""Determine whether a node is in contact or lost, whether it can take a group, and when that can change.
 
-A node counts as in contact while it *confirms*: its keep-alives name a recent grant. One that is heard but deaf must
-lose its groups like a silent one, so silence is counted from the last confirmation.
+A node is in contact while it *confirms*, which means that its keep-alives name a recent grant. A node that can send but
+not receive must lose its groups like an unreachable one, so the timeout counts from the last confirmation.
 """
 
 from __future__ import annotations
@@ -16,7 +16,10 @@ from hasys.model.view import ClusterView, Group, Node
 
 @dataclass(frozen=True, slots=True)
 class NodeCondition:
-    """The state of a node and, unless it is Ready, why. ``reason`` holds no running figures: it is stored."""
+    """The state of a node and, unless it is Ready, the reason.
+
+    The reason is stored, so it must not contain values that change continuously.
+    """
 
     state: NodeState
     reason: str = ""
@@ -31,43 +34,43 @@ class NodeCondition:
 
 
 NOT_SEEN_YET = NodeCondition(NodeState.NOT_READY, "not heard yet")
-"""Nothing is known under this leader, for or against the node."""
+"""The condition of a node about which this leader knows nothing yet."""
 NO_AGENT = NodeCondition(NodeState.NOT_READY, "its agent does not run")
 
 
 def discovery_timeout(view: ClusterView) -> float:
-    """How long a new leader listens before it may call a node lost.
+    """Return the seconds for which a new leader listens before it may declare a node lost.
 
-    A guard asks the lost leader within one keep-alive period, all stores after one retry, confirms at once; two of
-    these may be lost.
+    A guard contacts the old leader within one keep-alive period, contacts all stores after one retry, and confirms
+    immediately. The timeout allows for the loss of two of these messages.
     """
     return view.timing.keepalive + 3 * view.timing.retry + 2 * view.timing.rtt
 
 
 def boot_grace(view: ClusterView) -> float:
-    """How long after a cold start absence proves nothing: machines do not boot at the same instant."""
+    """Return the seconds after a cold start in which a node may be absent, as machines do not all boot at once."""
     return 2 * view.timing.ttl
 
 
 def discovery_deadline(view: ClusterView) -> float:
-    """When a new leader has heard everybody who can be heard."""
+    """Return the time by which a new leader has heard from every reachable node."""
     return view.leader_since + (boot_grace(view) if view.cold else discovery_timeout(view))
 
 
 def earlier_grants_expiry(view: ClusterView) -> float:
-    """From when on a new leader can let another node have a group."""
+    """Return the time at which all grants of earlier leaders have expired, so that groups can change nodes."""
     return view.silent_since + with_drift(view.timing.ttl)
 
 
 def timeout_start(node: Node, view: ClusterView) -> float:
-    """The moment from which the silence of a node counts."""
+    """Return the time from which the node's timeout counts."""
     base = max(view.silent_since, discovery_deadline(view) - view.timing.suspicion_timeout)
     last = last_contact(node, view)
     return base if last is None else max(last, base)
 
 
 def last_contact(node: Node, view: ClusterView) -> float | None:
-    """When the node was last heard while it heard us too; None: never."""
+    """Return the last time at which the node and the leader could reach each other, or None if they never could."""
     last_seen, confirmed = node.seen.heard, node.seen.confirmed
     if last_seen is None or confirmed is None:
         return None
@@ -75,19 +78,22 @@ def last_contact(node: Node, view: ClusterView) -> float | None:
 
 
 def lost_at(node: Node, view: ClusterView) -> float:
-    """When the node will count as lost unless it is heard again; already past: it is lost."""
+    """Return the time at which the node counts as lost unless it makes contact again. It is past for a lost node."""
     return timeout_start(node, view) + view.timing.suspicion_timeout
 
 
 def is_in_contact(node: Node, view: ClusterView) -> bool:
-    """Has this leader a fresh confirmation of the node? Not yet after another election, whatever this store heard when
-    it led before: nothing that the guard says of itself is known."""
+    """Return whether this leader has a recent confirmation from the node.
+
+    Right after an election this is false, even if this store received confirmations in an earlier term as leader,
+    because the guard's current status is not known yet.
+    """
     last = last_contact(node, view)
     return bool(node.seen.boot_id) and last is not None and view.now < last + view.timing.suspicion_timeout
 
 
 def condition_of(node: Node, view: ClusterView) -> NodeCondition:
-    """The contract's node state with its reason."""
+    """Return the node's state, as defined by the API, with its reason."""
     record, seen = node.record, node.seen
     if not node.runs_groups:
         return (

@@ -1,10 +1,13 @@
-"""The one decision of hasys: given what is known, who should run what. Pure: no clock, no socket, no memory.
+"""The placement decision: given the cluster view, determine which node should run each group.
 
-Level-based: it looks at the whole picture each time, so a lost wake-up or a lost write costs a moment and nothing else.
-It never grants authority. It says who *should* act; the lease layer decides when that node *may*, so a wrong guess
-here (a node called lost that lives) costs a move, never two Actives.
+The decision is pure and level-triggered. It examines the whole view every time, so a lost wake-up or a lost write
+causes only a short delay.
 
-Read next: ``policy.py`` for the table, ``outcomes.py`` for what follows, ``operations.py`` for operators' commands.
+The decision never grants authority. It says which node *should* act, and the lease layer decides when that node *may*.
+A wrong guess here, such as declaring a live node lost, causes an unnecessary move but never two Actives.
+
+Read next: :mod:`hasys.placement.policy` for the role table, :mod:`hasys.placement.outcomes` for its outcomes, and
+:mod:`hasys.placement.operations` for operators' commands.
 """
 
 from __future__ import annotations
@@ -17,16 +20,16 @@ from hasys.placement.decision import Decision
 from hasys.placement.draft import DecisionBuilder
 
 OBJECTS_PER_STEP = 50
-"""Nodes or groups that are looked at without a stop: some milliseconds."""
+"""The number of nodes or groups that are processed without yielding, which takes a few milliseconds."""
 
 
 def decide(view: ClusterView) -> Decision:
-    """What to write, and when to look again."""
+    """Return the changes to write, and the time of the next decision."""
     return evaluate(view).build()
 
 
 def evaluate(view: ClusterView) -> DecisionBuilder:
-    """The picture as it will be, with the changes that lead there."""
+    """Return a builder that holds the changes and the view as it will be once they are written."""
     builder = DecisionBuilder(view)
     for _ in evaluate_in_steps(builder):
         pass
@@ -34,7 +37,7 @@ def evaluate(view: ClusterView) -> DecisionBuilder:
 
 
 def evaluate_in_steps(builder: DecisionBuilder) -> Iterator[None]:
-    """Fill the draft. In a large cluster it stops now and then, for who has more to do than to decide."""
+    """Fill the builder, yielding periodically so that a large cluster does not block the caller's other work."""
     view, order = builder.view, needs.sort_by_dependencies(builder.groups)
     for number, name in enumerate(sorted(view.nodes), 1):
         members.reconcile(builder, name)

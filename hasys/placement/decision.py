@@ -1,7 +1,7 @@
-"""What a decision is made of: changed records, and events that say why.
+"""The result of a placement decision: changed records, and events that explain them.
 
-What concerns one group, one node or one operation alone is written as one conditional transaction, so a reader never
-sees half of it; a write that lost a race changes nothing, and the next look decides again.
+All changes that concern one group, node or operation are written in one conditional transaction, so a reader never sees
+half of them. A write that loses a race changes nothing, and the next pass decides again.
 """
 
 from __future__ import annotations
@@ -13,18 +13,18 @@ from hasys.model.records import Record
 
 @dataclass(frozen=True, slots=True)
 class RecordWrite:
-    """An object has this record from now on."""
+    """Replaces the record of an object."""
 
     kind: str
-    """Group | Node | Fencing | Operation."""
+    """One of Group, Node, Fencing and Operation."""
     name: str
     record: Record | None
-    """None: a group that nobody can hold any more goes, with its resources."""
+    """The new record. None deletes a group that no node can hold any more, together with its resources."""
 
 
 @dataclass(frozen=True, slots=True)
 class FenceRequest:
-    """A new operation: ``executor`` switches ``node`` off."""
+    """Creates an operation in which the node ``executor`` powers off ``node``."""
 
     node: str
     executor: str
@@ -33,7 +33,7 @@ class FenceRequest:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """An event of the catalogue (hasys/model/events.py)."""
+    """Records an event that is defined in hasys/model/events.py."""
 
     reason: str
     message: str
@@ -42,7 +42,7 @@ class Event:
     epoch: int = 0
     actor: str = "controller"
     duration: float | None = None
-    """Seconds; docs/reference/events.md says of what."""
+    """A duration in seconds. docs/reference/events.md says what it measures for each reason."""
     cause: str = ""
 
 
@@ -51,18 +51,21 @@ DecisionStep = RecordWrite | FenceRequest | Event
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What belongs into one transaction."""
+    """The steps that are written in one transaction."""
 
     kind: str
-    """Group | Node | Operation."""
+    """One of Group, Node and Operation."""
     name: str
     steps: tuple[DecisionStep, ...]
-    """As they were decided, one after the other: of an object's records the last one counts."""
+    """The steps in the order in which they were decided. If an object is written twice, the last record wins."""
 
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """What to write now, and when to look again if nothing changes before (leader's monotonic clock)."""
+    """The changes to write now, and when to decide again if nothing changes sooner.
+
+    ``next_check`` is a time on the leader's monotonic clock.
+    """
 
     changes: tuple[Change, ...]
     next_check: float | None

@@ -1,7 +1,7 @@
-"""The destination of a planned move, whose replicas are brought in sync while the group still runs.
+"""Prepare the destination of a planned move by bringing its replicas in sync while the group still runs.
 
 The leader records the destination in the group. A PostgreSQL primary then makes the replica on that node its
-synchronous standby, and a directory writer sends that node the last batch when it stops. The record expires unless it
+synchronous standby, and a directory primary sends that node the final batch when it stops. The record expires unless it
 is renewed, so an abandoned move does not leave commits waiting for a WAN link.
 """
 
@@ -17,11 +17,11 @@ from hasys.placement.conditions import condition_of
 from hasys.placement.draft import DecisionBuilder
 
 LIFETIME_SECONDS = 20
-"""Seconds after which a destination expires."""
+"""The time after which a destination expires."""
 RENEW_MARGIN_SECONDS = 15
-"""A destination is renewed when it has fewer seconds left than this."""
+"""A destination is renewed when it has less time left than this."""
 SYNC_TIMEOUT_SECONDS = 30.0
-"""Seconds that a planned move waits for the replicas at its destination before it is refused."""
+"""The time for which a planned move waits for the replicas at its destination before it is refused."""
 _STREAMING_STATES = ("Following", "InStep")
 
 
@@ -84,14 +84,14 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     group = builder.groups[name]
     node, assignment = group.record.destination, group.assignment
     if not node or group.is_moving:
-        return  # the node that is stopping the group still needs the destination
+        return  # The node that is stopping the group still needs the destination.
     if (
         planned.check_wall_deadline(builder, group.record.destination_until)
         or group.deleting
         or group.candidate(node) is None
     ):
         clear(builder, name)
-    elif not assignment.latest_node and not assignment.stopped:  # only a new cluster generation forgets the last node
+    elif not assignment.latest_node and not assignment.stopped:  # Only a new cluster generation forgets the last node.
         if not choice.find_obstacle(node, group, builder.view):
             clear(builder, name)
             builder.move(name, node, "it was stopped for a site move", "GroupAssigned")

@@ -1,7 +1,8 @@
-"""Which nodes may start a group with replicated directories, by what their copies say.
+"""Decide which nodes may start a group with replicated directories, based on the reports of their replicas.
 
-A whole copy goes before one that was rebooted: that one may lack what was not synced. It is let in only when no whole
-one was heard for one failover bound, since the last writer could go on alone, and lose copies, for so long.
+An in-sync replica is preferred over one whose node has rebooted, because the latter may have lost writes that were not
+flushed to disk. A rebooted replica is permitted only after no in-sync replica has been reachable for one failover
+bound, since the last primary could continue alone and drop replicas for that long.
 """
 
 from __future__ import annotations
@@ -17,13 +18,13 @@ from hasys.placement.conditions import condition_of, discovery_deadline, is_in_c
 from hasys.placement.draft import DecisionBuilder
 
 REPORT_GRACE_SECONDS = 10.0
-"""Seconds for a node to report its replica: of a new group, or after the whole cluster has started."""
+"""The time that a node has to report its replica, for a new group or after the whole cluster has started."""
 REPORT_DELAY_SECONDS = 3.0
-"""Seconds after which a node that heard of a leader has said how its copy is."""
+"""The time within which a node reports the status of its replica once it has learned of a leader."""
 
 
 def current_incarnations(group: Group, view: ClusterView) -> Mapping[str, str]:
-    """The lives of the copies that are heard now; empty for one that cannot be used."""
+    """Return the incarnation of each reachable replica, with "" for a replica that cannot be used."""
     incarnations = {}
     for name, replica in group.copied.items():
         node = view.nodes.get(name)
@@ -45,21 +46,24 @@ def is_modified(node: str, group: Group) -> bool:
 
 
 def _is_same_boot(incarnation: str, boot_id: str) -> bool:
-    """Both begin with the kernel's number of the boot: before its agent has looked, a node says nothing of its copy."""
+    """Return whether an incarnation belongs to a boot. Both identifiers begin with the kernel's boot ID.
+
+    A report from an earlier boot is meaningless until the node's agent has checked the replica again.
+    """
     return incarnation.partition(".")[0] == boot_id.partition(".")[0]
 
 
 def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
-    """Return why an orderly move could not start from the replica on this node, or "" if it could."""
+    """Return why a planned move could not start the group from the replica on this node, or "" if it could."""
     if not can_receive_final_batch(node, group, view):
         return explain_incomplete(node, group, view)
     if node in group.copied[group.record.directories.writer].lagging:
         return "its replica of the directories lags too far behind for a planned move"
-    return ""  # it gets the last batch when the group has stopped, before the group starts there
+    return ""  # It receives the final batch after the group stops and before it starts there.
 
 
 def can_receive_final_batch(node: str, group: Group, view: ClusterView) -> bool:
-    """Tell whether the node has an asynchronous replica to which a live writer can still send the last batch."""
+    """Return whether the node has an asynchronous replica to which a live primary can still send the final batch."""
     record, assignment = group.record.directories, group.assignment
     primary_replica, primary_node = group.copied.get(record.writer), view.nodes.get(record.writer)
     if primary_replica is None or primary_node is None or assignment.node != record.writer or node in record.members:
@@ -100,13 +104,16 @@ def explain_incomplete(node: str, group: Group, view: ClusterView) -> str:
 
 
 def is_inconsistent(node: str, group: Group) -> bool:
-    """Did a join begin there that has not ended? Then its files never stood beside each other like this."""
+    """Return whether a resync began on this node and has not finished, which leaves a mix of old and new files."""
     replica = group.copied.get(node)
     return node not in group.record.directories.members and bool(replica and replica.notes and replica.notes.joining)
 
 
 def await_first_reports(builder: DecisionBuilder, name: str) -> str:
-    """A new group waits a moment for the word of its nodes, and nobody is alarmed; empty: it does not."""
+    """Return why a new group is still waiting for its nodes to report their replicas, or "" if it is not.
+
+    The wait is short and raises no alert.
+    """
     group = builder.groups[name]
     if (
         not group.has_directories
@@ -116,7 +123,7 @@ def await_first_reports(builder: DecisionBuilder, name: str) -> str:
     ):
         return ""
     if group.phase is Phase.BLOCKED:
-        return ""  # its time is over, and that was told
+        return ""  # The wait has timed out and was reported.
     initial = _form_initial_set(group, builder.view)
     return (
         ""
@@ -127,7 +134,7 @@ def await_first_reports(builder: DecisionBuilder, name: str) -> str:
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
-    """Form the set when there is none, and let a rebooted copy in when no whole one is heard."""
+    """Form the in-sync set if there is none, and permit a rebooted replica if no in-sync one is reachable."""
     group = builder.groups[name]
     if not group.has_directories or group.deleting:
         return
@@ -142,27 +149,33 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 
 
 def _adopt_metadata(builder: DecisionBuilder, group: Group) -> bool:
-    """Who went on alone may have died before it could report: then its notes are newer than the record."""
+    """Update the record from newer replica metadata, and return whether to skip further decisions in this pass.
+
+    A primary that continued alone may have failed before it could report. Its metadata is then newer than the record.
+    """
     record = group.record.directories
     if builder.view.two_node_takeover:
         return _adopt_two_node_metadata(builder, group)
     metadata = [replica.notes for replica in group.copied.values() if replica.notes is not None]
-    if builder.view.met_later_site:  # What that site recorded has a higher generation, and was given up.
+    if builder.view.met_later_site:  # That site's records have higher generations, but were given up.
         metadata = [
             entry for entry in metadata if entry.copies.generation < record.generation + SITE_GENERATION_STEP // 2
         ]
     try:
         newer = merge_offline_changes(record, metadata)
     except Refused:
-        return False  # two histories met: status says who has which copy, and an operator chooses
+        return False  # The replicas have diverged. The status shows them, and an operator chooses.
     if newer is not record:
         builder.set_group(group.name, replace(group.record, directories=newer))
     return newer is not record
 
 
 def _adopt_two_node_metadata(builder: DecisionBuilder, group: Group) -> bool:
-    """Two nodes of which each may have gone on without the other. While one of them writes, its own word counts; then
-    that of both. True: it was heard, or is waited for."""
+    """Update the record of two nodes that may each have continued without the other.
+
+    While one node is the primary, its own reports prevail. Otherwise the metadata of both nodes is compared. Return
+    True if the record was updated or a report is still awaited.
+    """
     view, record, incarnations = builder.view, group.record.directories, current_incarnations(group, builder.view)
     if group.seen.claims or any(group.copied[node].is_writing for node in incarnations):
         return True
@@ -179,7 +192,7 @@ def _adopt_two_node_metadata(builder: DecisionBuilder, group: Group) -> bool:
 
 
 def _form_initial_set(group: Group, view: ClusterView) -> CopySet | str:
-    """The set by the word of all nodes, or why there is none yet."""
+    """Return the in-sync set formed from the reports of all nodes, or the reason why it cannot be formed yet."""
     nodes = [
         candidate.node
         for candidate in sorted(group.candidates, key=lambda candidate: (-candidate.priority, candidate.node))
@@ -192,7 +205,7 @@ def _form_initial_set(group: Group, view: ClusterView) -> CopySet | str:
     with_files = [node for node in nodes if group.copied[node].has_files]
     first = group.first_copy or (with_files[0] if len(with_files) == 1 else "" if with_files else nodes[0])
     if any(metadata.values()):
-        first = group.first_copy  # Among existing replicas, only the user's own choice may override their notes.
+        first = group.first_copy  # Among existing replicas, only the user's choice may override their metadata.
     elif not first:
         return f"{' and '.join(with_files)} have files there: say whose count, as in spec.firstCopy: {with_files[0]}"
     try:
@@ -202,7 +215,7 @@ def _form_initial_set(group: Group, view: ClusterView) -> CopySet | str:
 
 
 def _was_never_primary(node: str, group: Group, view: ClusterView) -> bool:
-    """Is it at another site, and does nobody at home know that the group ran there?"""
+    """Return whether the node is at another site, and no replica at the primary site names it as the primary."""
     candidate, info = group.candidate(node), view.nodes.get(node)
     if info is None or info.site == view.primary_site or (candidate is not None and candidate.takeover):
         return False
@@ -212,6 +225,7 @@ def _was_never_primary(node: str, group: Group, view: ClusterView) -> bool:
 
 
 def _permit_rebooted(builder: DecisionBuilder, group: Group) -> None:
+    """Permit the best rebooted replica to start once the unreachable members of the set have timed out."""
     record, view = group.record.directories, builder.view
     incarnations = current_incarnations(group, view)
     if record.permitted and incarnations.get(record.permitted):
@@ -219,7 +233,8 @@ def _permit_rebooted(builder: DecisionBuilder, group: Group) -> None:
     if in_sync := record.in_sync_nodes(incarnations):
         _permit_last_primary(builder, group, in_sync, incarnations)
         return
-    # Others have to wait until the last writer gives the set back. A modified one does so once the group moves.
+    # Other replicas must wait until the last primary gives the set back. A primary whose replica was modified does so
+    # when the group moves.
     steps_down = record.writer in incarnations and is_modified(record.writer, group)
     allowed = {record.writer} if record.kept and not steps_down else record.members.keys()
     usable = [node for node in record.members if incarnations.get(node) and node in allowed]
@@ -227,7 +242,7 @@ def _permit_rebooted(builder: DecisionBuilder, group: Group) -> None:
     if not usable:
         return
     for node in unreported:
-        if is_in_contact(node, view):  # It has just booted. Going on without it would report a loss that is none.
+        if is_in_contact(node, view):  # It has just booted. Continuing without it would report a false loss.
             deadline = view.leader_since + max(REPORT_GRACE_SECONDS, view.timing.failover_bound)
         else:
             deadline = max(timeout_start(node, view), view.leader_since) + view.timing.failover_bound
@@ -236,7 +251,7 @@ def _permit_rebooted(builder: DecisionBuilder, group: Group) -> None:
     last, doubtful = group.assignment.latest_node, {node for node in usable if _is_doubtful(node, group)}
     chosen = min(usable, key=lambda node: (node in doubtful, node != last, -_priority(group, node), node))
     updated = record.permit_primary(chosen, incarnations)
-    # A doubtful replica starts a new line, so that the others quarantine whatever differs from it.
+    # A doubtful replica starts a new timeline, so that the others quarantine whatever differs from it.
     builder.set_group(
         group.name, replace(group.record, directories=replace(updated, lossy=updated.lossy or chosen in doubtful))
     )
@@ -249,11 +264,11 @@ def _permit_rebooted(builder: DecisionBuilder, group: Group) -> None:
 def _permit_last_primary(
     builder: DecisionBuilder, group: Group, in_sync: frozenset[str], incarnations: Mapping[str, str]
 ) -> None:
-    """Let the last writer start after a planned shutdown of its site.
+    """Permit the last primary to start after a planned shutdown of its site.
 
-    The orderly stop sent the last batch to another site, so after the reboot only that site has a complete replica, and
-    the group never goes there by itself. The writer has everything that was synced, as it would without that site. It
-    starts a new timeline, so that the others quarantine whatever differs.
+    The graceful stop sent the final batch to another site, so after the reboot only that site has a complete replica,
+    and the group never moves there automatically. The primary has everything that was flushed to disk, as it would
+    without that site. It starts a new timeline, so that the others quarantine whatever differs.
     """
     record, view = group.record.directories, builder.view
     primary = record.writer
@@ -265,7 +280,7 @@ def _permit_last_primary(
     if metadata is None or metadata.joining or (metadata.line, metadata.copies.begun) != (record.line, record.begun):
         return  # The disk was replaced or restored.
     if any(metadata.copies.members.get(node) != record.members[node] for node in in_sync):
-        return  # The replica is from before the last batch.
+        return  # The replica predates the final batch.
     others = [view.nodes.get(node) for node in record.members if node in in_sync or node not in incarnations]
     if all(
         node is not None and node.site != view.primary_site and is_manual(node.name, group, view) for node in others
@@ -275,7 +290,7 @@ def _permit_last_primary(
 
 
 def _is_doubtful(node: str, group: Group) -> bool:
-    """Return whether the replica has given up its line, because it cannot rule out changes by other programs."""
+    """Return whether the replica has abandoned its timeline because it cannot rule out changes by other programs."""
     metadata = group.copied[node].notes
     return metadata is not None and bool(metadata.copies.line) and not metadata.line
 

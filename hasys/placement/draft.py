@@ -1,7 +1,7 @@
-"""The work sheet of one decision: the picture as it will be once the changes so far are written, and those changes.
+"""Build one placement decision, keeping the changes so far and the view as it will be once they are written.
 
-Later steps of the same decision see earlier ones: a drained node gives its groups away in the same look, and a phase is
-computed from the assignment just made. Not shared, not kept: one draft per call of ``decide``.
+Later steps of a decision see the effects of earlier ones. For example, a drained node gives up its groups in the same
+pass, and a phase is computed from the assignment that was just made. Each call of ``decide`` uses a new builder.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from hasys.placement.decision import Change, Decision, DecisionStep, Event, Fenc
 from hasys.placement.durations import fault_duration
 
 FUTURE_INDEX = 2**63
-"""A log index after every report so far: what is asked for now has not been reported on."""
+"""A log index greater than that of any report so far. Nothing can have been reported yet about a new change."""
 
 
 class DecisionBuilder:
-    """Collects changes by subject. What is recorded is changed by ``replace(record, ...)``."""
+    """Collects changes, grouped by the object that they concern. Change a record with ``replace(record, ...)``."""
 
     def __init__(self, view: ClusterView) -> None:
         self.now = view.now
@@ -28,32 +28,35 @@ class DecisionBuilder:
         self.view = replace(view, nodes=self.nodes, groups=self.groups)
         self._steps: dict[tuple[str, str], list[DecisionStep]] = {}
         self._cause_durations: dict[str, float] = {}
-        """Group -> seconds that what gave it another epoch had lasted."""
+        """For each group that received a new epoch, the seconds for which the cause had lasted."""
         self._state_durations: dict[str, float] = {}
-        """Node -> seconds that it was in the state that this decision ends, or silent."""
+        """For each node whose state changed, the seconds for which it was in the old state or was unreachable."""
         self._next_check: float | None = None
 
     # ------------------------------------------------------------ reading
     def condition(self, node: str) -> NodeCondition:
-        """How the node stands now; KeyError for a name that is no member."""
+        """Return the current condition of a node. Raises ``KeyError`` if the node is not a member."""
         return condition_of(self.nodes[node], self.view)
 
     def wait_start(self, since: float | None) -> float:
-        """Start of a wait: an instant this leader has not seen counts from the beginning of its authority."""
+        """Return the start of a wait. If this leader did not observe it (None), the wait counts from its election."""
         return self.view.leader_since if since is None else since
 
     def check_deadline(self, deadline: float) -> bool:
-        """Has this time come? If not, decide again then at the latest."""
+        """Return whether the deadline has passed. If it has not, schedule another decision for that time."""
         if deadline > self.now and (self._next_check is None or deadline < self._next_check):
             self._next_check = deadline
         return self.now >= deadline
 
     def has_moved(self, group: str) -> bool:
-        """Did this decision give the group another epoch? Then its recorded phase speaks of an older one."""
+        """Return whether this decision gave the group a new epoch, so that its recorded phase refers to an older
+        one.
+        """
         return group in self._cause_durations
 
     # ------------------------------------------------------------ records
     def set_group(self, name: str, record: records.GroupRecord) -> None:
+        """Replace the record of a group."""
         before = self.groups[name]
         group = replace(before, record=record).with_change_times(before, self.now, FUTURE_INDEX)
         if record.assignment.epoch != before.assignment.epoch:
@@ -65,12 +68,16 @@ class DecisionBuilder:
         self._add("Group", name, RecordWrite("Group", name, record))
 
     def assign(self, name: str, assignment: records.Assignment) -> None:
+        """Replace the assignment of a group."""
         self.set_group(name, replace(self.groups[name].record, assignment=assignment))
 
     def move(
         self, name: str, node: str, cause: str, event: str, *, revoke: bool = False, operation: Operation | None = None
     ) -> None:
-        """Give the group to a node (empty: nobody), and tell of it. ``revoke``: it may not be stopped in order."""
+        """Assign the group to ``node``, or to no node if that is "", and record the event.
+
+        With ``revoke``, the current holder loses its grant instead of stopping gracefully.
+        """
         assignment = self.groups[name].assignment
         operation_name, actor = (operation.name, operation.actor) if operation else ("", "controller")
         self.assign(name, assignment.move_to(node, cause, operation=operation_name, revoke=revoke))
@@ -78,10 +85,12 @@ class DecisionBuilder:
         self.add_group_event(name, event, actor=actor, node=node or holder, previous=holder, cause=cause)
 
     def delete_group(self, name: str) -> None:
+        """Delete a group together with its resources."""
         self.groups.pop(name)
         self._add("Group", name, RecordWrite("Group", name, None))
 
     def set_node(self, name: str, record: records.NodeRecord) -> None:
+        """Replace the record of a node."""
         node = self.nodes[name]
         if record.state is not node.record.state:
             is_lost = record.state is records.NodeState.LOST
@@ -91,11 +100,12 @@ class DecisionBuilder:
         self._add("Node", name, RecordWrite("Node", name, record))
 
     def request_fence(self, name: str, executor: str, cause: str) -> None:
+        """Create an operation in which the node ``executor`` powers off the node ``name``."""
         self._set_fencing(name, records.FencingRecord("just asked for"))
         self._add("Node", name, FenceRequest(name, executor, cause))
 
     def end_fence(self, name: str, error: str = "") -> None:
-        """The fence from outside has ended; ``error`` says why it was in vain, empty: it was not."""
+        """Record the end of a fence operation. ``error`` says why it failed, and is "" if it succeeded."""
         self._set_fencing(name, record := records.FencingRecord(failed=error))
         self._add("Node", name, RecordWrite("Fencing", name, record))
 
@@ -106,17 +116,21 @@ class DecisionBuilder:
 
     # ------------------------------------------------------------ operations
     def start_operation(self, operation: Operation, epoch: int = 0) -> None:
+        """Mark an operation as running. ``epoch`` is the group's epoch for which it waits."""
         record = records.OperationRecord(records.OperationState.RUNNING, epoch)
         self._add(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record))
 
     def set_progress(self, operation: Operation, message: str) -> None:
-        """How far it is."""
+        """Update the progress message of a running operation."""
         if message != operation.record.message:
             record = replace(operation.record, message=message)
             self._add(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record))
 
     def finish_operation(self, operation: Operation, succeeded: bool, message: str, epoch: int = 0) -> None:
-        """Every operation ends here, with an event that carries its duration in seconds."""
+        """End an operation and record an event with its duration in seconds.
+
+        Every operation ends through this method.
+        """
         duration = self.now - self.wait_start(operation.since)
         state = records.OperationState.SUCCEEDED if succeeded else records.OperationState.FAILED
         reason = "OperationSucceeded" if succeeded else "OperationFailed"
@@ -135,8 +149,11 @@ class DecisionBuilder:
 
     # ------------------------------------------------------------ events
     def add_group_event(self, name: str, reason: str, *, actor: str = "controller", **fields: object) -> None:
-        """An event about a group at its present epoch. Where it has a duration, that counts from the beginning of the
-        epoch; if this decision began it: how long its cause had lasted."""
+        """Record an event about a group at its current epoch.
+
+        If the event has a duration, it counts from the beginning of the epoch. If this decision began the epoch, the
+        duration is how long the cause had lasted.
+        """
         group = self.groups[name]
         duration = (
             self._cause_durations[name]
@@ -169,7 +186,7 @@ class DecisionBuilder:
         message = events.format_message(reason, node=name, **fields)
         self._add("Node", name, Event(reason, message, node=name, actor=actor, duration=duration, cause=cause))
 
-    # ------------------------------------------------------------ the result
+    # ------------------------------------------------------------ result
     def _add(self, kind: str, name: str, *steps: DecisionStep) -> None:
         self._steps.setdefault((kind, name), []).extend(steps)
 
@@ -179,7 +196,7 @@ class DecisionBuilder:
 
 
 def transaction_key(operation: Operation, view: ClusterView) -> tuple[str, str]:
-    """Whose transaction an operation's writes belong to: its group's, its node's, or its own."""
+    """Return the kind and name of the transaction for an operation's writes: its group's, its node's or its own."""
     if operation.group and operation.group in view.groups:
         return "Group", operation.group
     if operation.node and operation.node in view.nodes and not operation.group:

@@ -1,4 +1,4 @@
-"""Emptying a node: what it runs goes elsewhere, and it gets nothing until it is said to be well again."""
+"""Drain a node. Its groups move elsewhere, and it receives none until it is undrained."""
 
 from __future__ import annotations
 
@@ -11,7 +11,11 @@ from hasys.placement.durations import START_TIMEOUT_SECONDS
 
 
 def begin(builder: DecisionBuilder, op: Operation) -> str:
-    """``reason: shutdown`` lasts for this boot of the node only, and stops what has nowhere to go."""
+    """Begin a drain, and return the reason if it is refused.
+
+    A drain with ``reason: shutdown`` lasts only for the node's current boot, and stops the groups that cannot move
+    elsewhere.
+    """
     node = builder.nodes[op.node]
     if op.reason == "shutdown":
         if not node.seen.boot_id:
@@ -34,16 +38,20 @@ def undrain(builder: DecisionBuilder, op: Operation) -> str:
 
 
 def groups_on_node(builder: DecisionBuilder, node: str) -> list[Group]:
-    """Groups that the node has, or may still hold."""
+    """Return the groups that are assigned to the node or that it may still hold."""
     return [group for group in builder.groups.values() if group.assignment.node == node or node in group.seen.may_hold]
 
 
 def _is_unsettled(builder: DecisionBuilder, group: Group) -> bool:
-    """An oath is being taken over, or who has it was decided just now: a later look tells if it can go elsewhere."""
+    """Return whether only a later pass can tell if the group can move.
+
+    This is the case while a quorum override is being adopted, or if this decision has just changed the assignment.
+    """
     return bool(group.seen.claims) or builder.has_moved(group.name)
 
 
 def check_progress(builder: DecisionBuilder, op: Operation) -> None:
+    """Finish a drain when the node is empty, when a group cannot move, or when the deadline has passed."""
     node = builder.nodes[op.node]
     if not node.is_leaving:
         builder.finish_operation(op, False, f"{op.node} was undrained meanwhile")
@@ -57,9 +65,8 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
         for group in remaining
         if group.assignment.node == op.node and not (group.is_moving or _is_unsettled(builder, group))
     ]
-    stuck = [
-        group for group in stuck if not (group.owner and farms.explain_planned_stop(group, builder.view))
-    ]  # its clients have their time
+    # Its clients drain.
+    stuck = [group for group in stuck if not (group.owner and farms.explain_planned_stop(group, builder.view))]
     if stuck:
         obstacles = choice.describe_obstacles(stuck[0], builder.view, without=[op.node])
         names = ", ".join(sorted(group.name for group in stuck))

@@ -1,4 +1,4 @@
-"""What a failover's time is made of, as the leader knows it: how long it took to notice, what it waited for. Pure."""
+"""Explain the timing of a failover: how long detection took, and what the new node waited for."""
 
 from __future__ import annotations
 
@@ -8,12 +8,16 @@ from hasys.placement import networks
 from hasys.placement.conditions import condition_of, timeout_start
 
 START_TIMEOUT_SECONDS = 300.0
-"""Seconds that a start may take before the operation that asked for it ends as failed (the start itself goes on)."""
+"""The time that a start may take before the operation that requested it fails. The start itself continues."""
 
 
 def fault_duration(group: Group, view: ClusterView) -> float:
-    """Seconds since the holder was last heard, since it told of its network, or since monitors spoke against it; 0 when
-    nothing does: an order, or a failure that was acted on when it was told."""
+    """Return the seconds for which the fault on the group's node has lasted.
+
+    The time counts from the node's last contact, from its report of a network fault, or from the failure of a monitor.
+    It is 0 if there is no such fault, as for an operator's command or a failure that was handled as soon as it was
+    reported.
+    """
     holder = group.assignment.node
     node = view.nodes.get(holder)
     if node is None:
@@ -27,7 +31,7 @@ def fault_duration(group: Group, view: ClusterView) -> float:
 
 
 def explain_handover(assignment: Assignment, previous: Node | None, group: str) -> str:
-    """Why the node of the assignment may have the group now."""
+    """Return why the assigned node may take the group now."""
     if assignment.previous_node in ("", assignment.node) or previous is None:
         return "nobody else held it"
     if previous.record.fence_confirmed:

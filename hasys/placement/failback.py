@@ -1,5 +1,8 @@
-"""Moves to a better node, in order, though nothing is wrong: where monitors with action Prefer would rather have the
-group; and failback after a failover, for groups that ask for it, once all has been quiet."""
+"""Move a healthy group gracefully to a better node.
+
+A group moves if its monitors with action Prefer favor another node. A group with failback enabled also returns to a
+node of higher priority once both have been stable for the configured time.
+"""
 
 from __future__ import annotations
 
@@ -11,11 +14,11 @@ from hasys.placement.draft import DecisionBuilder
 from hasys.placement.policy import Policy, policy_of
 
 SETTLE_SECONDS = 3.0
-"""Seconds for which a monitor must have preferred another node: others may find the same."""
+"""The time for which a monitor must have preferred another node, in case other nodes report the same result."""
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
-    """Move the group, or look again when its better node will have been Ready for long enough."""
+    """Move the group, or schedule a check for when the better node will have been Ready for long enough."""
     group = builder.groups[name]
     if group.is_moving or group.phase is not Phase.RUNNING or policy_of(group, builder.view) is not Policy.AUTO:
         return
@@ -43,13 +46,13 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 
 
 def find_target(builder: DecisionBuilder, name: str) -> str | None:
-    """The best node of higher priority against which nothing speaks."""
+    """Return the best node of higher priority that has no known problem, or None."""
     group = builder.groups[name]
     current = group.candidate(group.assignment.node)
     for node in choice.eligible_nodes(group, builder.view, without=[group.assignment.node]):
         other = group.candidate(node)
         if current is None or other is None or other.priority <= current.priority:
-            return None  # those that follow are no better
+            return None  # The remaining nodes have no higher priority.
         objection = (
             group.monitor_failures(node)
             or group.monitor_failures(node, MonitorAction.PREFER)
@@ -61,6 +64,6 @@ def find_target(builder: DecisionBuilder, name: str) -> str | None:
 
 
 def _was_placed_by_operator(builder: DecisionBuilder, name: str) -> bool:
-    """An operator put it where it is."""
+    """Return whether an operator's command put the group on its current node."""
     assignment = builder.groups[name].assignment
     return bool(assignment.operation) and assignment.attempt == 0

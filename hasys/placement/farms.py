@@ -1,7 +1,7 @@
-"""Farms: which part of the clients each node should have, and how a node leaves in order.
+"""Distribute a farm's clients among its nodes, and drain an instance before it stops.
 
-The seats of a farm are groups with one node each; what else happens to them is decided as for any other group. Each
-look compares who serves with who has clients, so nothing here remembers how that came about.
+Each farm instance is a group with a single node, and is otherwise handled like any other group. Every pass compares the
+instances that can serve with those that have clients, so no history is kept here.
 """
 
 from __future__ import annotations
@@ -22,23 +22,23 @@ from hasys.placement.phase import PhaseOverride, phase_of
 from hasys.placement.shares import distribute_buckets
 
 FLAP_WINDOW_SECONDS = 600.0
-"""Seconds after which nobody remembers that a monitor spoke against a node."""
+"""The time after which a monitor failure no longer counts towards flapping."""
 CONNECTION_REPORT_SECONDS = 3.0
-"""Seconds until a node that gets no new clients has told whether some are still connected."""
+"""The time within which a node that receives no new clients reports whether any are still connected."""
 NOT_ADMITTING_REASON = "its guard lets no clients in yet"
 
 
 def instances_by_node(farm: Group, view: ClusterView) -> dict[str, Group]:
-    """Node -> its seat, of the nodes that have one."""
+    """Return the farm's existing instances, keyed by node."""
     by_node = {
         candidate.node: view.groups.get(instance_name(farm.name, candidate.node)) for candidate in farm.candidates
     }
     return {node: group for node, group in by_node.items() if group is not None}
 
 
-# ---------------------------------------------------------------- who serves
+# ---------------------------------------------------------------- which instances serve
 def explain_not_serving(instance: Group, view: ClusterView) -> str:
-    """Why the seat can serve nobody now; empty: it can."""
+    """Return why the instance cannot serve clients now, or "" if it can."""
     assignment, node = instance.assignment, instance.candidates[0].node
     info = view.nodes.get(node)
     if info is None:
@@ -58,26 +58,24 @@ def explain_not_serving(instance: Group, view: ClusterView) -> str:
     fault = networks.severe_fault(instance, node, view)
     if fault is not None:
         return fault.text
-    is_admitting = instance.name in info.seen.serving or not is_in_contact(
-        info, view
-    )  # a new leader has yet to hear its guard
+    is_admitting = instance.name in info.seen.serving or not is_in_contact(info, view)  # A new leader awaits the guard.
     return "" if is_admitting else NOT_ADMITTING_REASON
 
 
 def is_serving(instance: Group, view: ClusterView) -> bool:
-    """Clients that come to it are answered."""
+    """Return whether the instance responds to the clients that reach it."""
     return not explain_not_serving(instance, view)
 
 
 def is_excused(instance: Group, view: ClusterView) -> bool:
-    """Its node or an operator is the reason if it does not serve."""
+    """Return whether the instance is not expected to serve, because of its node's state or an operator's command."""
     info = view.nodes.get(instance.candidates[0].node)
     is_away = info is None or info.is_leaving or condition_of(info, view).state is NodeState.LOST
     return is_away or instance.assignment.stopped or instance.record.paused
 
 
 def is_downtime_planned(instance: Group, view: ClusterView) -> bool:
-    """An operator is the reason if it does not serve: he stopped it, or changed it, and it has yet to fail."""
+    """Return whether an operator stopped the instance, or changed it and it has not failed since."""
     info = view.nodes.get(instance.candidates[0].node)
     if instance.name in view.changing_instances and all(
         resource.state is not ResourceState.FAILED for resource in instance.resources
@@ -93,7 +91,7 @@ def is_downtime_planned(instance: Group, view: ClusterView) -> bool:
 
 
 def explain_no_clients(instance: Group, view: ClusterView) -> str:
-    """Why it should get no clients as long as another seat serves; empty: it gets its part."""
+    """Return why the instance should get no clients while another one serves, or "" if it should get its share."""
     node = instance.candidates[0].node
     change_reason = "its programs start again with what was changed" if instance.name in view.changing_instances else ""
     unfit = instance.monitor_failures(node) or instance.monitor_failures(node, MonitorAction.STOP)
@@ -107,7 +105,10 @@ def explain_no_clients(instance: Group, view: ClusterView) -> str:
 
 
 def stable_at(instance: Group, view: ClusterView) -> float:
-    """When a node is believed whose monitors were ill again and again: each time its clients would come and go."""
+    """Return the time from which an instance whose monitors were flapping is trusted again.
+
+    Without this delay, its clients would move back and forth on every change.
+    """
     seen = instance.seen
     failures = sum(view.now - began < FLAP_WINDOW_SECONDS for began in seen.fault_times)
     if failures < 2 or seen.healthy_since is None:
@@ -123,10 +124,13 @@ def _explain_flapping(instance: Group, view: ClusterView) -> str:
     )
 
 
-# ---------------------------------------------------------------- who gets which clients
+# ---------------------------------------------------------------- distributing clients
 def reconcile(builder: DecisionBuilder) -> None:
-    """Give each node of each farm its part. What a node had that serves no more goes to others at once; what is only
-    better waits until the last change is complete."""
+    """Update the distribution of clients for every farm.
+
+    The buckets of a node that no longer serves are reassigned immediately. A mere rebalancing waits until the previous
+    change is complete.
+    """
     for name in [name for name, group in builder.groups.items() if group.farm and builder.view.farms]:
         farm = builder.groups[name]
         before = farm.record.shares
@@ -143,8 +147,11 @@ def reconcile(builder: DecisionBuilder) -> None:
 
 
 def _desired_shares(farm: Group, view: ClusterView) -> dict[str, int]:
-    """By the weights of those that serve. One against which only a monitor speaks is better than none, and than one
-    whose programs are about to start again."""
+    """Distribute the buckets by weight among the instances that can serve.
+
+    If no instance is fully healthy, those with only a monitor failure are used, and after them those that are about to
+    restart.
+    """
     members = {
         node: instance
         for node, instance in instances_by_node(farm, view).items()
@@ -162,7 +169,7 @@ def _desired_shares(farm: Group, view: ClusterView) -> dict[str, int]:
 
 
 def is_rebalance_complete(farm: Group, view: ClusterView) -> bool:
-    """No node may still have clients that should be elsewhere."""
+    """Return whether no node can still have buckets open that belong to another node."""
     return not any(
         _open_buckets(instance, view) & ~farm.record.shares.get(node, 0)
         for node, instance in instances_by_node(farm, view).items()
@@ -170,19 +177,19 @@ def is_rebalance_complete(farm: Group, view: ClusterView) -> bool:
 
 
 def _open_buckets(instance: Group, view: ClusterView) -> int:
-    """The buckets that it may have open."""
+    """Return the buckets that the instance may have open, as a bit mask."""
     info = view.nodes.get(instance.candidates[0].node)
     return info.seen.open.get(instance.name, 0) if info is not None else 0
 
 
 def to_percent(buckets: int) -> int:
-    """Of all clients."""
+    """Return the percentage of all clients that a bit mask of buckets represents."""
     return round(buckets.bit_count() / 2.56)
 
 
-# ---------------------------------------------------------------- leaving in order
+# ---------------------------------------------------------------- stopping gracefully
 def explain_planned_stop(instance: Group, view: ClusterView) -> str:
-    """Why the seat is to stop, though nothing is wrong with it; empty: it is to run."""
+    """Return why a healthy instance should stop, or "" if it should run."""
     farm, info = view.groups.get(instance.owner), view.nodes.get(instance.candidates[0].node)
     if farm is None or farm.deleting or info is None:
         return ""
@@ -199,7 +206,7 @@ def explain_planned_stop(instance: Group, view: ClusterView) -> str:
 
 
 def _has_other_serving(instance: Group, farm: Group, view: ClusterView) -> bool:
-    """Does another node serve, and will it go on?"""
+    """Return whether another instance serves on a node that is not leaving."""
     members = instances_by_node(farm, view).items()
     return any(
         other.name != instance.name and not view.nodes[node].is_leaving and is_serving(other, view)
@@ -208,7 +215,7 @@ def _has_other_serving(instance: Group, farm: Group, view: ClusterView) -> bool:
 
 
 def find_stop_operation(instance: Group, view: ClusterView) -> Operation | None:
-    """An operator's command that is under way and asks for its stop."""
+    """Return the operation in progress that requires the instance to stop, or None."""
     for op in view.operations:
         if op.type is OperationType.STOP and op.group == instance.name and op.record.epoch > instance.assignment.epoch:
             return op
@@ -219,8 +226,11 @@ def find_stop_operation(instance: Group, view: ClusterView) -> Operation | None:
 
 
 def next_to_restart(op: Operation, view: ClusterView) -> str:
-    """The seat that a restart of its farm stops next; empty: none, or one has to serve again first. What the restart
-    has stopped or started names it in its assignment."""
+    """Return the instance that a rolling restart stops next.
+
+    Return "" if none is left, or if a restarted instance has yet to serve again. An instance that the restart has
+    stopped or started names the operation in its assignment.
+    """
     farm = view.groups[op.group]
     remaining = []
     for node, instance in sorted(instances_by_node(farm, view).items()):
@@ -234,8 +244,11 @@ def next_to_restart(op: Operation, view: ClusterView) -> str:
 
 
 def drain_deadline(instance: Group, view: ClusterView) -> float:
-    """When the clients of the seat will have had their time; infinite: it still gets new ones. There is nothing to wait
-    for when no other node could take the next ones."""
+    """Return the time at which the instance's connections will have had their drain time.
+
+    The result is infinite while the instance still receives new clients. There is nothing to wait for if no other node
+    could take them.
+    """
     farm, node = view.groups.get(instance.owner), instance.candidates[0].node
     if (
         farm is None
@@ -247,19 +260,19 @@ def drain_deadline(instance: Group, view: ClusterView) -> float:
     if farm.record.shares.get(node) or _open_buckets(instance, view):
         return math.inf
     seen = view.nodes[node].seen
-    has_no_clients = instance.name not in seen.connected_to and seen.serving  # nobody is connected any more
+    has_no_clients = instance.name not in seen.connected_to and seen.serving  # All clients have disconnected.
     return farm.seen.turned_away.get(node, view.leader_since) + (
         min(instance.drain, CONNECTION_REPORT_SECONDS) if has_no_clients else instance.drain
     )
 
 
 def is_drained(instance: Group, view: ClusterView) -> bool:
-    """Nobody is cut off when it stops now."""
+    """Return whether the instance's drain time is over, so that it can stop."""
     return view.now >= drain_deadline(instance, view)
 
 
 def drain_and_stop(builder: DecisionBuilder, name: str, reason: str) -> PhaseOverride:
-    """New clients go elsewhere, those that are connected have their time, then it stops."""
+    """Stop an instance once new clients go elsewhere and the existing connections have had their drain time."""
     instance = builder.groups[name]
     if instance.is_moving:
         return None

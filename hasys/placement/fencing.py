@@ -1,8 +1,8 @@
-"""When a lost node is switched off from outside, and what follows from it. How is the agent's business.
+"""Decide when a fence agent powers off a lost node, and record the result. An agent performs the fence.
 
-A lease ends by itself, so nobody has to be switched off for an address. A node whose guard is dead may still run
-programs and keep disks mounted: that is what this level is for. It is asked for once per loss; what fails is left to an
-operator, for switching machines off and on in a loop mends nothing.
+A lease expires by itself, so an address alone never requires a node to be powered off. This level of fencing exists
+because a node whose guard is dead may still run programs and keep disks mounted. A fence is requested once per loss. A
+failure is left to an operator, because power-cycling a machine in a loop fixes nothing.
 """
 
 from __future__ import annotations
@@ -15,13 +15,16 @@ from hasys.placement.conditions import is_in_contact, lost_at
 from hasys.placement.draft import DecisionBuilder
 
 MAX_ATTEMPTS = 3
-"""How often the agent is run before it has failed (hasys.resources.fence_agent)."""
+"""The number of times that the fence agent is run before the fence fails (see hasys.resources.fence_agent)."""
 REPORT_GRACE_SECONDS = 30.0
-"""Seconds beyond its attempts until the node that runs it must have said how it ended."""
+"""The time, in addition to the attempts, within which the executing node must report the result."""
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
-    """Ask for it when the node was lost for long enough and may hold something; forget a failure once it is heard."""
+    """Request a fence if the node has been lost for long enough and may hold something.
+
+    A recorded failure is cleared when the node is in contact again.
+    """
     node = builder.nodes[name]
     fencing = node.fencing
     if fencing is None:
@@ -48,7 +51,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 
 
 def begin(builder: DecisionBuilder, op: Operation) -> str:
-    """The agent that is named begins when it sees this."""
+    """Start a fence operation, which the executing agent then picks up. Return the reason if it is refused."""
     if _is_back(builder, op):
         builder.end_fence(op.node)
         return f"{op.node} is heard again"
@@ -57,10 +60,10 @@ def begin(builder: DecisionBuilder, op: Operation) -> str:
 
 
 def check_progress(builder: DecisionBuilder, op: Operation) -> None:
-    """Has it been switched off?"""
+    """Finish a fence operation when its result has arrived, it has timed out, or its executor is unavailable."""
     if op.outcome and op.succeeded:
         builder.end_fence(op.node)
-        if not _is_back(builder, op):  # else it was rebooted, and what is heard is the next boot
+        if not _is_back(builder, op):  # Otherwise the node was rebooted and its next boot is in contact.
             confirm_off(builder, op.node)
             builder.add_node_event(op.node, "NodeFenced", cause=f"{op.executor}: {op.outcome}")
         builder.finish_operation(op, True, f"{op.executor}: {op.outcome}")
@@ -76,13 +79,13 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
 
 
 def confirm_off(builder: DecisionBuilder, name: str) -> None:
-    """The node is off: what this boot of it held is free."""
+    """Record that the node is powered off, which frees everything that its last boot held."""
     node = builder.nodes[name]
     builder.set_node(name, replace(node.record, fence_confirmed=True, fence_boot_id=node.seen.last_boot))
 
 
 def _needs_fence(builder: DecisionBuilder, node: Node) -> bool:
-    """Lost, not known to be off, and perhaps with something of a group."""
+    """Return whether the node is lost, is not known to be off, and may hold part of a group."""
     if not builder.condition(node.name).is_lost or node.record.fence_confirmed or node.record.shutdown_boot_id:
         return False
     return any(

@@ -1,7 +1,7 @@
-"""The order of a group's resources: a directed graph of ``after``. Pure.
+"""The start order of a group's resources, which is the directed graph of their ``after`` fields.
 
-A resource starts when everything that it names has come up; independent branches start side by side. Stopping is the
-reverse: a resource stops when nothing that needs it is left.
+A resource starts when all resources that it names are up, so independent branches start concurrently. Stopping is the
+reverse: a resource stops when no resource that depends on it is left. The functions here are pure.
 """
 
 from __future__ import annotations
@@ -12,32 +12,32 @@ from enum import Enum, auto
 
 
 class Progress(Enum):
-    """How far a step is, as far as its neighbours care."""
+    """The state of a step, as far as it matters to the other steps."""
 
     WAITING = auto()
-    """Not begun, nothing of it is there."""
+    """The step has not begun, and nothing of it exists."""
     BUSY = auto()
-    """Starting or stopping."""
+    """The step is starting or stopping."""
     UP = auto()
-    """Running; for a delay: elapsed."""
+    """The step is running or, for a delay, has elapsed."""
     FAILED = auto()
-    """Did not come up, or went down for good. Something of it may be there."""
+    """The step did not come up or has failed permanently. Parts of it may still exist."""
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One resource of the flow."""
+    """One resource in the start order."""
 
     name: str
     progress: Progress = Progress.WAITING
     after: frozenset[str] = frozenset()
-    """Names that are no step (deleted meanwhile) hold nobody up."""
+    """The steps that must come first. Unknown names, such as those of deleted resources, are ignored."""
     tolerated: bool = False
-    """``onStartFailure: Continue``: those after it start though it failed."""
+    """Whether later steps start even if this one has failed (``onStartFailure: Continue``)."""
 
 
 def startable(steps: Iterable[Step]) -> tuple[str, ...]:
-    """The steps to start now, by name."""
+    """Return the names of the steps that may start now."""
     by_name = _by_name(steps)
     return tuple(
         name
@@ -48,14 +48,14 @@ def startable(steps: Iterable[Step]) -> tuple[str, ...]:
 
 
 def stoppable(steps: Iterable[Step]) -> tuple[str, ...]:
-    """The steps that may stop now, by name: those that nothing present comes after."""
+    """Return the names of the steps that may stop now, because no step that is present comes after them."""
     by_name = _by_name(steps)
     needed = {name for step in by_name.values() if step.progress is not Progress.WAITING for name in step.after}
     return tuple(name for name, step in by_name.items() if step.progress is not Progress.WAITING and name not in needed)
 
 
 def explain_wait(name: str, steps: Iterable[Step]) -> str:
-    """Why a waiting step does not start: "waiting for a, b" or "not started: a failed"; empty when nothing holds it."""
+    """Return why a waiting step does not start, as in "waiting for a, b" or "not started: a failed", or ""."""
     by_name = _by_name(steps)
     blocking = [dependency for dependency in _dependencies(by_name[name], by_name) if _is_blocking(dependency)]
     failed = [dependency.name for dependency in blocking if dependency.progress is Progress.FAILED]
@@ -65,7 +65,10 @@ def explain_wait(name: str, steps: Iterable[Step]) -> str:
 
 
 def topological_layers(steps: Iterable[Step]) -> tuple[tuple[str, ...], ...]:
-    """Topological layers: each one needs only earlier ones. Raises ValueError naming the members of a cycle."""
+    """Group the steps into layers that depend only on earlier layers.
+
+    Raises ``ValueError`` with the names of the steps involved if there is a cycle.
+    """
     remaining = _by_name(steps)
     layers: list[tuple[str, ...]] = []
     while remaining:

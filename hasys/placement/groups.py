@@ -1,5 +1,9 @@
-"""One look at one group: what its situation asks for (policy.py, outcomes.py), what a move in progress asks for, who
-else may hold it (holders.py), and the phase that follows."""
+"""The reconcile pass for one group.
+
+The pass continues any move in progress, applies the role table (see :mod:`hasys.placement.policy` and
+:mod:`hasys.placement.outcomes`), waits for other nodes that may hold the group (see :mod:`hasys.placement.holders`),
+and records the resulting phase.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,7 @@ from hasys.placement.policy import FAULT_SITUATIONS, ROLE_TABLE, Situation, idle
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
-    """Decide about one group and record what follows."""
+    """Decide what happens to one group, and record the result."""
     planned.resume_if_due(builder, name)
     planned.start_if_due(builder, name)
     group = builder.groups[name]
@@ -74,7 +78,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 
 
 def _explain_remote_takeover(builder: DecisionBuilder, name: str) -> str:
-    """Why it may run at another site, where an operator can have let it start; empty: it does not."""
+    """Return why the group may be running at another site, where an operator could have started it, or ""."""
     view, group = builder.view, builder.groups[name]
     if (
         not view.awaited_members
@@ -88,7 +92,7 @@ def _explain_remote_takeover(builder: DecisionBuilder, name: str) -> str:
 
 
 def _drain_instance(builder: DecisionBuilder, name: str) -> bool:
-    """Is the seat of a farm about to stop in order?"""
+    """Drain a farm instance that should stop gracefully, and return whether this is such an instance."""
     group = builder.groups[name]
     reason = "" if group.deleting or group.assignment.stopped else farms.explain_planned_stop(group, builder.view)
     if not reason or builder.condition(group.candidates[0].node).is_lost:
@@ -99,7 +103,7 @@ def _drain_instance(builder: DecisionBuilder, name: str) -> bool:
 
 
 def _record_failover(builder: DecisionBuilder, name: str, situation: Situation, before: Assignment) -> None:
-    """Count a move that a fault brought about, and have the node rebooted that it left, if the group asks for it."""
+    """Count a move that a fault caused, and request a reboot of the old node if the group is configured for it."""
     after = builder.groups[name].assignment
     if (
         situation in FAULT_SITUATIONS
@@ -129,12 +133,13 @@ _TRANSITIONAL_PHASES = (Phase.STARTING, Phase.STOPPING, Phase.FAILING_OVER)
 
 
 def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOverride) -> None:
-    """Write the phase; entering one that somebody should know of is an event.
+    """Record the group's phase, with an event if it enters a phase that users should know about.
 
-    Who had it before and is out is forgotten, for what is deleted from the group goes only then. Mostly a phase is
-    entered at that moment, and one write says both. Not when a new leader learns it after it saw the group run, when a
-    group without resources starts again, nor when what lingers on a lost node outlives the move: so a group that is on
-    no way is looked at whatever its phase was.
+    Previous holders that are proven to be out are removed from the assignment, because resources deleted from the group
+    disappear only then. Usually a phase is entered at the same moment, and one write records both. That is not so if a
+    new leader learns of the release after it saw the group running, if a group without resources starts again, or if
+    something on a lost node outlives the move. A group that is not in a transitional phase is therefore checked even if
+    its phase has not changed.
     """
     group = builder.groups[name]
     if phase_override is None and group.assignment.node and has_stale_reports(group, builder.view):
@@ -151,13 +156,13 @@ def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOver
     record = builder.groups[name].record
     if (record.phase, record.reason) != (phase, reason):
         builder.set_group(name, replace(record, phase=phase, reason=reason))
-    is_reported_by_farm = group.owner and phase in (Phase.FAILED, Phase.BLOCKED)  # by its farm, and others serve
+    is_reported_by_farm = group.owner and phase in (Phase.FAILED, Phase.BLOCKED)  # The other instances serve.
     if is_new_phase and phase in _PHASE_EVENTS and not is_reported_by_farm:
         builder.add_group_event(name, _PHASE_EVENTS[phase], node=group.assignment.node, cause=reason)
 
 
 def _schedule_holder_checks(builder: DecisionBuilder, name: str) -> None:
-    """Look again when the holder would count as lost, its network as lost for good, or as idle."""
+    """Schedule decisions for when the holder would count as lost or idle, or its network fault as settled."""
     group = builder.groups[name]
     node = builder.nodes.get(group.assignment.node)
     if node is not None:

@@ -1,4 +1,7 @@
-"""Who else may hold a group: a node on an operator's oath, a lost one, one that does not let go. The next one waits."""
+"""Handle other nodes that may still hold a group, for which the assigned node has to wait.
+
+Such a node may hold the group under a quorum override, may be lost, or may be unable to release it.
+"""
 
 from __future__ import annotations
 
@@ -9,12 +12,15 @@ from hasys.placement.draft import DecisionBuilder
 from hasys.placement.phase import PhaseOverride, phase_of
 
 RELEASE_GRACE_SECONDS = 2.0
-"""Seconds that a node may take to give a group up before status says what keeps it."""
+"""The time that a node may take to release a group before the status reports what blocks it."""
 
 
 def adopt_override(builder: DecisionBuilder, name: str) -> bool:
-    """Held by an operator's oath from a time without a majority (docs/decisions/0005): whoever serves goes on, once
-    everybody who may be heard was heard."""
+    """Assign a group to the node that holds it under a quorum override, and return whether there is such a node.
+
+    The node keeps serving. The assignment is made once every reachable node has been heard from. See
+    docs/decisions/0005.
+    """
     group = builder.groups[name]
     node = group.override_holder
     if not node:
@@ -28,7 +34,7 @@ def adopt_override(builder: DecisionBuilder, name: str) -> bool:
 
 
 def check_blocked(builder: DecisionBuilder, name: str) -> PhaseOverride:
-    """Somebody who may hold the group keeps its node from starting it, or a new leader does not know yet."""
+    """Return the Blocked phase if a possible holder prevents the start, or a new leader cannot rule that out yet."""
     phase, _ = phase_of(builder.groups[name], moved=builder.has_moved(name))
     if phase in (Phase.RUNNING, Phase.DEGRADED):
         return _keep_blocked(builder, name)
@@ -36,7 +42,7 @@ def check_blocked(builder: DecisionBuilder, name: str) -> PhaseOverride:
 
 
 def _check_lost_holders(builder: DecisionBuilder, name: str) -> PhaseOverride:
-    """A silent node held it on an operator's word, or, of two nodes, did not say that it has nothing of it."""
+    """Block the group if a lost node held it under a quorum override or, with two nodes, never released it."""
     group = builder.groups[name]
     holder, unconfirmed = group.assignment.node, group.seen.may_hold if builder.view.by_tokens else frozenset[str]()
     for nodes, has_override in ((group.seen.oaths, True), (unconfirmed if holder else (), False)):
@@ -57,14 +63,20 @@ def _check_lost_holders(builder: DecisionBuilder, name: str) -> PhaseOverride:
 
 
 def require_fence_confirm(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
-    """Two nodes: a lost node may serve behind a cut cable. Only its operator can know that it does not."""
+    """Block the group of a lost node in a two-node cluster until an operator confirms that the node is off.
+
+    The node may still be serving behind a cut cable, and only an operator can rule that out.
+    """
     holder = builder.groups[name].assignment.node
     return Phase.BLOCKED, f"{cause}; without a third voter nothing is moved from it before hasys fence-confirm {holder}"
 
 
 def _check_unreleased(builder: DecisionBuilder, name: str) -> PhaseOverride:
-    """A node that must not have it any more cannot let go of a disk or a program, or fell silent with one and stays up:
-    the next one waits, however long that takes."""
+    """Block the group while a revoked holder may still use its disks or run its programs.
+
+    Either the node cannot release them, or it became unreachable and nothing shuts it down. The next node waits for as
+    long as that takes.
+    """
     group = builder.groups[name]
     assignment = group.assignment
     if not assignment.revoked:
@@ -103,7 +115,7 @@ def _check_unreleased(builder: DecisionBuilder, name: str) -> PhaseOverride:
 
 
 def _release_deadline(builder: DecisionBuilder, group: Group) -> float:
-    """When a node that gives the group up has had its time; a stop in order comes first."""
+    """Return the time by which a node should have released the group, allowing for a graceful stop first."""
     if group.phase is Phase.BLOCKED:
         return builder.now
     if group.phase is Phase.FAILING_OVER:
@@ -112,7 +124,10 @@ def _release_deadline(builder: DecisionBuilder, group: Group) -> float:
 
 
 def _keep_blocked(builder: DecisionBuilder, name: str) -> PhaseOverride:
-    """A new leader has to hear the holder, or to call it lost: until then its last reports are not said to be true."""
+    """Keep a group Blocked until a new leader has heard from its holder or declared it lost.
+
+    Until then, the holder's last reports cannot be trusted.
+    """
     group = builder.groups[name]
     holder = group.assignment.node
     is_unseen = holder in builder.nodes and builder.condition(holder) is NOT_SEEN_YET

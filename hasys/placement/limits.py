@@ -1,7 +1,7 @@
-"""Anti ping-pong: how often a group may fail over by itself. Pure.
+"""Limit how often a group may fail over automatically, so that it does not bounce between nodes.
 
-Remembered are the epochs of the failovers that count; when each of them was, only the leader that saw it knows. A new
-leader counts them from the beginning of its authority: it may wait longer than need be, never less.
+The record holds the epochs of the failovers that count. Only the leader that saw a failover knows its time. A new
+leader counts earlier failovers from its own election, so it may wait longer than necessary but never too briefly.
 """
 
 from __future__ import annotations
@@ -11,25 +11,25 @@ from hasys.model.view import ClusterView, Group
 
 
 def limit_expiry(group: Group, view: ClusterView) -> float | None:
-    """When a group that reached its limit may fail over by itself again; None: it did not reach it."""
+    """Return when a group that has reached its limit may fail over automatically again, or None if it has not."""
     if group.limit is None or len(group.record.failovers) < group.limit.failovers:
         return None
     return _failover_time(group, max(group.record.failovers), view) + group.limit.quiet
 
 
 def is_reached(group: Group, view: ClusterView) -> bool:
-    """No more failovers for now."""
+    """Return whether the limit currently prevents automatic failovers."""
     until = limit_expiry(group, view)
     return until is not None and view.now < until
 
 
 def count_failover(group: Group, view: ClusterView) -> tuple[int, ...]:
-    """Epochs of the failovers that count, now that the group has just failed over."""
+    """Return the epochs of the failovers that count towards the limit, including the one that just happened."""
     if group.limit is None:
         return ()
     until = limit_expiry(group, view)
     if until is not None and view.now >= until:
-        return (group.assignment.epoch,)  # the quiet time ended that chain
+        return (group.assignment.epoch,)  # The quiet time has passed, so the count restarts.
     recent = (
         epoch for epoch in group.record.failovers if _failover_time(group, epoch, view) > view.now - group.limit.within
     )
@@ -37,7 +37,7 @@ def count_failover(group: Group, view: ClusterView) -> tuple[int, ...]:
 
 
 def explain_limit(group: Group) -> str:
-    """Why it does not move, and what ends that."""
+    """Return a message that says why the group does not move and what lifts the limit."""
     assert group.limit is not None, "only a limit can be reached"
     count = len(group.record.failovers)
     return (
@@ -47,5 +47,5 @@ def explain_limit(group: Group) -> str:
 
 
 def _failover_time(group: Group, epoch: int, view: ClusterView) -> float:
-    """When the group failed over to this epoch, as far as this leader knows."""
+    """Return the time at which the group failed over to this epoch, as far as this leader knows."""
     return group.seen.failovers.get(epoch, view.leader_since)

@@ -1,4 +1,4 @@
-"""One look at one node: its state for the record, and marks that its return takes away."""
+"""The reconcile pass for one node, which records its state and clears flags when the node returns."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _STATE_EVENTS = {
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
-    """Record a change of the node's state; end a fence-confirm or an orderly shutdown when the node is back."""
+    """Record a change of the node's state, and end a fence confirmation or shutdown once the node is back."""
     node = builder.nodes[name]
     before, seen = node.record, node.seen
     is_reachable = is_in_contact(node, builder.view)
@@ -43,7 +43,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         return
     builder.set_node(name, replace(builder.nodes[name].record, state=condition.state, message=condition.reason))
     if condition is NO_AGENT and before.state is not NodeState.READY:
-        return  # on its way up: its guard starts before its agent
+        return  # The node is starting, and its guard starts before its agent.
     if (
         condition.is_lost
         and before.shutdown_boot_id
@@ -55,14 +55,17 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 
 
 def _has_handed_over(name: str, group: Group) -> bool:
-    """The node is out of the group, or reported everything stopped: a new leader was not told of its release."""
+    """Return whether the node has released the group or has reported all its resources as stopped.
+
+    The reports matter because a new leader was not told of the release.
+    """
     assignment = group.assignment
     is_out = name != assignment.previous_node or name not in group.seen.may_hold
     return name != assignment.node and (is_out or not moves.unstopped_resources(group))
 
 
 def _record_network_paths(builder: DecisionBuilder, name: str, cut: tuple[str, ...]) -> None:
-    """One network to the node went or came back, while another carries what both have to say; or some packets did."""
+    """Record that one of several network paths to the node, or some of its packets, failed or recovered."""
     record = builder.nodes[name].record
     builder.set_node(name, replace(record, cut=cut))
     for address in (path for path in cut if path not in record.cut):
@@ -72,7 +75,7 @@ def _record_network_paths(builder: DecisionBuilder, name: str, cut: tuple[str, .
 
 
 def _record_interfaces(builder: DecisionBuilder, name: str) -> None:
-    """Record what the node lost and what it has back for good: a bouncing link is lost until it is steady."""
+    """Record the node's interface faults and recoveries. A flapping link counts as faulty until it is stable."""
     record = builder.nodes[name].record
     before = record.networks
     faults = {fault.interface: fault for fault in networks.node_faults(name, builder.view)}

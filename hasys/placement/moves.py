@@ -1,4 +1,4 @@
-"""A planned move in progress: what it waits for, and for how long."""
+"""Supervise a planned move, which waits a limited time for the old node to stop the group."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from hasys.placement.draft import DecisionBuilder
 DISK_KINDS = ("SharedDisk", "ReplicatedVolume")
 _GRACEFUL_OPERATIONS = (OperationType.SWITCHOVER, OperationType.STOP)
 CUT_OFF_STOP_SECONDS = 2.0
-"""Seconds that an orderly stop may take where nobody is served meanwhile: then it is fenced there."""
+"""The time allowed for a graceful stop on a node that clients cannot reach. After that the group is fenced."""
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
-    """A planned move waits for its old node only so long: then that group is fenced there, and the blocker named."""
+    """Continue a planned move. If the old node takes too long, fence the group there and report the blocker."""
     group = builder.groups[name]
     assignment = group.assignment
     if not group.is_moving:
         previous = builder.nodes.get(assignment.previous_node)
         is_released = previous is not None and previous.seen.released.get(name, 0) >= assignment.previous_epoch
         if is_previous_holder_out(group) and not assignment.revoked and not is_released and not group.deleting:
-            # its grant ended without a release: the new node need not wait for one
+            # Its grant expired without a release, so the new node need not wait for one.
             builder.assign(name, assignment.drop_released(group.seen.may_hold))
         return
     previous = builder.nodes.get(assignment.previous_node)
@@ -46,9 +46,12 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 
 
 def _explain_rollback(builder: DecisionBuilder, group: Group) -> str:
-    """An operator moved or stopped what served, and nothing is left but a disk that does not go: it had better go on
-    where it is than be cut off there. What else moves a group has a reason why it must not stay. Empty: it is taken by
-    force."""
+    """Return why an overdue move should be rolled back, or "" if the group should be taken by force.
+
+    A move is rolled back if an operator moved or stopped a serving group and only a busy disk is left. The group had
+    then better continue on its node than be cut off there. Every other kind of move has a reason why the group must not
+    stay.
+    """
     assignment = group.assignment
     remaining = unstopped_resources(group)
     is_requested = any(
@@ -67,7 +70,7 @@ def _explain_rollback(builder: DecisionBuilder, group: Group) -> str:
 
 
 def is_previous_holder_out(group: Group) -> bool:
-    """The recorded previous holder is proven not to hold the group any more."""
+    """Return whether the recorded previous holder is proven not to hold the group any more."""
     assignment = group.assignment
     return bool(assignment.previous_node) and (
         assignment.previous_node == assignment.node or assignment.previous_node not in group.seen.may_hold
@@ -75,7 +78,7 @@ def is_previous_holder_out(group: Group) -> bool:
 
 
 def describe_blocker(group: Group) -> str:
-    """What the previous holder had not stopped, in words."""
+    """Describe the resources that the previous holder has not stopped."""
     remaining = [
         f"{resource.name} is {resource.state.value}" + (f": {resource.message}" if resource.message else "")
         for resource in unstopped_resources(group)
@@ -84,7 +87,7 @@ def describe_blocker(group: Group) -> str:
 
 
 def unstopped_resources(group: Group) -> list[Resource]:
-    """What the previous holder had not stopped, as last reported."""
+    """Return the resources that the previous holder has not stopped, according to its last report."""
     assignment = group.assignment
     holder = (assignment.previous_node, assignment.previous_epoch)
     return [

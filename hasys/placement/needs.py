@@ -1,8 +1,9 @@
-"""Groups that need others (``spec.needs``), as an application server needs its database.
+"""Handle groups that depend on other groups (``spec.needs``), as an application server depends on its database.
 
-Nothing of a group begins before what it needs runs, wherever that is: after a power cut, a failover, an operator's
-start. What runs goes on when something that it needs stops or fails (docs/decisions/0030). So nothing is taken from
-anybody here: the record says what is missing, and the node that has the group begins nothing meanwhile.
+A group does not begin to start until its dependencies run, on whichever node. This applies after a power outage, a
+failover or an operator's start. A running group keeps running when a dependency stops or fails (see
+docs/decisions/0030). This module therefore never takes a group from its node. It only records what is missing, and the
+assigned node waits.
 """
 
 from __future__ import annotations
@@ -16,12 +17,12 @@ from hasys.placement.draft import DecisionBuilder
 from hasys.placement.phase import PhaseOverride, phase_of
 
 RECONNECT_GRACE_SECONDS = 30.0
-"""Seconds in which a group finds again what it needs: until then a monitor says nothing against its node."""
+"""The time that a group has to reconnect to a dependency. Monitor failures do not count against its node until then."""
 _SERVING_PHASES = (Phase.RUNNING, Phase.DEGRADED)
 
 
 def sort_by_dependencies(groups: Mapping[str, Group]) -> list[str]:
-    """Their names, each after those that it needs: one decision then sees what it decided about them."""
+    """Return the group names with dependencies first, so that one decision sees what it decided about them."""
     names = sorted(groups)
     if not any(group.needs for group in groups.values()):
         return names
@@ -40,8 +41,10 @@ def sort_by_dependencies(groups: Mapping[str, Group]) -> list[str]:
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
-    """Record what is missing. When that is there again, what failed without it is tried again at once. Of a farm its
-    seats wait, and not the relay: while that moves, they may be serving."""
+    """Record the missing dependencies, and retry a group that failed without them as soon as they are back.
+
+    In a farm the instances wait, but the relay does not, because the instances may be serving while the relay moves.
+    """
     group = builder.groups[name]
     missing = {} if group.deleting or group.farm else _find_missing(group, builder.view)
     names, is_stuck = ", ".join(missing), any(_is_stuck(builder.groups.get(other)) for other in missing)
@@ -59,7 +62,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 
 
 def check_waiting(builder: DecisionBuilder, name: str) -> PhaseOverride:
-    """The phase of a group that has not begun because it waits."""
+    """Return the phase of a group that has not begun to start because it waits for a dependency, or None."""
     group = builder.groups[name]
     phase, _ = phase_of(group, moved=builder.has_moved(name))
     if not is_waiting(group) or phase not in (Phase.STARTING, Phase.FAILING_OVER):
@@ -68,7 +71,7 @@ def check_waiting(builder: DecisionBuilder, name: str) -> PhaseOverride:
 
 
 def is_waiting(group: Group) -> bool:
-    """It waits, and its node has begun nothing of it."""
+    """Return whether the group waits for a dependency and its node has not started any of its resources."""
     has_begun = any(
         group.is_current(resource) and resource.state is not ResourceState.STOPPED for resource in group.resources
     )
@@ -76,13 +79,15 @@ def is_waiting(group: Group) -> bool:
 
 
 def describe_missing(builder: DecisionBuilder, name: str) -> str:
-    """What the group waits for, or runs without; empty: nothing."""
+    """Describe the dependencies that the group waits for or runs without, or return "" if there are none."""
     return "; ".join(_find_missing(builder.groups[name], builder.view).values())
 
 
 def explain_monitor_failure(builder: DecisionBuilder, name: str) -> str:
-    """Why what monitors find may be no fault of the node: something that the group needs is away, or was a moment ago.
-    Empty: nothing."""
+    """Return why a monitor failure may not be the node's fault, or "".
+
+    This is the case if a dependency of the group is down or has only just come back.
+    """
     if missing := describe_missing(builder, name):
         return missing
     for other in builder.groups[name].needs:
@@ -93,7 +98,7 @@ def explain_monitor_failure(builder: DecisionBuilder, name: str) -> str:
 
 
 def warn_about_dependents(name: str, groups: Mapping[str, Group]) -> str:
-    """What an operator should know who stops a group that others need; empty: none of them runs."""
+    """Return a warning for an operator who stops a group on which running groups depend, or "" if there are none."""
     dependents = sorted(
         group.name
         for group in groups.values()
@@ -103,8 +108,10 @@ def warn_about_dependents(name: str, groups: Mapping[str, Group]) -> str:
 
 
 def _find_missing(group: Group, view: ClusterView) -> dict[str, str]:
-    """Group that it needs and that does not run -> how that is. Of a farm one node that serves is enough: it is
-    Degraded then."""
+    """Return a description of each dependency that is not running, keyed by its name.
+
+    A farm counts as running if one node serves, in which case it is Degraded.
+    """
     missing = {}
     for name in group.needs:
         dependency = view.groups.get(name)
@@ -118,11 +125,11 @@ def _find_missing(group: Group, view: ClusterView) -> dict[str, str]:
 
 
 def _is_holder_unseen(group: Group, view: ClusterView) -> bool:
-    """The cluster is starting, and the node that had the group has not been heard yet."""
+    """Return whether the cluster is starting and the group's node has not made contact yet."""
     node = view.nodes.get(group.assignment.node)
     return view.cold and node is not None and not node.seen.boot_id
 
 
 def _is_stuck(group: Group | None) -> bool:
-    """Does it wait for an operator, or for a retry?"""
+    """Return whether a dependency does not exist, or waits for an operator or a retry."""
     return group is None or group.assignment.stopped or group.phase in (Phase.FAILED, Phase.BLOCKED)

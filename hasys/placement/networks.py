@@ -1,8 +1,8 @@
-"""What lost networks ask for. Pure.
+"""Decide whether a network fault should move a group.
 
-A group is concerned by the interfaces that its addresses use. A node is left for another one only when that one serves
-better; what all nodes have lost moves nothing. What comes back is not trusted at once (``FaultLevel.UNSTEADY``), so that a
-bouncing link does not drag groups along.
+A group is affected by the interfaces that its addresses use. It leaves a node only for one with a better network, so a
+fault that all nodes share moves nothing. A recovered link is not trusted immediately (``FaultLevel.UNSTEADY``), so that
+a flapping link does not drag groups back and forth.
 """
 
 from __future__ import annotations
@@ -14,13 +14,15 @@ from hasys.model.view import ClusterView, Group
 from hasys.placement.conditions import condition_of, last_contact
 
 SETTLE_SECONDS = {FaultLevel.LINK: 0.05, FaultLevel.SILENT: 1.0, FaultLevel.GATEWAY: 1.0}
-"""Seconds between a node's word that it lost a network and the move: what struck all nodes at once is told by the
-others within this time. A link that goes down is told at once; silence is noticed by counting, by each at its own
-time."""
+"""The delay between a node's report of a fault and the move, for each level of fault.
+
+If the fault affects all nodes, the others report it within this time. A link that goes down is reported immediately,
+whereas each node detects missing responses by counting, at a different time.
+"""
 
 
 def node_faults(node: str, view: ClusterView) -> list[InterfaceFault]:
-    """What is wrong on the node by its own word, as far as that proves something."""
+    """Return the interface faults that the node reports, as far as they are conclusive."""
     info = view.nodes.get(node)
     return [
         fault
@@ -30,7 +32,10 @@ def node_faults(node: str, view: ClusterView) -> list[InterfaceFault]:
 
 
 def _validate_fault(reported: InterfaceFault, view: ClusterView) -> InterfaceFault | None:
-    """Silence of members that are off, or without a link themselves, says nothing about the one who asked them."""
+    """Return the part of a reported fault that is conclusive, or None.
+
+    Missing responses from members that are down, or have no link themselves, say nothing about the reporting node.
+    """
     if reported.fault is not FaultLevel.SILENT or any(_could_answer(name, view) for name in reported.unheard):
         return reported
     if reported.gateway:
@@ -46,7 +51,7 @@ def _could_answer(name: str, view: ClusterView) -> bool:
 
 
 def group_fault(group: Group, node: str, view: ClusterView) -> InterfaceFault | None:
-    """What the group cannot use on the node, by its rule (``network.lost``); None: nothing is wrong."""
+    """Return the fault that affects the group on this node under its ``network.lost`` rule, or None."""
     interfaces = group.interfaces.get(node, frozenset())
     if group.lost_networks is LostNetworks.NEVER or not interfaces:
         return None
@@ -61,44 +66,45 @@ def group_fault(group: Group, node: str, view: ClusterView) -> InterfaceFault | 
 
 
 def severe_fault(group: Group, node: str, view: ClusterView) -> InterfaceFault | None:
-    """What keeps anybody from being served by the group on this node."""
+    """Return the fault that keeps the group from serving any client on this node, or None."""
     fault = group_fault(group, node, view)
     return fault if fault is not None and fault.fault >= SEVERE_LEVEL else None
 
 
 def fault_level(group: Group, node: str, view: ClusterView) -> int:
-    """How bad it is; 0: well."""
+    """Return the level of the group's fault on this node, or 0 if the network is healthy."""
     fault = group_fault(group, node, view)
     return 0 if fault is None else int(fault.fault)
 
 
 def holder_fault(group: Group, view: ClusterView) -> InterfaceFault | None:
-    """What is wrong on the group's node; None: nothing that anybody would leave for."""
+    """Return the fault on the group's current node if it is a reason to move, otherwise None."""
     fault = group_fault(group, group.assignment.node, view)
     return fault if fault is not None and fault.fault is not FaultLevel.UNSTEADY else None
 
 
 def find_better_nodes(group: Group, fault: InterfaceFault, eligible: Iterable[str], view: ClusterView) -> list[str]:
-    """Of the nodes that can take the group, those that would serve it better than its present one."""
+    """Return the eligible nodes whose network would serve the group better than that of its current node."""
     nodes = []
     for node in eligible:
         level = fault_level(group, node, view)
-        has_failed = fault.fault is FaultLevel.GATEWAY and node in group.record.failures  # there and back, without end
+        # Avoids moving back and forth.
+        has_failed = fault.fault is FaultLevel.GATEWAY and node in group.record.failures
         if fault.fault is FaultLevel.SILENT and not _is_seen_since_fault(node, group.assignment.node, view):
-            continue  # it may be the one that is cut off, and only not called lost yet
+            continue  # This node may be the one that is cut off, and not declared lost yet.
         if level < fault.fault and level != FaultLevel.UNSTEADY and node != group.assignment.node and not has_failed:
             nodes.append(node)
     return nodes
 
 
 def _is_seen_since_fault(node: str, holder: str, view: ClusterView) -> bool:
-    """After the holder told of its networks."""
+    """Return whether the node has made contact since the holder reported its network fault."""
     reported_at, seen_at = view.nodes[holder].seen.networks_since, last_contact(view.nodes[node], view)
     return reported_at is None or (seen_at is not None and seen_at >= reported_at)
 
 
 def settled_at(group: Group, fault: InterfaceFault, view: ClusterView) -> float:
-    """When the other nodes have had their time to tell the same."""
+    """Return the time by which the other nodes would have reported the same fault."""
     info = view.nodes[group.assignment.node]
     return (view.leader_since if info.seen.networks_since is None else info.seen.networks_since) + SETTLE_SECONDS[
         fault.fault

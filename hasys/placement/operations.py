@@ -1,8 +1,8 @@
-"""An operator's commands: checked, begun, and ended. Each has an end: success, a reason, or its deadline.
+"""Validate, start and finish operators' commands. Every operation ends in success, a refusal or a timeout.
 
-``begin`` handles a pending operation (it may finish at once), ``check_progress`` one that runs. Operations act through the same
-assignment as automatic decisions and skip conditions only where their name says so; none skips S1, which is the
-grants' business.
+``begin`` handles a pending operation and may finish it immediately. ``check_progress`` handles a running one.
+Operations change the same assignment as automatic decisions do, and skip checks only where their name says so. None can
+break the guarantee that two nodes never hold a group (S1), which the grants enforce.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ from hasys.placement.durations import START_TIMEOUT_SECONDS
 from hasys.placement.policy import Policy, policy_of
 
 DRILL_COMMAND_PREFIX = "hasys drill "
-"""Begins the command that drills groups."""
+"""The prefix of the command line that drills groups."""
 REPORT_GRACE_SECONDS = 30.0
-"""Seconds beyond a command's timeout until its node must have said how it ended."""
+"""The time after a command's timeout within which its node must report the result."""
 
 _KEEP_PENDING = "later"
-"""Instead of a refusal: the operation stays pending."""
+"""Returned in place of a refusal to keep the operation pending."""
 _RESETS_FAILOVER_COUNT = (
     OperationType.SWITCHOVER, OperationType.FAILOVER, OperationType.RESOLVE, OperationType.RETRY, OperationType.RESUME,
     OperationType.START,
 )  # fmt: skip
-"""After one of these the failovers of a group are counted anew."""
+"""The operations that reset a group's count of failovers."""
 _REFUSED_WHILE_STOPPED = (
     OperationType.SWITCHOVER, OperationType.FAILOVER, OperationType.RESOLVE, OperationType.RETRY, OperationType.RESTART,
 )  # fmt: skip
@@ -43,10 +43,10 @@ _WITNESS_REFUSALS = {
 
 
 def begin(builder: DecisionBuilder, op: Operation) -> None:
-    """A pending operation. What it cannot do, it refuses with the reason.
+    """Start a pending operation, or refuse it with a reason.
 
-    What a new leader would refuse before it has heard every guard waits for that, and so does emptying a node, which
-    stops what has nowhere to go.
+    If a new leader has not yet heard from every guard, a refusal is postponed until it has. A drain is postponed too,
+    because it stops the groups that have nowhere to go.
     """
     if planned.is_scheduled_later(builder, op):
         return
@@ -67,7 +67,7 @@ def begin(builder: DecisionBuilder, op: Operation) -> None:
 
 
 def _must_keep_serving(builder: DecisionBuilder, groups: Iterable[Group]) -> bool:
-    """Under a new leader the next node could not begin yet: what runs is not stopped for it before then."""
+    """Return whether a running group must not be stopped yet, because a new leader cannot grant it to another node."""
     is_running = any(group.phase is Phase.RUNNING for group in groups)
     return is_running and not builder.check_deadline(earlier_grants_expiry(builder.view))
 
@@ -81,7 +81,7 @@ def _drain(builder: DecisionBuilder, op: Operation) -> str:
 
 
 def _is_discovering_nodes(builder: DecisionBuilder) -> bool:
-    """A new leader listens, and some guard has not been heard yet."""
+    """Return whether a new leader is still waiting for the first contact from some guard."""
     unseen = (
         node for node in builder.nodes.values() if node.runs_groups and builder.condition(node.name) is NOT_SEEN_YET
     )
@@ -89,7 +89,7 @@ def _is_discovering_nodes(builder: DecisionBuilder) -> bool:
 
 
 def check_progress(builder: DecisionBuilder, op: Operation) -> None:
-    """A running operation: has it reached its end?"""
+    """Finish a running operation if it has succeeded, failed or timed out."""
     if op.type is OperationType.FENCE:
         fencing.check_progress(builder, op)
     elif op.type in _AGENT_OPERATIONS:
@@ -103,7 +103,7 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
 
 
 def _validate_target(builder: DecisionBuilder, op: Operation) -> str:
-    """Why the operation names nothing that exists, or that it could be about; empty: it does."""
+    """Return why the operation's group or node does not exist or is not a valid target, or "" if it is valid."""
     needs_group = op.type not in (*_NODE_OPERATIONS, OperationType.FENCE)
     if needs_group:
         group = builder.groups.get(op.group)
@@ -121,7 +121,7 @@ def _validate_target(builder: DecisionBuilder, op: Operation) -> str:
 
 
 def _is_last_resort(builder: DecisionBuilder, op: Operation) -> bool:
-    """Return whether this accepts a loss for a group that 'hasys start' cannot start on any node."""
+    """Return whether the operation accepts data loss for a group that ``hasys start`` cannot start on any node."""
     is_forced = op.type is OperationType.FAILOVER and op.accept_loss
     return is_forced and choice.select_node(builder.groups[op.group], builder.view) is None
 
@@ -136,6 +136,7 @@ def _move(builder: DecisionBuilder, op: Operation, node: str, *, revoke: bool) -
 
 
 def _switchover(builder: DecisionBuilder, op: Operation) -> str:
+    """Begin a graceful move to the named or the best node, and return the reason if it is refused."""
     group = builder.groups[op.group]
     assignment = group.assignment
     if group.is_moving:
@@ -174,7 +175,7 @@ def _describe_move(group: Group) -> str:
 
 
 def _stop(builder: DecisionBuilder, op: Operation) -> str:
-    """Nobody has it from then on, whatever happens to nodes, leaders and monitors."""
+    """Stop a group so that no node runs it, whatever happens to nodes, leaders and monitors afterwards."""
     group = builder.groups[op.group]
     assignment = group.assignment
     if assignment.stopped:
@@ -184,7 +185,7 @@ def _stop(builder: DecisionBuilder, op: Operation) -> str:
         return _describe_move(group)
     is_lost = assignment.node in builder.nodes and builder.condition(assignment.node).is_lost
     if group.owner and assignment.node and not is_lost:
-        builder.start_operation(op, assignment.epoch + 1)  # which it gets when its clients have had their time
+        builder.start_operation(op, assignment.epoch + 1)  # It gets that epoch once its clients have drained.
         return ""
     if group.disk_in_use and not is_lost:
         return f"{op.group} cannot leave {assignment.node} in order: {group.disk_in_use}; end that first"
@@ -209,7 +210,7 @@ def _start(builder: DecisionBuilder, op: Operation) -> str:
 
 
 def _place(builder: DecisionBuilder, op: Operation) -> str:
-    """Nobody has it: to the best node."""
+    """Assign a group that no node holds to the best node."""
     group = builder.groups[op.group]
     target = choice.select_node(group, builder.view)
     if not target:
@@ -218,7 +219,11 @@ def _place(builder: DecisionBuilder, op: Operation) -> str:
 
 
 def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
-    """To the named node at once. Refused is only what undoes itself: a lost or drained node gives it away again."""
+    """Move a group to the named node immediately.
+
+    The move is refused if it would be undone, since a lost or drained node gives the group away again. It is also
+    refused if it would lose data that the operator has not agreed to give up.
+    """
     group = builder.groups[op.group]
     if not op.node:
         return "name the node: --to NODE"
@@ -250,6 +255,7 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
 
 
 def _resolve(builder: DecisionBuilder, op: Operation) -> str:
+    """Make the named node the Active or a Standby of the group, by force if necessary."""
     group = builder.groups[op.group]
     if op.role == "active":
         if op.node == group.assignment.node and group.phase in (Phase.RUNNING, Phase.DEGRADED):
@@ -266,15 +272,14 @@ def _resolve(builder: DecisionBuilder, op: Operation) -> str:
         return f"no other node can take {op.group}: " + choice.describe_obstacles(
             group, builder.view, without=[op.node]
         )
-    if incomplete := directories.explain_incomplete(
-        target, group, builder.view
-    ):  # a revoked writer sends no last batch
+    # A revoked primary sends no final batch.
+    if incomplete := directories.explain_incomplete(target, group, builder.view):
         return f"{target} cannot take {op.group}: {incomplete}"
     return _move(builder, op, target, revoke=True)
 
 
 def _retry(builder: DecisionBuilder, op: Operation) -> str:
-    """Run again what failed. Where the group was fenced or nobody has it, that is a new start."""
+    """Retry the failed resources. If the group was fenced or no node holds it, start it at a new epoch."""
     group = builder.groups[op.group]
     assignment = group.assignment
     if op.step and op.step not in {resource.name for resource in group.resources}:
@@ -308,7 +313,7 @@ def _check_group_operation(builder: DecisionBuilder, op: Operation) -> None:
         return
     assignment = group.assignment
     if group.owner and assignment.epoch < op.record.epoch:
-        return  # its clients have their time
+        return  # The instance's clients are still draining.
     if assignment.epoch != op.record.epoch:
         failure = next((entry for entry in group.record.failures.values() if entry.epoch == op.record.epoch), None)
         reason = failure.message if failure else assignment.cause
@@ -332,7 +337,7 @@ def _check_group_operation(builder: DecisionBuilder, op: Operation) -> None:
             builder.finish_operation(op, False, message, op.record.epoch)
 
 
-# ---------------------------------------------------------------- switches
+# ---------------------------------------------------------------- pausing and confirming a fence
 def _pause_or_resume(builder: DecisionBuilder, op: Operation) -> str:
     paused = op.type is OperationType.PAUSE
     record, until = builder.groups[op.group].record, op.until if paused else 0
@@ -358,7 +363,7 @@ def _fence_confirm(builder: DecisionBuilder, op: Operation) -> str:
 
 # ---------------------------------------------------------------- running a command
 def _begin_on_agent(builder: DecisionBuilder, op: Operation) -> str:
-    """Its node's agent runs it when it sees it begun."""
+    """Mark the operation as running, which makes the agent on its node execute it."""
     if builder.condition(op.node).is_lost or not builder.nodes[op.node].seen.agent_alive:
         return f"{op.node} is not there to run it: {builder.condition(op.node).reason or 'no agent'}"
     builder.start_operation(op)
@@ -369,9 +374,8 @@ def _check_agent_operation(builder: DecisionBuilder, op: Operation) -> None:
     if op.outcome:
         builder.finish_operation(op, op.succeeded, f"{op.command} on {op.node}: {op.outcome}")
         return
-    if (
-        op.command.startswith(DRILL_COMMAND_PREFIX) and builder.condition(op.node).is_lost
-    ):  # what it has is in memory, and soon over
+    # A drill does not survive its node.
+    if op.command.startswith(DRILL_COMMAND_PREFIX) and builder.condition(op.node).is_lost:
         builder.finish_operation(op, False, f"it was interrupted: {op.node} is lost")
         return
     if builder.check_deadline(builder.wait_start(op.since) + op.timeout + REPORT_GRACE_SECONDS):

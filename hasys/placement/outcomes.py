@@ -1,7 +1,7 @@
-"""What follows from the situation of a group: one function per outcome of the role table (policy.py).
+"""Carry out the outcomes of the role table (see :mod:`hasys.placement.policy`), with one function for each.
 
-A function may return a verdict, the phase that an open decision gives the group; without one the phase follows from the
-resources.
+A function may return a phase override, which is the phase and reason of a group that is waiting for something.
+Otherwise the phase is derived from the group's resources.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ from hasys.placement.phase import PhaseOverride, phase_of
 from hasys.placement.policy import Outcome, Policy, Situation, policy_of
 
 FORGET_FAILURES_SECONDS = 600.0
-"""Seconds of Running after which earlier failures are forgotten: each node is tried once in that time."""
+"""The time in the Running phase after which earlier failures are forgotten. Each node is tried once until then."""
 STABLE_RUN_SECONDS = 60.0
-"""A group that ran this long before it failed does not flap: its first retry waits for nothing."""
+"""A group that ran this long before it failed is not flapping, so its first retry has no delay."""
 REFENCE_SECONDS = 5.0
-"""A guard that fences a group this soon after its start will do it again: wait this long before the next start."""
+"""A guard that fences a group this soon after its start is likely to do so again, so the next start waits this long."""
 
 
 def apply_outcome(
     builder: DecisionBuilder, name: str, situation: Situation, outcome: Outcome, cause: str
 ) -> PhaseOverride:
-    """Do what the role table says; ``cause`` is the cause for the history."""
+    """Carry out an outcome of the role table. ``cause`` describes the situation for the event history."""
     return (_BLOCK_HANDLERS[situation] if outcome is Outcome.BLOCK else _OUTCOME_HANDLERS[outcome])(
         builder, name, cause
     )
@@ -38,6 +38,7 @@ def apply_outcome(
 
 # ---------------------------------------------------------------- one function per outcome
 def _stay(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    """Leave the group on its node, forget old failures, and consider a failback."""
     group = builder.groups[name]
     can_forget = group.record.failures and group.phase is Phase.RUNNING
     if can_forget and builder.check_deadline(builder.wait_start(group.seen.phase_since) + FORGET_FAILURES_SECONDS):
@@ -49,7 +50,7 @@ def _stay(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
 
 
 def _check_network_fault(builder: DecisionBuilder, name: str) -> PhaseOverride:
-    """Its network is lost there, and nowhere better: it stays, and says why it may not be reached."""
+    """Report a network fault on the group's node when no other node is better, so that the group stays."""
     group = builder.groups[name]
     view, holder = builder.view, group.assignment.node
     fault = networks.holder_fault(group, view)
@@ -64,7 +65,7 @@ def _check_network_fault(builder: DecisionBuilder, name: str) -> PhaseOverride:
 
 
 def _place(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
-    """A group that nobody has. After a start of the cluster the preferred node gets time to appear."""
+    """Assign a group that no node holds. After a cluster start, the preferred node is given time to appear."""
     group = builder.groups[name]
     if group.is_moving:
         return None
@@ -81,14 +82,14 @@ def _place(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
         return Phase.STOPPED if is_planned else Phase.BLOCKED, (
             f"no node can run it: {choice.describe_obstacles(group, builder.view)}"
         )
-    operation = group.assignment.operation if group.owner else ""  # which looks for what it has started
+    operation = group.assignment.operation if group.owner else ""  # A rolling restart tracks its instances by this.
     builder.assign(name, group.assignment.move_to(node, "no node had it", operation=operation, revoke=False))
     builder.add_group_event(name, "GroupAssigned", node=node, cause="its first node that is Ready")
     return None
 
 
 def _preferred_node(builder: DecisionBuilder, group: Group) -> str | None:
-    """The node that would be chosen if every member were well."""
+    """Return the node that would be selected if every member were healthy."""
     for name in choice.rank_nodes(group):
         node = builder.nodes.get(name)
         is_away = node is None or node.is_leaving or bool(choice.explain_manual_only(name, group, builder.view))
@@ -116,7 +117,10 @@ def _take_over(builder: DecisionBuilder, name: str, node: str, cause: str) -> No
 
 
 def _restart_fenced(builder: DecisionBuilder, name: str, cause: str, *, elsewhere: bool) -> PhaseOverride:
-    """The guard fenced it: the group is down, so the fastest start is the best one, unless it was just tried."""
+    """Restart a group that its guard has fenced.
+
+    The group is down, so the fastest start is the best one, unless that was just tried.
+    """
     group = builder.groups[name]
     holder = group.assignment.node
     is_recent = group.seen.epoch_since is not None and builder.now < group.seen.epoch_since + REFENCE_SECONDS
@@ -136,11 +140,14 @@ def _restart_fenced(builder: DecisionBuilder, name: str, cause: str, *, elsewher
 
 
 def _move(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
-    """Away from a node that leaves. Nowhere to go: a shutting-down node stops it in order, a drained one keeps it, also
-    while the only other node lacks something."""
+    """Move a group gracefully off a node that is leaving.
+
+    If no other node can take the group, a node that shuts down stops it and a drained node keeps it. A drained node
+    also keeps it while the only other node has a preflight problem.
+    """
     group = builder.groups[name]
     holder = group.assignment.node
-    if group.is_moving or holder in group.seen.claims:  # its guard has yet to take the assignment for its oath
+    if group.is_moving or holder in group.seen.claims:  # Its guard has yet to replace the override with the assignment.
         return None
     node, info = choice.select_node(group, builder.view, without=[holder]), builder.nodes.get(holder)
     must_leave = info is None or bool(info.record.shutdown_boot_id) or group.candidate(holder) is None
@@ -152,8 +159,11 @@ def _move(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
 
 
 def _move_urgently(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
-    """Away from a node where nobody is served: as a planned move, for its guard is heard and its release is sooner than
-    the end of its lease; the stop gets less time (see ``moves.finish``)."""
+    """Move a group off a node on which it cannot serve any client.
+
+    This is done as a planned move, because the guard is reachable and its release comes sooner than the end of its
+    lease. The stop gets less time than usual (see :func:`hasys.placement.moves.reconcile`).
+    """
     group = builder.groups[name]
     holder = group.assignment.node
     node = choice.select_node(group, builder.view, without=[holder])
@@ -164,6 +174,7 @@ def _move_urgently(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
 
 
 def _stop(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    """Stop the group gracefully, and delete it once it is marked for deletion and no node can hold it."""
     group = builder.groups[name]
     if group.is_moving:
         return None
@@ -176,7 +187,10 @@ def _stop(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
 
 
 def _move_or_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
-    """A resource failed for good on this node. Each node is tried once; then only retries, without ping-pong."""
+    """Handle a resource that has failed permanently on its node.
+
+    Each node is tried once. After that the group is retried with backoff, so that it does not bounce between nodes.
+    """
     group = builder.groups[name]
     holder = group.assignment.node
     if group.record.waits:
@@ -202,12 +216,12 @@ def _move_or_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
         _retry(builder, name, "the back-off time passed")
         return None
     _retry(builder, name, cause, without=[holder])
-    # From Running the phase would become Degraded, which means that the group serves.
+    # A Running group would otherwise become Degraded, which means that it serves.
     return (Phase.FAILED, f"{cause}; tried again soon") if builder.groups[name].assignment.node == holder else None
 
 
 def _move_if_better(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
-    """A monitor speaks against the node, though the group runs there: a better node, each tried once, or none."""
+    """Move a running group whose monitor has failed to a better node, if there is one. Each node is tried once."""
     group = builder.groups[name]
     if group.is_moving:
         return None
@@ -233,7 +247,7 @@ def _stay_degraded(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
 
 
 def _degrade(group: Group, reason: str) -> PhaseOverride:
-    """It serves, but something speaks against it; what the resources say of themselves counts more."""
+    """Mark a serving group as Degraded. Any other phase that follows from its resources takes precedence."""
     phase, detail = phase_of(group, moved=False)
     return (
         (Phase.DEGRADED, f"{reason}; {detail}" if detail else reason)
@@ -243,7 +257,7 @@ def _degrade(group: Group, reason: str) -> PhaseOverride:
 
 
 def _stop_and_pause(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
-    """A monitor asked for a stop: nobody starts it again before the operator says so."""
+    """Stop the group at a monitor's request, and pause it so that only an operator can start it again."""
     if builder.groups[name].is_moving:
         return None
     builder.move(name, "", cause, "GroupUnassigned")
@@ -253,8 +267,11 @@ def _stop_and_pause(builder: DecisionBuilder, name: str, cause: str) -> PhaseOve
 
 
 def _retry(builder: DecisionBuilder, name: str, cause: str, *, without: Sequence[str] = ()) -> None:
-    """Where it failed least, rather elsewhere than where it just failed: what is broken on one node is not tried there
-    for ever while another may have mended. Without any other choice where it is."""
+    """Retry the group on the node where it has failed least often, preferring another node to the current one.
+
+    That way a broken node is not retried forever while another one may have recovered. If there is no other choice, the
+    group is retried in place.
+    """
     group = builder.groups[name]
     holder = group.assignment.node
     nodes = choice.eligible_nodes(group, builder.view, without=without)
@@ -267,7 +284,7 @@ def _retry(builder: DecisionBuilder, name: str, cause: str, *, without: Sequence
 
 
 def _failure_count(group: Group, node: str) -> int:
-    """How often the group failed there, as far as it is remembered."""
+    """Return the recorded number of times that the group has failed on this node."""
     previous = group.record.failures.get(node)
     return previous.count if previous else 0
 
@@ -282,13 +299,13 @@ def _count_failure(builder: DecisionBuilder, name: str, cause: str) -> None:
     builder.add_group_event(name, "StartFailed", node=holder, cause=cause)
 
 
-# ---------------------------------------------------------------- what Manual and a pause leave to the operator
+# ---------------------------------------------------------------- decisions that Manual or a pause leave to an operator
 def _explain_policy(builder: DecisionBuilder, name: str) -> str:
     return explain_policy(builder.groups[name], builder.view)
 
 
 def explain_policy(group: Group, view: ClusterView) -> str:
-    """Why it does not move by itself."""
+    """Return why the group does not move automatically."""
     policy = policy_of(group, view)
     if policy is Policy.LIMITED:
         return limits.explain_limit(group)
@@ -316,7 +333,7 @@ def _wait_to_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
 
 
 def _stay_stopped(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
-    """The cause of its assignment says who stopped it."""
+    """Leave a stopped group as it is. The cause of its assignment already says who stopped it."""
     return None
 
 

@@ -1,4 +1,4 @@
-"""The phase of a group, from its assignment and what its resources were last seen doing."""
+"""Derive the phase of a group from its assignment and the last reported states of its resources."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from hasys.model.records import Phase, boot_hash
 from hasys.model.view import ClusterView, Group, Resource, ResourceState
 
 PhaseOverride = tuple[Phase, str] | None
-"""Phase and reason that something open gives a group; None: nothing is open."""
+"""The phase and reason of a group that is waiting for something, or None to derive them from its resources."""
 
 
 def phase_of(group: Group, *, moved: bool) -> tuple[Phase, str]:
-    """Phase and reason of a group on which no decision is open; ``moved``: the recorded phase is of an older epoch.
+    """Return the phase and reason of a group that has no phase override.
 
-    What a decision leaves open (waiting for a node, an operator, a retry) overrides it:
-    see ``outcomes.py`` and ``holders.py``.
+    ``moved`` says that the recorded phase belongs to an older epoch. For the overrides, such as waiting for a node, an
+    operator or a retry, see :mod:`hasys.placement.outcomes` and :mod:`hasys.placement.holders`.
     """
     assignment = group.assignment
     waiting_for = (
@@ -31,10 +31,10 @@ def phase_of(group: Group, *, moved: bool) -> tuple[Phase, str]:
 
 
 def has_stale_reports(group: Group, view: ClusterView) -> bool:
-    """Was its node started again since it said how the group is? Then nothing of that is so any more."""
+    """Return whether the group's node has rebooted since it reported the resources, which voids those reports."""
     node = view.nodes.get(group.assignment.node)
     current_boot = boot_hash(node.seen.boot_id) if node is not None else 0
-    # A new leader that has not heard the node yet must not undo an earlier leader's finding that it was restarted.
+    # A new leader that has not heard from the node yet must not undo an earlier leader's finding that it rebooted.
     can_tell = bool(current_boot) or group.phase is Phase.STARTING
     return can_tell and any(
         group.is_current(resource) and resource.boot not in (0, current_boot) for resource in group.resources
@@ -42,7 +42,7 @@ def has_stale_reports(group: Group, view: ClusterView) -> bool:
 
 
 def _has_running_resource(group: Group) -> bool:
-    """Some resource runs at the present epoch: the previous holder's end, though unconfirmed, has passed."""
+    """Return whether a resource runs at the current epoch, which implies that the previous holder is out."""
     return any(group.is_current(resource) and resource.state is ResourceState.RUNNING for resource in group.resources)
 
 
@@ -66,11 +66,11 @@ def _phase_from_resources(group: Group, *, moved: bool) -> tuple[Phase, str]:
     if reported and not any(
         group.is_current(resource) and resource.state is not ResourceState.STOPPED for resource in resources
     ):
-        before = Phase.STARTING  # its node was started again, and has not begun
+        before = Phase.STARTING  # Its node has rebooted and has not started the group yet.
     if before in (Phase.RUNNING, Phase.DEGRADED) and reported:
         return Phase.DEGRADED, _describe_resources(reported)
     if before is Phase.RUNNING:
-        return Phase.RUNNING, ""  # a resource was added and is not reported yet: the others serve
+        return Phase.RUNNING, ""  # A new resource is not reported yet, but the others serve.
     took_over = assignment.revoked and assignment.previous_node not in ("", assignment.node)
     return (Phase.FAILING_OVER, assignment.cause) if took_over else (Phase.STARTING, f"{assignment.node} starts it")
 

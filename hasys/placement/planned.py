@@ -1,9 +1,11 @@
-"""What was asked for a time of day: a move that begins then, a pause that ends then.
+"""Handle operations that are scheduled for a time of day, such as the start of a move or the end of a pause.
 
-Such times go by the wall clock of whoever leads, looked at anew in each decision: a clock that is set right is right
-from then on, and another leader goes by the same time. What was to begin long ago is not done without a word hours
-later, when nobody expects it any more: it fails, and says so. So does what somebody asked for who has lost his rights
-meanwhile. The end of a pause cannot come too late.
+These times refer to the leader's wall clock, which is read again for each decision. A corrected clock therefore takes
+effect immediately, and a new leader uses the same times.
+
+An operation that is long overdue fails with an explanation instead of running hours later, when it is no longer
+expected. So does an operation whose requester has lost the necessary permissions. The end of a pause is applied however
+late it is.
 """
 
 from __future__ import annotations
@@ -15,21 +17,21 @@ from hasys.placement import choice
 from hasys.placement.draft import DecisionBuilder
 
 MAX_DELAY_SECONDS = 600.0
-"""Seconds after which a move is not made any more: nobody led meanwhile, or the clock was set forward."""
+"""The delay after which a scheduled move is abandoned, because there was no leader or the clock jumped forward."""
 
 
 def check_wall_deadline(builder: DecisionBuilder, deadline: float) -> bool:
-    """Is it this late by the wall? If not, decide again then at the latest."""
+    """Return whether a wall-clock deadline has passed. If it has not, schedule another decision for that time."""
     return builder.check_deadline(builder.now + deadline - builder.view.wall_time)
 
 
 def is_scheduled_later(builder: DecisionBuilder, op: Operation) -> bool:
-    """Is its time still to come? Not for a group that is gone."""
+    """Return whether the operation's time is still in the future. This is false if its group no longer exists."""
     return bool(op.at) and op.group in builder.groups and not check_wall_deadline(builder, op.at)
 
 
 def explain_missed(builder: DecisionBuilder, op: Operation) -> str:
-    """Why it is not done now that its time has come; empty: it is."""
+    """Return why an operation whose time has come must not run, or "" if it may."""
     delay = builder.view.wall_time - op.at
     if not op.at or delay <= MAX_DELAY_SECONDS:
         return op.denied
@@ -37,7 +39,11 @@ def explain_missed(builder: DecisionBuilder, op: Operation) -> str:
 
 
 def cancel(builder: DecisionBuilder, op: Operation) -> str:
-    """What has begun is ended by another order, but for a restart: the nodes whose turn has not come are spared."""
+    """Cancel a scheduled operation or a rolling restart, and return the reason if that is refused.
+
+    Any other operation that has begun can only be superseded by another command. Cancelling a rolling restart spares
+    the nodes that it has not reached yet.
+    """
     target = next((other for other in builder.view.operations if other.name == op.cancels), None)
     if target is None:
         return f"{op.cancels} has ended already"
@@ -54,7 +60,7 @@ def cancel(builder: DecisionBuilder, op: Operation) -> str:
 
 
 def resume_if_due(builder: DecisionBuilder, name: str) -> None:
-    """As an operator's resume, at the time that he said."""
+    """Resume a paused group at the time that the operator specified."""
     record = builder.groups[name].record
     if record.paused and record.paused_until and check_wall_deadline(builder, record.paused_until):
         builder.set_group(name, replace(record, paused=False, paused_until=0, failovers=()))
@@ -62,7 +68,7 @@ def resume_if_due(builder: DecisionBuilder, name: str) -> None:
 
 
 def start_if_due(builder: DecisionBuilder, name: str) -> None:
-    """As an operator's start, at the time that he said; sooner, he has started it himself."""
+    """Start a stopped group at the time that the operator specified, unless it was started manually before."""
     group = builder.groups[name]
     if not group.record.starts_at or group.is_moving:
         return

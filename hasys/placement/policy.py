@@ -1,7 +1,7 @@
-"""The role table: what happens to a group, given how its holder stands and what the operator allows.
+"""The role table, which maps the situation of a group and its failover policy to an outcome.
 
-Everything that moves a group by itself is a row here; the tests read it cell by cell and the reference page is
-generated from it. Operations (an operator's commands) act beside it and are not stopped by Manual or a pause.
+Every automatic move of a group is a row of this table. The tests check it cell by cell, and the reference page is
+generated from it. Operators' commands bypass the table, so neither Manual nor a pause stops them.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from hasys.placement.conditions import condition_of
 
 
 class Situation(StrEnum):
-    """How the node that should run the group stands. The first that applies counts, in this order."""
+    """The situation of a group on its assigned node. The first member that applies, in this order, counts."""
 
     DELETING = "the group is being deleted"
     STOPPED = "an operator stopped the group"
@@ -39,7 +39,7 @@ class Situation(StrEnum):
 
 
 class Policy(StrEnum):
-    """What may happen without an operator."""
+    """How much may happen to a group without an operator."""
 
     AUTO = "Auto"
     MANUAL = "Manual"
@@ -48,7 +48,7 @@ class Policy(StrEnum):
 
 
 class Outcome(StrEnum):
-    """What is done."""
+    """The action that is taken for a group."""
 
     STAY = "stays where it is"
     PLACE = "starts on the preferred node that is Ready"
@@ -66,25 +66,26 @@ class Outcome(StrEnum):
 
 
 IDLE_TIMEOUT_SECONDS = 5.0
-"""Seconds in which a node that is not well may still begin what was given to it."""
+"""The time within which an unhealthy node must begin to start a group that was assigned to it."""
 
 S, O = Situation, Outcome  # noqa: E741
 
-# AUTO, MANUAL, LIMITED, PAUSED: a group that reached its limit of failovers is treated as a Manual one for a while
+# The columns are AUTO, MANUAL, LIMITED and PAUSED. A group that has reached its failover limit is temporarily treated
+# as Manual.
 _ROWS: dict[Situation, tuple[Outcome, Outcome, Outcome, Outcome]] = {
     S.DELETING: (O.STOP, O.STOP, O.STOP, O.STOP),
     S.STOPPED: (O.BLOCK, O.BLOCK, O.BLOCK, O.BLOCK),
     S.NOBODY: (O.PLACE, O.PLACE, O.PLACE, O.BLOCK),
     S.LOST: (O.FAIL_OVER, O.BLOCK, O.BLOCK, O.BLOCK),
     S.GAVE_UP: (O.RESTART, O.RESTART_HERE, O.RESTART_HERE, O.BLOCK),
-    # draining and stopping a node are commands: neither Manual nor a pause holds them up
+    # Draining and shutting down a node are commands, so neither Manual nor a pause blocks them.
     S.LEAVING: (O.MOVE, O.MOVE, O.MOVE, O.MOVE),
     S.CUT_OFF: (O.ESCAPE, O.BLOCK, O.BLOCK, O.BLOCK),
     S.NO_GATEWAY: (O.MOVE, O.BLOCK, O.BLOCK, O.BLOCK),
     S.NO_DISK: (O.MOVE, O.STAY_UNFIT, O.STAY_UNFIT, O.STAY_UNFIT),
     S.IDLE: (O.FAIL_OVER, O.BLOCK, O.BLOCK, O.BLOCK),
     S.FAILED: (O.RETREAT, O.BLOCK, O.BLOCK, O.BLOCK),
-    # what a monitor says against a node that serves never makes it serve less than it does
+    # A failed monitor on a serving node never causes the group to serve less than it does.
     S.HALTED: (O.HALT, O.HALT, O.HALT, O.STAY_UNFIT),
     S.UNFIT: (O.EVADE, O.STAY_UNFIT, O.STAY_UNFIT, O.STAY_UNFIT),
     S.SERVING: (O.STAY, O.STAY, O.STAY, O.STAY),
@@ -94,14 +95,14 @@ ROLE_TABLE: dict[tuple[Situation, Policy], Outcome] = {
     for situation, outcomes in _ROWS.items()
     for policy, outcome in zip(Policy, outcomes, strict=True)
 }
-"""Complete: every situation under every policy."""
+"""The outcome for every combination of a situation and a policy."""
 
 FAULT_SITUATIONS = frozenset({S.LOST, S.GAVE_UP, S.CUT_OFF, S.NO_GATEWAY, S.NO_DISK, S.IDLE, S.FAILED, S.UNFIT})
-"""A move to another node for one of these is a failover: it counts for the group's limit."""
+"""The situations in which a move to another node is a failover, and so counts towards the group's limit."""
 
 
 def policy_of(group: Group, view: ClusterView) -> Policy:
-    """A pause is stronger than the group's failover mode, and that than its limit."""
+    """Return the group's policy. A pause overrides the failover mode, which in turn overrides the failover limit."""
     if group.record.paused:
         return Policy.PAUSED
     if group.manual:
@@ -110,7 +111,7 @@ def policy_of(group: Group, view: ClusterView) -> Policy:
 
 
 def situation_of(group: Group, view: ClusterView) -> tuple[Situation, str]:
-    """The situation and what was seen, for the cause in the history."""
+    """Return the group's situation, and a description of its cause for the event history."""
     holder = group.assignment.node
     if group.deleting:
         return Situation.DELETING, "it was deleted"
@@ -153,7 +154,10 @@ def situation_of(group: Group, view: ClusterView) -> tuple[Situation, str]:
 
 
 def idle_deadline(group: Group, view: ClusterView) -> float:
-    """When the group's node has had its time to begin; infinite: it hears of what it is to do, or did something."""
+    """Return the time by which the group's node must begin to start it.
+
+    The result is infinite if the node is able to receive its assignment, or has already acted on it.
+    """
     node = view.nodes.get(group.assignment.node)
     has_begun = group.phase not in (Phase.STARTING, Phase.FAILING_OVER) or any(map(group.is_current, group.resources))
     if node is None or has_begun or group.is_moving:
@@ -166,7 +170,7 @@ def idle_deadline(group: Group, view: ClusterView) -> float:
 
 
 def describe_failures(group: Group) -> str:
-    """Vital resources that failed at the present epoch and attempt, with what they said; empty: none."""
+    """Describe the vital resources that have failed at the current epoch and attempt, or return "" if none has."""
     parts = [
         f"{resource.name} failed on {resource.node}" + (f": {resource.message}" if resource.message else "")
         for resource in group.resources

@@ -1,4 +1,7 @@
-"""The node that a failover left is rebooted, for groups that ask for it: once, fenced, and with nothing else on it."""
+"""Reboot the node from which a group failed over, if the group is configured for that.
+
+The node is rebooted once, after the group has been fenced there, and only if it holds no other group.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from hasys.placement.draft import DecisionBuilder
 
 
 def request(builder: DecisionBuilder, name: str, previous: Assignment) -> None:
-    """The group has failed over from the node of this assignment."""
+    """Record a reboot request for the node of ``previous``, the assignment from which the group has failed over."""
     node = builder.nodes.get(previous.node)
     if builder.groups[name].reboots and node is not None and node.seen.last_boot:
         cause = builder.groups[name].assignment.cause
@@ -19,8 +22,10 @@ def request(builder: DecisionBuilder, name: str, previous: Assignment) -> None:
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
-    """Ask the node to reboot when its release of the group is confirmed, or does not come because something cannot let
-    go, which a reboot ends; a node that has other groups keeps running."""
+    """Order a requested reboot once the node has released the group, or has failed to release it in time.
+
+    A reboot also ends whatever blocks the release. A node that has other groups is not rebooted.
+    """
     node = builder.nodes[name]
     pending = node.record.reboot
     if pending is None or not is_in_contact(node, builder.view):
@@ -46,7 +51,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 
 
 def _is_release_overdue(builder: DecisionBuilder, node: str, name: str) -> bool:
-    """It has had its stop time, and still says that something of the group is there."""
+    """Return whether the node still reports parts of the group after the stop timeout."""
     group = builder.groups.get(name)
     if group is None or name not in builder.nodes[node].seen.in_use:
         return False

@@ -1,9 +1,11 @@
-"""Would the loss of a group's node be survived? If not: why, and the alert that says so once.
+"""Determine whether a group would survive the loss of its node, and raise an alert once if it would not.
 
-What status shows is of the moment. The alert waits until nothing that bears on the group (its nodes, the voters, its
-phase and monitors) has changed for a while: a node that comes straight back is no news, and nothing is worked out
-for it while groups move. Of two nodes alone the one that is left needs no majority where their policy lets it take
-over; with the policy safe nothing is ever redundant. For both the event of the lost node is the alert.
+The status shows the current answer. The alert waits until nothing relevant to the group (its nodes, the voters, its
+phase and its monitors) has changed for a while. A node that comes straight back therefore raises no alert, and nothing
+is computed while groups are moving.
+
+In a two-node cluster, the surviving node needs no majority if the policy lets it take over, and with the policy
+``safe`` no group is ever redundant. In both cases the event for the lost node serves as the alert.
 """
 
 from __future__ import annotations
@@ -16,13 +18,13 @@ from hasys.placement import choice, directories, relays
 from hasys.placement.draft import DecisionBuilder
 
 STABLE_SECONDS = 5.0
-"""Seconds without a change before the alert, and before its end is told."""
+"""The time without relevant changes before the alert is raised or cleared."""
 
 
 def explain_not_redundant(group: Group, view: ClusterView) -> str:
-    """Why the loss of the group's node would not be survived; empty: it would."""
+    """Return why the group would not survive the loss of its node, or "" if it would."""
     if group.override_holder:
-        return f"{group.override_holder} may serve it"  # which node does is decided in a moment
+        return f"{group.override_holder} may serve it"  # Its holder is decided shortly.
     holder = group.assignment.node
     if not holder:
         return "no node has it"
@@ -31,7 +33,7 @@ def explain_not_redundant(group: Group, view: ClusterView) -> str:
         return relays.explain_not_redundant(group, view) or (
             describe_quorum_loss(holder, view) if is_needed_for_quorum else ""
         )
-    spare = [  # asked in each decision: the first good one will do
+    spare = [  # This runs in every decision, so stop at the first usable node.
         candidate.node
         for candidate in group.candidates
         if candidate.node != holder and not choice.explain_manual_only(candidate.node, group, view)
@@ -54,7 +56,7 @@ def explain_not_redundant(group: Group, view: ClusterView) -> str:
 
 
 def describe_quorum_loss(node: str, view: ClusterView) -> str:
-    """What the loss of a node means that is needed for a majority."""
+    """Describe the consequence of losing a node that is needed for a majority."""
     unreachable = [
         name for name, info in sorted(voting_members(view).items()) if not info.seen.connected and name != node
     ]
@@ -64,25 +66,28 @@ def describe_quorum_loss(node: str, view: ClusterView) -> str:
 
 
 def _find_takeover_obstacle(node: str, group: Group, view: ClusterView) -> str:
-    """What keeps a node that is Ready from taking over in time, or at all; of two nodes, what keeps it from doing so by
-    itself, in its guard's words: the arbiter's disk, say."""
+    """Return what would keep a Ready node from taking over in time or at all, or "".
+
+    In a two-node cluster this includes the guard's reason why it cannot take over automatically, such as a fault of the
+    arbiter disk.
+    """
     info = view.nodes.get(node)
     if info is None:
         return ""
     if not info.seen.follows:
         return "its agent has not heard yet that it is back"
-    if directories.can_receive_final_batch(node, group, view):  # enough for a planned move, but not for a failover
+    if directories.can_receive_final_batch(node, group, view):  # Enough for a planned move, but not for a failover.
         return directories.explain_incomplete(node, group, view)
     return choice.find_preflight_problem(node, group, view) or (info.seen.message if view.two_node_takeover else "")
 
 
 def voting_members(view: ClusterView) -> dict[str, Node]:
-    """The members that decide by majority."""
+    """Return the members that count towards a majority."""
     return {name: info for name, info in view.nodes.items() if info.role is not Role.OBSERVER and not info.copies}
 
 
 def reconcile(builder: DecisionBuilder) -> None:
-    """Tell of each group that serves when it has lost its redundancy, and when it has it back."""
+    """Record an event for each serving group that has lost or regained its redundancy."""
     if builder.view.by_tokens:
         return
     changed_at = {
@@ -102,7 +107,7 @@ def reconcile(builder: DecisionBuilder) -> None:
 
 
 def _standby_nodes(builder: DecisionBuilder, group: Group) -> list[Node]:
-    """The group's nodes but the one that has it."""
+    """Return the group's nodes other than the assigned one."""
     names = (candidate.node for candidate in group.candidates if candidate.node != group.assignment.node)
     return [builder.nodes[name] for name in names if name in builder.nodes]
 
@@ -115,7 +120,7 @@ def _update_alert(builder: DecisionBuilder, name: str) -> None:
     if not reason and any(
         builder.condition(node.name).is_ready and not node.seen.told for node in _standby_nodes(builder, group)
     ):
-        return  # a new leader hears within seconds what they lack
+        return  # They report their preflight problems to a new leader within seconds.
     holder = group.assignment.node
     builder.set_group(name, replace(group.record, alone=reason))
     if reason:

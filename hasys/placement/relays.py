@@ -1,4 +1,4 @@
-"""The farm as a group of its own: it runs on one node, the relay, which passes its clients on to the others."""
+"""Place a farm's relay. The farm is itself a group on one node, which forwards clients to the other nodes."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from hasys.placement.farms import (
 from hasys.placement.phase import PhaseOverride, phase_of
 
 SETTLE_SECONDS = 3.0
-"""Seconds for which the relay's node must have had no clients before the relay leaves it."""
+"""The time for which the relay's node must have had no clients before the relay moves away."""
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
-    """The relay should be on a node that serves, too."""
+    """Move the relay to a node that also serves clients, if its current node does not."""
     farm, view = builder.groups[name], builder.view
     instances, holder = instances_by_node(farm, view), farm.assignment.node
     if (
@@ -30,7 +30,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         or farm.record.shares.get(holder)
     ):
         return
-    if instances[holder].name in view.changing_instances:  # it passes clients on while its programs start
+    if instances[holder].name in view.changing_instances:  # It forwards clients while its programs restart.
         return
     node = next(
         (
@@ -46,7 +46,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 
 
 def phase_from_instances(builder: DecisionBuilder, name: str) -> PhaseOverride:
-    """What its seats say of a farm whose relay is well."""
+    """Return the phase that the instances give a farm whose relay is healthy, or None."""
     farm, view = builder.groups[name], builder.view
     instances = instances_by_node(farm, view)
     if instances and all(needs.is_waiting(instance) for instance in instances.values()):
@@ -75,7 +75,7 @@ def phase_from_instances(builder: DecisionBuilder, name: str) -> PhaseOverride:
 
 
 def explain_not_redundant(farm: Group, view: ClusterView) -> str:
-    """Why the loss of a node would end the service; empty: others would serve."""
+    """Return why the loss of one node would end the service, or "" if other nodes would still serve."""
     instances = instances_by_node(farm, view)
     serving = [node for node, instance in sorted(instances.items()) if is_serving(instance, view)]
     if len(serving) > 1:

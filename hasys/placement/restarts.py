@@ -1,4 +1,4 @@
-"""A restart of a farm, node by node: each leaves in order, and the next one's turn comes when it serves again."""
+"""Restart a farm one node at a time. Each instance stops gracefully, and must serve again before the next stops."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hasys.placement.farms import instances_by_node, is_excused, is_serving
 
 
 def begin(builder: DecisionBuilder, op: Operation) -> str:
-    """Why it cannot be; empty: it has begun."""
+    """Start a rolling restart, and return the reason if it is refused."""
     group = builder.groups[op.group]
     if not group.farm:
         return f"{op.group} runs on one node: hasys stop {op.group}, then hasys start {op.group}"
@@ -24,7 +24,7 @@ def begin(builder: DecisionBuilder, op: Operation) -> str:
 
 
 def retry_instances(builder: DecisionBuilder, op: Operation) -> bool:
-    """Try a farm again on every node where it has failed. False: there is none, or the group is no farm."""
+    """Retry every failed instance of a farm. Return False if there is none or the group is not a farm."""
     farm = builder.groups[op.group]
     failed = (
         [instance for instance in instances_by_node(farm, builder.view).values() if instance.phase is Phase.FAILED]
@@ -44,7 +44,10 @@ def retry_instances(builder: DecisionBuilder, op: Operation) -> bool:
 
 
 def check_progress(builder: DecisionBuilder, op: Operation) -> None:
-    """A node that does not come back ends it: the others serve with what they have."""
+    """Update or finish a rolling restart.
+
+    If an instance does not come back, the restart fails and the remaining instances keep serving unchanged.
+    """
     farm = builder.groups.get(op.group)
     if farm is None:
         builder.finish_operation(op, False, f"group {op.group} was deleted")

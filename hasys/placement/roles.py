@@ -1,4 +1,4 @@
-"""What a node is in a group, for people: Active, Standby, or why neither."""
+"""The role of a node in a group as users see it: Active, Standby, or the reason why it is neither."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ ACTIVE, STANDBY, STARTING, STOPPING, FAILED = "Active", "Standby", "Starting", "
 
 
 def role_of(node: str, group: Group, view: ClusterView) -> str:
-    """Active | Standby | Starting | Stopping | Failed, or the node's state when that keeps it from being Standby."""
+    """Return Active, Standby, Starting, Stopping or Failed, or the node state that prevents the Standby role."""
     if group.farm:
         return _farm_role_of(node, group, view)
     assignment = group.assignment
@@ -36,7 +36,7 @@ def role_of(node: str, group: Group, view: ClusterView) -> str:
 
 
 def _farm_role_of(node: str, farm: Group, view: ClusterView) -> str:
-    """Every node that serves is Active; of the others what their seats do."""
+    """Return Active for a node that serves the farm's clients, and otherwise the role of its instance."""
     instance = farms.instances_by_node(farm, view).get(node)
     if instance is None:
         return STARTING
@@ -50,7 +50,7 @@ def _farm_role_of(node: str, farm: Group, view: ClusterView) -> str:
 
 
 def explain_not_standby(node: str, group: Group, view: ClusterView) -> str:
-    """What keeps a node that does not have the group from being its Standby; empty: nothing."""
+    """Return what keeps a node that does not hold the group from being its Standby, or ""."""
     if group.farm:
         instance = farms.instances_by_node(group, view).get(node)
         return farms.explain_no_clients(instance, view) if instance is not None else ""

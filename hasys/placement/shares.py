@@ -1,4 +1,4 @@
-"""How the buckets of a farm are shared: by weight, and with as few moves as possible, since each costs its clients."""
+"""Distribute a farm's buckets by weight, moving as few as possible because each move disrupts clients."""
 
 from __future__ import annotations
 
@@ -8,7 +8,11 @@ from hasys.model.buckets import ALL_BUCKETS, BUCKET_COUNT, iter_buckets
 
 
 def distribute_buckets(current: Mapping[str, int], weights: Mapping[str, int]) -> dict[str, int]:
-    """Node -> its buckets. ``weights``: of the nodes that may serve; all 0 counts as all 1, none at all as nobody."""
+    """Return each node's buckets as a bit mask.
+
+    ``weights`` lists the nodes that may serve. If all weights are 0 they count as 1, and if there are none, no node
+    gets any buckets.
+    """
     counts = _bucket_counts(weights, current)
     shares, taken = {}, 0
     for node in sorted(counts):
@@ -24,7 +28,11 @@ def distribute_buckets(current: Mapping[str, int], weights: Mapping[str, int]) -
 
 
 def _bucket_counts(weights: Mapping[str, int], current: Mapping[str, int]) -> dict[str, int]:
-    """Whole buckets: each node its part rounded down, the rest by the largest remainder, then to who had more."""
+    """Return the number of buckets for each node.
+
+    Each share is rounded down. The remaining buckets go to the largest remainders, and then to the nodes that had more
+    buckets.
+    """
     effective = weights if any(weights.values()) else dict.fromkeys(weights, 1)
     total = sum(effective.values())
     if not total:
@@ -39,7 +47,7 @@ def _bucket_counts(weights: Mapping[str, int], current: Mapping[str, int]) -> di
 
 
 def _lowest_buckets(buckets: int, count: int) -> int:
-    """So many of them, the lowest."""
+    """Return the lowest ``count`` buckets of a bit mask."""
     chosen = 0
     for bit in iter_buckets(buckets):
         if count <= 0:

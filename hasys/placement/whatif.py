@@ -1,5 +1,7 @@
-"""What would follow if an operation were asked for, or a node died, now. Pure: the leader's own decision, taken on a
-copy of what it sees, and written nowhere."""
+"""Predict what would happen if an operation were requested or a failure occurred now.
+
+The functions run the leader's own decision on a modified copy of its view, and write nothing.
+"""
 
 from __future__ import annotations
 
@@ -22,32 +24,35 @@ from hasys.placement.redundancy import describe_quorum_loss, explain_not_redunda
 
 @dataclass(frozen=True, slots=True)
 class Prediction:
-    """What would become of a group."""
+    """What would happen to one group."""
 
     current_node: str
-    """The node that has it now; empty: nobody, or one that is lost already."""
+    """The node that holds the group now. It is "" if there is none or that node is already lost."""
     node: str
-    """That would have it; empty: nobody would serve."""
+    """The node that would hold the group, or "" if no node would serve it."""
     reason: str = ""
-    """Why nobody would, or why it would wait or stay."""
+    """Why no node would serve the group, or why the group would wait or stay."""
     redundancy_problem: str = ""
-    """Why the loss of its node would not be survived then; empty: it would."""
+    """Why the group would then not survive the loss of its node, or "" if it would."""
     is_graceful: bool = False
-    """It would stop on its node before it starts elsewhere."""
+    """Whether the group would stop gracefully on its node before it starts elsewhere."""
 
 
 def reliable_at(view: ClusterView) -> float:
-    """When a new leader has heard everybody who can be heard; before that it calls nobody lost."""
+    """Return the time by which a new leader has heard from every reachable node. It declares none lost before."""
     return max(discovery_deadline(view), view.silent_since + view.timing.suspicion_timeout)
 
 
 def predict_operation(operation: Operation, view: ClusterView) -> tuple[OperationRecord, Mapping[str, Prediction]]:
-    """How far the operation would be after the leader's next look, and the groups that it would change; also its own,
-    and what could not leave the node that it empties."""
+    """Return the operation's record after the leader's next decision, and the predictions for affected groups.
+
+    The predictions cover the groups that would move, the operation's own group, and the groups that could not leave a
+    node that is being drained.
+    """
     if operation.type is OperationType.SWITCHOVER and operation.group in view.groups:
         prepared = destinations.assume_prepared(view.groups[operation.group], operation.node, view)
         view = replace(view, groups={**view.groups, operation.group: prepared})
-    long_ago = min(view.silent_since, view.now - 2 * view.timing.ttl)  # a new leader would only begin it later
+    long_ago = min(view.silent_since, view.now - 2 * view.timing.ttl)  # A new leader would merely begin it later.
     builder = evaluate(replace(view, operations=(*view.operations, operation), silent_since=long_ago))
     steps = (step for change in builder.build().changes for step in change.steps if isinstance(step, RecordWrite))
     records = {step.name: step.record for step in steps if isinstance(step.record, OperationRecord)}
@@ -66,7 +71,7 @@ def predict_operation(operation: Operation, view: ClusterView) -> tuple[Operatio
 
 
 def find_required_flag(operation: Operation, view: ClusterView) -> str:
-    """What a refused forced move would need besides, as the operation's field is called; empty: that helps nothing."""
+    """Return the name of the operation field that a refused forced move needs, or "" if none would help."""
     if operation.type is not OperationType.FAILOVER or (operation.accept_loss and operation.accept_inconsistent):
         return ""
     record, _ = predict_operation(replace(operation, accept_loss=True, accept_inconsistent=True), view)
@@ -76,7 +81,7 @@ def find_required_flag(operation: Operation, view: ClusterView) -> str:
 
 
 def predict_node_loss(name: str, view: ClusterView) -> Mapping[str, Prediction]:
-    """The groups that would move, stop, or be without another node, if this one fell silent for good."""
+    """Return predictions for the groups that would move, stop or lose their redundancy if this node were lost."""
     after = _view_without(name, view)
     if view.nodes[name].seen.needed:
         predictions = {group.name: _predict_without_quorum(group, name, view, after) for group in view.groups.values()}
@@ -94,7 +99,7 @@ def predict_node_loss(name: str, view: ClusterView) -> Mapping[str, Prediction]:
 
 
 def predict_site_loss(node: str, view: ClusterView) -> Mapping[str, Prediction]:
-    """The same if everybody at the site of this node fell silent for good."""
+    """Return predictions for the groups that would be affected if every member at this node's site were lost."""
     site = view.nodes[node].site
     site_nodes, after = [name for name, member in view.nodes.items() if member.site == site], view
     for name in site_nodes:
@@ -116,7 +121,7 @@ def predict_site_loss(node: str, view: ClusterView) -> Mapping[str, Prediction]:
 
 
 def _predict_manual_recovery(group: Group, view: ClusterView, after: ClusterView) -> Prediction:
-    """The sites that are left do not decide by themselves."""
+    """Predict the outcome for a group when the remaining sites have no majority and need an operator."""
     survivors = [
         candidate.node
         for candidate in group.candidates
@@ -132,7 +137,10 @@ def _predict_manual_recovery(group: Group, view: ClusterView, after: ClusterView
 
 
 def predict_link_loss(link: tuple[str, str], view: ClusterView) -> Mapping[str, Prediction]:
-    """The same if an interface of a node lost its link, while the node is still reached: (node, interface)."""
+    """Return predictions for the groups that would be affected if an interface lost its link.
+
+    ``link`` is a pair of node and interface. The node itself is assumed to remain reachable.
+    """
     name, interface = link
     node = view.nodes[name]
     others = (fault for fault in node.seen.networks if fault.interface != interface)
@@ -151,7 +159,7 @@ def predict_link_loss(link: tuple[str, str], view: ClusterView) -> Mapping[str, 
 
 
 def _is_affected(group: Group, prediction: Prediction, view: ClusterView) -> bool:
-    """Is it worse off than now, or elsewhere?"""
+    """Return whether the group would move or be worse off than it is now."""
     has_new_reason = prediction.reason and prediction.reason != group.record.reason
     return bool(prediction.current_node) and bool(
         prediction.node != prediction.current_node
@@ -161,13 +169,13 @@ def _is_affected(group: Group, prediction: Prediction, view: ClusterView) -> boo
 
 
 def _live_holder(group: Group, view: ClusterView) -> str:
-    """The node that has the group, as far as it is there."""
+    """Return the node that holds the group, or "" if there is none or it is lost."""
     node = view.nodes.get(group.assignment.node)
     return node.name if node is not None and not condition_of(node, view).is_lost else ""
 
 
 def _predict_group(current_node: str, group: Group, builder: DecisionBuilder) -> Prediction:
-    """Of a group as the leader would decide."""
+    """Return the prediction for a group from the simulated decision."""
     node, is_impaired = group.assignment.node, group.phase in (Phase.BLOCKED, Phase.DEGRADED)
     if node not in builder.nodes or builder.condition(node).is_lost:
         return Prediction(current_node, "", group.record.reason if is_impaired or node else group.assignment.cause)
@@ -179,8 +187,11 @@ def _predict_group(current_node: str, group: Group, builder: DecisionBuilder) ->
 
 
 def _predict_without_quorum(group: Group, lost_node: str, view: ClusterView, after: ClusterView) -> Prediction:
-    """Without a majority nobody decides: every node stops what it has; of two nodes each keeps it, and by their policy
-    takes over what the other one had."""
+    """Predict the outcome for a group when the loss of a node leaves no majority to decide.
+
+    Every node then stops its groups. In a two-node cluster the survivor keeps its own groups, and takes over the other
+    node's if the policy allows it.
+    """
     holder = _live_holder(group, view)
     if holder != lost_node and view.by_tokens:
         return Prediction(holder, holder, redundancy_problem=explain_not_redundant(group, after))
@@ -194,7 +205,7 @@ def _predict_without_quorum(group: Group, lost_node: str, view: ClusterView, aft
 
 
 def _view_without(name: str, view: ClusterView) -> ClusterView:
-    """The picture once the node has been silent for long enough to count as lost."""
+    """Return the view as it would be once the node has been unreachable for long enough to count as lost."""
     lost_node = view.nodes[name]
     unreachable = replace(lost_node, seen=replace(lost_node.seen, heard=None, confirmed=None, connected=False))
     after = replace(view, nodes={**view.nodes, name: unreachable})

@@ -1,4 +1,4 @@
-"""What grants depend on, read from the applied state: built anew only when it changed."""
+"""Derive the inputs of lease grants from the applied state, and rebuild them only when they change."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from hasys.v1.api_pb2 import WatchResponse
 
 @dataclass(frozen=True, slots=True)
 class LeaseOverrun:
-    """What the members of a group may leave behind on a lost node; see hasys/api/schema/outliving.py."""
+    """How a group's resources can stay active on a lost node; see hasys/api/schema/outliving.py."""
 
     unmounted_after: float | None
     outlives_lease: bool
 
 
 class AssignmentCache:
-    """The :class:`Assignments` of a state machine. ``get_watchdog``: seconds of a node's armed one, by its guard's word."""
+    """A cache of the :class:`Assignments` that follow from the state machine. Call it to get the current value."""
 
     def __init__(
         self,
@@ -35,25 +35,29 @@ class AssignmentCache:
         get_watchdog: Callable[[str], float] = lambda node: 0.0,
         get_awaited: Callable[[], Sequence[str]] = tuple,
     ) -> None:
-        """``get_awaited``: members of other sites that may have taken over what could run there."""
+        """Subscribe to changes of the state machine.
+
+        ``get_watchdog`` returns the timeout in seconds of a node's armed watchdog, as its guard reports it.
+        ``get_awaited`` returns the members at other sites that may have taken over the groups that can run there.
+        """
         self._machine = machine
         self._get_watchdog = get_watchdog
         self._get_awaited = get_awaited
         self._awaited: Sequence[str] = ()
-        """What ``get_awaited`` said when all groups were read last."""
+        """The result of ``get_awaited`` at the last full rebuild."""
         self._assignments = Assignments({})
         self._stale: set[str] | None = None
-        """Groups to read anew; None: all."""
+        """The groups that must be read again. None means all groups."""
         self._overruns: dict[str, LeaseOverrun] = {}
-        """Of each group, until its members change."""
+        """The lease overrun of each group, cached until the group's resources or monitors change."""
         self._node_inputs: dict[str, object] = {}
-        """What counts of each node."""
+        """For each node, the fields that assignments depend on."""
         self._linger_times: dict[str, float] = {}
-        """Of each node, until one of them changes."""
+        """The linger time of each node, cached until any node changes."""
         machine.subscribe(self._on_change)
 
     def __call__(self) -> Assignments:
-        """The same object until something changed."""
+        """Return the current assignments. The same object is returned until something changes."""
         if self._stale is None:
             self._rebuild_all()
         elif self._stale:
@@ -61,23 +65,24 @@ class AssignmentCache:
         return self._assignments
 
     def invalidate(self) -> None:
-        """A watchdog was armed, or is no longer."""
+        """Force a full rebuild, because a watchdog was armed or disarmed."""
         self._stale = None
 
     def check_awaited_members(self) -> None:
-        """The members there may have answered, or have to."""
+        """Force a full rebuild if the set of awaited members at other sites has changed."""
         if self._get_awaited() != self._awaited:
             self._stale = None
 
-    # ------------------------------------------------------------ what changed
+    # ------------------------------------------------------------ change tracking
     def _on_change(self, index: int, changes: Sequence[ObjectChange]) -> None:
-        if not changes:  # everything, by a snapshot
+        if not changes:  # a snapshot replaced the whole state
             self._overruns.clear()
             self._stale = None
         for change in changes:
             self._invalidate_for(change)
 
     def _invalidate_for(self, change: ObjectChange) -> None:
+        """Mark the cached values that depend on the changed object as stale."""
         ref = change.ref
         if ref.kind == "Node":
             if (
@@ -89,7 +94,7 @@ class AssignmentCache:
             self._stale = None
         elif self._stale is not None and ref.kind == "Group":
             self._stale.add(ref.name)
-            if change.object.group.spec.mode == pb.GroupSpec.Farm:  # each seat has its share from it
+            if change.object.group.spec.mode == pb.GroupSpec.Farm:  # each instance takes its share from the farm
                 self._stale |= {
                     name for name, assignment in self._assignments.groups.items() if assignment.farm == ref.name
                 }
@@ -98,7 +103,7 @@ class AssignmentCache:
             if self._stale is not None:
                 self._stale.add(ref.group)
 
-    # ------------------------------------------------------------ reading
+    # ------------------------------------------------------------ rebuilding
     def _rebuild_all(self) -> None:
         nodes = {obj.node.metadata.name: obj.node for obj in self._machine.list("Node")}
         self._node_inputs = {name: _assignment_inputs(node) for name, node in nodes.items()}
@@ -114,7 +119,7 @@ class AssignmentCache:
         )
 
     def _rebuild_groups(self, stale: Collection[str]) -> None:
-        """With 5,000 groups a leader must not read all of them because one changed."""
+        """Read only the stale groups. With 5,000 groups, the leader cannot afford to read all after each change."""
         self._stale = set()
         groups = dict(self._assignments.groups)
         for name in stale:
@@ -126,7 +131,7 @@ class AssignmentCache:
             self._assignments = Assignments(groups, self._assignments.fenced)
 
     def _read_assignment(self, name: str) -> GroupAssignment | None:
-        """None: it is gone, or nobody may have it yet."""
+        """Return the group's assignment, or None if the group was deleted or no node may hold it yet."""
         group = self._machine.group(name)
         if group is None:
             self._overruns.pop(name, None)
@@ -158,20 +163,27 @@ class AssignmentCache:
         )
 
     def _bucket_share(self, instance: pb.Group) -> int:
-        """The buckets that the seat's farm wants on its node."""
+        """Return the buckets that the farm assigns to the instance's node."""
         farm = self._machine.group(instance.metadata.owner)
         shares = farm.status.farm.shares if farm is not None else {}
         node = instance.spec.nodes[0].name
         return from_hex(shares[node]) if node in shares else 0
 
     def _unmount_overrun(self, group: str) -> float:
-        """Addresses are muted by the kernel; a mount may live on until its guard has unmounted it."""
+        """Return how long a mount of the group can last after the last leadership proof, or 0 without mounts.
+
+        The kernel blocks addresses in time, but a mount remains until the guard has unmounted it.
+        """
         unmounted_after = self._get_overrun(group).unmounted_after
         return 0.0 if unmounted_after is None else self._max_ttl() + unmounted_after
 
     def _linger_by_node(self, group: pb.Group) -> dict[str, float]:
-        """Anything more than addresses may live on until a watchdog stops the machine; a fence from outside is waited
-        for. On every node that has or had the group by the record, or may have it by an oath."""
+        """Return, for each node, how long the group's resources can stay active there after the node is lost.
+
+        Resources other than addresses can stay active until a watchdog resets the machine, and an external fence is
+        waited for. The result covers every node that is recorded as a current or previous holder, and every node that
+        could hold the group through a quorum override.
+        """
         overrun = self._get_overrun(group.metadata.name)
         if not overrun.outlives_lease:
             return {}
@@ -199,6 +211,7 @@ class AssignmentCache:
         return overrun
 
     def _linger_time(self, node: str) -> float:
+        """Return the seconds until the node's watchdog or external fence has stopped it, whichever is longer."""
         if (linger := self._linger_times.get(node)) is None:
             linger = self._linger_times[node] = max(
                 watchdog_deadline(self._watchdog_timeout(node)), self._fence_wait(node)
@@ -206,22 +219,25 @@ class AssignmentCache:
         return linger
 
     def _watchdog_timeout(self, node: str) -> float:
-        """Seconds of the node's watchdog: as it says now, or as recorded, which a new leader knows of a lost node."""
+        """Return the node's watchdog timeout in seconds: the larger of the reported and the recorded value.
+
+        A new leader knows only the recorded value of a node that is already lost.
+        """
         obj = self._machine.get(Ref("Node", "", node))
         return max(self._get_watchdog(node), seconds(obj.node.status.watchdog) if obj is not None else 0.0)
 
     def _stays_up(self, node: str) -> bool:
-        """Nothing ends the node: a disk that it had is free only when somebody says so."""
+        """Return whether the node has no way to stop itself, so that only an operator can declare its disks free."""
         obj = self._machine.get(Ref("Node", "", node))
         return obj is not None and obj.node.status.stays_up
 
     def _fence_wait(self, node: str) -> float:
-        """Seconds that a fence of the node from outside is waited for."""
+        """Return the seconds to wait for an external fence of the node."""
         obj = self._machine.get(Ref("Fencing", "", node))
         return seconds(obj.fencing.spec.wait) if obj is not None else 0.0
 
     def _max_ttl(self) -> float:
-        """Longest time that a lease may last after its last proof."""
+        """Return the longest time that a lease can last after its last leadership proof."""
         clusters = [obj.cluster for obj in self._machine.list("Cluster")]
         return max(
             (max(timing_of(cluster.spec).ttl, seconds(cluster.status.ttl_max)) for cluster in clusters), default=0.0
@@ -229,14 +245,14 @@ class AssignmentCache:
 
 
 def _assignment_inputs(node: pb.Node) -> object:
-    """What assignments depend on. The rest of a node's status changes often."""
+    """Return the fields of a node that assignments depend on. The rest of its status changes often."""
     status = node.status
     fenced_boot_id = status.fence_boot_id if status.fence_confirmed else ""
     return node.spec.site, seconds(status.watchdog), status.stays_up, status.fence_confirmed, fenced_boot_id
 
 
 def _override_candidates(group: pb.Group) -> frozenset[str]:
-    """Whose oath for the group is taken over; a group that is being deleted is nobody's."""
+    """Return the nodes whose quorum override for the group the leader adopts; none while the group is being deleted."""
     if group.metadata.HasField("deleting") or group.spec.mode != pb.GroupSpec.Mirror:
         return frozenset()
     return frozenset(node.name for node in group.spec.nodes)

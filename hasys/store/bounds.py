@@ -1,13 +1,16 @@
-"""How much the store takes; docs/architecture has the table."""
+"""Size limits of the store. They are listed in docs/architecture."""
 
 MAX_OBJECT_BYTES = 256 * 1024
-"""Largest single object."""
+"""Maximum size of one object."""
 MAX_EVENT_BYTES = 8 * 1024
-"""Largest event."""
+"""Maximum size of one event."""
 MAX_STATE_BYTES = 64 * 1024 * 1024
-"""Largest state; beyond it nothing new is stored, while deletion and status still work. A snapshot of it takes a few
-tenths of a second of the process that must also send heartbeats; usual states are 1 % of it."""
+"""Maximum size of the whole state. Above it, new objects are refused, but deletions and status updates still work.
+
+A snapshot of this size takes a few tenths of a second in the process that must also send heartbeats. A typical state is
+1 % of the limit.
+"""
 MAX_GROUP_MEMBERS = 1_000
-"""Most resources and monitors of one group: each decision about a group looks at all of them."""
+"""Maximum number of resources and monitors in one group. Every decision about a group examines all of them."""
 MAX_MUTATIONS = 10_000
-"""Most mutations of one command."""
+"""Maximum number of mutations in one command."""

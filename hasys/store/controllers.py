@@ -1,7 +1,8 @@
-"""The loop that applies decisions while this member leads. Level-based: a lost write or wake-up costs one more look.
+"""The reconcile loop that makes placement decisions and writes them while this member is the leader.
 
-It never acts without the engine's authority, and what it writes is conditional on what it read. A member that
-overslept does not call others silent: its own ears were closed too.
+The loop is level-triggered: a lost write or wake-up only costs one more pass. It never acts without a leadership proof
+from the engine, and every write is conditional on the versions that were read. After its own process has stalled, it
+does not declare other nodes unreachable, because it could not receive their keep-alives either.
 """
 
 from __future__ import annotations
@@ -33,39 +34,44 @@ from hasys.v1 import store_pb2
 log = logging.getLogger("hasys.controllers")
 
 PROPOSAL_TIMEOUT_SECONDS = 3.0
-"""Seconds that one write may take before it is decided anew."""
+"""Time that one write may take before the decision is made again."""
 MAX_CHANGES_PER_BATCH = 200
-"""Most changes of one decision that are written at once: applying them takes a tenth of a second."""
+"""Maximum number of changes of one decision that are written at once. Applying that many takes a tenth of a second."""
 RETRY_SECONDS = 0.2
-"""Seconds before the next look after writes that the engine did not take."""
+"""Delay before the next pass after the engine did not accept a write."""
 RESYNC_SECONDS = 5.0
-"""Longest time between two looks: the full truth is read again however few wake-ups came."""
+"""Maximum interval between two passes. The full state is evaluated again even if no wake-up arrives."""
 MIN_INTERVAL_SECONDS = 0.005
-"""Shortest time between two looks that news ask for."""
+"""Minimum interval between two passes that are triggered by changes."""
 MIN_DEBOUNCE_SECONDS, MAX_DEBOUNCE_SECONDS = 0.03, 0.3
-"""The same when the news are of resources alone, which clients and agents write in bursts: nobody's outage waits. 20
-times as long as the last look took, within these bounds: a leader with many groups has more to do than to look."""
+"""Bounds of the interval between two passes when only resources have changed.
+
+Clients and agents write resources in bursts, and no failover waits for these changes. Within the bounds, the interval
+is 20 times the duration of the last pass, so that a leader with many groups has time for its other work.
+"""
 SLOW_DECISION_SECONDS, STEP_PAUSE_SECONDS = 0.05, 0.005
-"""Once a decision has taken so long, each of its steps is followed by a break: gRPC takes one new call in each turn of
-the event loop, so others need many turns, not long ones."""
+"""Once a decision has taken ``SLOW_DECISION_SECONDS``, the loop sleeps after each of its steps.
+
+gRPC accepts one new call per iteration of the event loop, so other work needs many iterations rather than long ones.
+"""
 FOLLOWER_DEBOUNCE_SECONDS = 0.5
-"""The same on a member that does not lead: what it has read it needs only when it leads, and then it reads the rest."""
+"""The debounce interval on a follower, which needs the view only as leader and then reads what is missing."""
 STALL_SECONDS = 0.1
-"""Seconds of lateness after which what was heard last says nothing about silence."""
+"""Timer lateness beyond which the time since a node's last keep-alive is no evidence that the node is unreachable."""
 
 
 @dataclass(frozen=True, slots=True)
 class _NextPass:
-    """When to look again, and whether something changed the picture that is to be looked at now."""
+    """When the next pass is due, and whether a write changed the view so that another pass must run at once."""
 
     at: float
     wrote: bool = False
     debounce: float = 0.0
-    """Seconds without another look for news that are not urgent, if more than :data:`MIN_DEBOUNCE_SECONDS`."""
+    """Seconds for which non-urgent changes trigger no pass. Applies only if it exceeds :data:`MIN_DEBOUNCE_SECONDS`."""
 
 
 class Controllers:
-    """Runs in the store's event loop. ``wake`` may be called by anybody who knows of news."""
+    """The reconcile loop. It runs in the store's event loop, and any component may call :meth:`wake` after a change."""
 
     def __init__(
         self,
@@ -83,19 +89,19 @@ class Controllers:
         self._farms = FarmReconciler(machine)
         self._pending = asyncio.Event()
         self._urgent = asyncio.Event()
-        """Set with ``_pending`` when a group may have to move or an operation to begin."""
+        """Set together with ``_pending`` when a group may have to move or an operation may have to start."""
         self._rebalancing: frozenset[str] = frozenset()
-        """Farms whose clients this leader is sharing anew by a write that is under way."""
+        """The farms whose clients are being redistributed by a write that is in progress."""
         self._leader_term: LeaderTerm | None = None
         self._has_seen_leader = False
-        """This process has seen another leader, or an earlier leadership of its own: the cluster is not cold."""
+        """Whether this process has seen another leader or has led before. If so, the cluster is not starting cold."""
         self._suspended_until = 0.0
         machine.subscribe(self._on_change)
         engine.on_change(self.wake)
 
     # ------------------------------------------------------------ wake-ups
     def wake(self) -> None:
-        """Look again now."""
+        """Trigger a pass immediately."""
         self._urgent.set()
         self._pending.set()
 
@@ -113,7 +119,7 @@ class Controllers:
             self._pending.set()
 
     async def run(self) -> None:
-        """Look, write, wait; until cancelled. An unexpected error ends it, and with it the process."""
+        """Run reconcile passes until cancelled. An unexpected error ends the loop, and with it the process."""
         loop = asyncio.get_running_loop()
         while True:
             self._pending.clear()
@@ -132,7 +138,7 @@ class Controllers:
                 log.warning("overslept by %.3f s: nobody is called silent for a moment", lateness)
 
     async def _wait_for_change(self, deadline: float) -> float:
-        """Until news or a time; returns by how many seconds the timer was late."""
+        """Wait for a change or until the deadline. Return the seconds by which the timer fired late."""
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout_at(deadline):
@@ -142,7 +148,10 @@ class Controllers:
         return 0.0
 
     async def _debounce(self, earliest: float, debounce_until: float) -> None:
-        """One look for a burst of news: not before ``earliest``, and not before ``debounce_until`` unless something is urgent."""
+        """Delay the next pass so that it covers a whole burst of changes.
+
+        Wait until ``earliest`` in any case, and until ``debounce_until`` unless an urgent change arrives.
+        """
         loop = asyncio.get_running_loop()
         if loop.time() < debounce_until and not self._urgent.is_set():
             with suppress(TimeoutError):
@@ -152,16 +161,16 @@ class Controllers:
             await asyncio.sleep(earliest - loop.time())
 
     def set_authorizer(self, denial_reason: Callable[[pb.Operation], str]) -> None:
-        """Who knows why somebody may not ask for an operation any more."""
+        """Set the function that returns why the author of an operation is no longer allowed to request it."""
         self._view_builder.denial_reason = denial_reason
 
-    # ------------------------------------------------------------ one look
+    # ------------------------------------------------------------ reconcile pass
     def read_changes(self) -> Iterator[None]:
-        """Before a view: read what changed, in steps that are short."""
+        """Read the changes that the next view needs, yielding after each short step."""
         return self._view_builder.read_changes()
 
     def view(self, now: float) -> ClusterView | None:
-        """What the leader sees, also for status; None without authority."""
+        """Return the leader's view of the cluster, or None without a leadership proof. The status API uses it too."""
         proof = self._engine.leadership_proof()
         if proof is None:
             return None
@@ -181,6 +190,7 @@ class Controllers:
         )
 
     def _track_term(self, proof: LeadershipProof, now: float) -> LeaderTerm:
+        """Return the record of the current leadership term, and start a new record if the term has changed."""
         if self._leader_term is None or self._leader_term.term != proof.term:
             cold = not self._has_seen_leader
             self._has_seen_leader = True
@@ -190,13 +200,14 @@ class Controllers:
         return self._leader_term
 
     async def _reconcile(self) -> _NextPass:
+        """Run one pass: refresh the view, decide, write the result, and return when the next pass is due."""
         loop = asyncio.get_running_loop()
         started = loop.time()
         await self._view_builder.refresh()
         now = loop.time()
         proof = self._engine.leadership_proof()
         if proof is not None and self._machine.successor:
-            return _NextPass(now + RESYNC_SECONDS)  # nothing is decided here any more
+            return _NextPass(now + RESYNC_SECONDS)  # another site has taken over the decisions
         if proof is None:
             leader = self._engine.status().leader
             self._has_seen_leader |= leader is not None and leader != self._config.name
@@ -219,7 +230,7 @@ class Controllers:
             rebalanced, self._rebalancing = bool(self._rebalancing), frozenset()
             return _NextPass(now + RETRY_SECONDS, wrote=written and not rebalanced)
         next_at = min(now + RESYNC_SECONDS, decision.next_check or now + RESYNC_SECONDS)
-        if self._machine.revision != revision:  # seats are made of the view and the state together
+        if self._machine.revision != revision:  # farm updates need a view that matches the state
             return _NextPass(min(next_at, loop.time() + MAX_DEBOUNCE_SECONDS), debounce=MAX_DEBOUNCE_SECONDS)
         farm_command = self._farms.next_command(view)
         if farm_command is None and self._farms.restarting_instances != view.changing_instances:
@@ -234,7 +245,10 @@ class Controllers:
     async def _write_changes(
         self, changes: Sequence[Change], extra_command: store_pb2.Command | None, revision: int, term: int
     ) -> bool:
-        """What was decided at version ``revision``, while this member leads in that term. Did the engine take all of it?"""
+        """Write the changes that were decided at ``revision``, as long as this member leads in ``term``.
+
+        Return whether the engine accepted all of them.
+        """
         for offset in range(0, len(changes) or 1, MAX_CHANGES_PER_BATCH):
             proof = self._engine.leadership_proof()
             if proof is None or proof.term != term:
@@ -250,7 +264,7 @@ class Controllers:
         return True
 
     def _grant_events(self, view: ClusterView) -> store_pb2.Command | None:
-        """For the history: when which node was allowed to run a group, and why not sooner."""
+        """Return a command that records when each new holder was granted its group, and why not sooner."""
         records, now = [], asyncio.get_running_loop().time()
         for name, node, epoch, granted_at in self._leases.take_new_grants():
             group = view.groups.get(name)
@@ -261,6 +275,7 @@ class Controllers:
         return build_events_command(records, self._config.name) if records else None
 
     def _next_housekeeping(self, now: float) -> store_pb2.Command | None:
+        """Return the next write that keeps the Cluster and Node objects up to date, or None if none is needed."""
         config, machine, members = self._config, self._machine, self._engine.members()
         status = self._engine.status()
         command = (
@@ -274,7 +289,10 @@ class Controllers:
         return command
 
     async def _propose(self, command: store_pb2.Command) -> bool:
-        """Write; False when the engine did not take it. A conflict counts as written: the picture changed."""
+        """Propose a command, and return False if it was not accepted.
+
+        A conflict counts as written, because it also means that the view has changed.
+        """
         try:
             applied = await self._engine.propose(command.SerializeToString(), timeout=PROPOSAL_TIMEOUT_SECONDS)
         except HasysError as e:
@@ -288,8 +306,11 @@ class Controllers:
 
 
 def rebalanced_farms(decision: Decision) -> frozenset[str]:
-    """The farms whose clients it shares anew, if it does nothing else: then the guards have to act, and a look at a
-    hundred nodes would only hold up their words."""
+    """Return the farms whose clients the decision redistributes, or an empty set if it also does anything else.
+
+    After a pure redistribution the guards must act next, and another pass over a hundred nodes would only delay their
+    reports.
+    """
     event_reasons = [[step.reason for step in change.steps if isinstance(step, Event)] for change in decision.changes]
     only_rebalances = all(reasons == ["ClientsShared"] for reasons in event_reasons)
     return frozenset(change.name for change in decision.changes) if only_rebalances else frozenset()

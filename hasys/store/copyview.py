@@ -1,4 +1,7 @@
-"""How the copies of a replicated directory are, for people: what each node says of its own, and the writer of all."""
+"""Build the user-facing status of the replicas of a replicated directory.
+
+The status combines what each node reports about its own replica with what the primary reports about all replicas.
+"""
 
 from __future__ import annotations
 
@@ -17,22 +20,22 @@ from hasys.v1 import objects_pb2 as pb
 
 MINUTE = 60
 AGE_STEPS = ((60 * MINUTE, 10 * MINUTE), (10 * MINUTE, MINUTE), (0, 10))
-"""From how many seconds on an age is told in steps of how many: who watches hears of each."""
+"""Pairs of (minimum age, step) in seconds. Ages are rounded down to the step, because watchers receive every change."""
 MAX_HEALTHY_AGE_SECONDS = 10 * MINUTE
-"""Seconds after which the last state of a copy at another site is too old for nobody to be told."""
+"""Age of a remote replica's last consistent state from which the status mentions the lag."""
 NOT_YET_REPLICATED = "it is replicated when the group starts again"
 
 
 def replica_views(
     group: pb.Group, directory: pb.ReplicatedDirectory, view: ClusterView | None, now: Timestamp | None = None
 ) -> Iterator[api.CopyView]:
-    """One for each node of the group."""
+    """Yield the replica status for each node of the group."""
     now = now or convert.now()
     record, reports = group.status.directories, directory.status.copies
     primary = reports.get(record.writer)
     secondaries = primary.directory.others if primary is not None and primary.state == "Writing" else {}
     nodes = sorted(candidate.name for candidate in group.spec.nodes)
-    if record.members and not reports:  # it came to a group that runs
+    if record.members and not reports:  # the directory was added to a running group
         yield from (api.CopyView(node=node, state="Unknown", why=NOT_YET_REPLICATED) for node in nodes)
         return
     for node in nodes:
@@ -64,12 +67,15 @@ def replica_views(
 
 
 def _is_unusable(report: pb.CopyStatus, incarnation: str) -> bool:
-    """Return whether a member of the in-sync set, which names it with ``incarnation``, reports that it cannot serve."""
+    """Return whether a replica that the in-sync set lists with ``incarnation`` reports that it cannot serve."""
     return report.state == "Broken" or (report.directory.notes.modified and report.directory.life != incarnation)
 
 
 def _owner_mismatch(primary: pb.CopyStatus | None, replica: pb.CopyStatus | None) -> str:
-    """Files travel with the numbers of their owners: who is called otherwise there gets what is not his."""
+    """Return a warning if an owner ID has different names on the primary and the replica, or "" otherwise.
+
+    Files are replicated with numeric owner IDs, so such files would belong to the wrong user on the replica.
+    """
     if primary is None or replica is None:
         return ""
     replica_owners = replica.directory.owners
@@ -82,7 +88,7 @@ def _owner_mismatch(primary: pb.CopyStatus | None, replica: pb.CopyStatus | None
 
 
 def next_age_change(group: api.GroupView) -> float:
-    """When an age that is told of a copy has to be told anew, in seconds since 1970."""
+    """Return the Unix time at which the displayed age of one of the group's replicas next changes."""
     dated = (replica for resource in group.resources for replica in resource.copies if replica.HasField("until"))
     return min(
         (replica.until.seconds + replica.age.seconds + _age_step(replica.age.seconds) for replica in dated),
@@ -95,7 +101,7 @@ def _age_step(age: int) -> int:
 
 
 def _add_age(replica: api.CopyView, progress: pb.OtherCopy, now: Timestamp) -> None:
-    """Of the last whole state of a copy at another site."""
+    """Set the age of a remote replica's last consistent state."""
     age = 0 if progress.current else max(0, now.seconds - progress.until.seconds)
     age -= age % _age_step(age)
     if not progress.current:
@@ -104,14 +110,14 @@ def _add_age(replica: api.CopyView, progress: pb.OtherCopy, now: Timestamp) -> N
 
 
 def _add_progress(replica: api.CopyView, progress: pb.OtherCopy, dirty_count: int) -> None:
+    """Copy the resync progress that the primary reports into the replica's status."""
     replica.since.CopyFrom(progress.since)
     if replica.state == "InStep":
         return
     replica.bytes_left, replica.files_left, replica.rate = progress.bytes_left, progress.files_left, progress.rate
     replica.listed = dirty_count
-    seconds = progress.seconds_left or (
-        progress.bytes_left / progress.rate if progress.rate else 0
-    )  # an older node does not say it
+    # older nodes send no estimate
+    seconds = progress.seconds_left or (progress.bytes_left / progress.rate if progress.rate else 0)
     if seconds:
         replica.time_left.CopyFrom(convert.duration(round(seconds)))
     if progress.HasField("still_since"):
@@ -119,10 +125,9 @@ def _add_progress(replica: api.CopyView, progress: pb.OtherCopy, dirty_count: in
 
 
 def summarize(replicas: list[api.CopyView]) -> str:
-    """What is to be known of them in one line; "" when all have everything."""
-    reportable = [
-        replica for replica in replicas if replica.why != NOT_YET_REPLICATED
-    ]  # the directory itself says that
+    """Return a one-line summary of the replicas that need attention, or "" if all are healthy."""
+    # the directory itself reports that
+    reportable = [replica for replica in replicas if replica.why != NOT_YET_REPLICATED]
     return "; ".join(
         f"{replica.node} {_describe(replica)}" for replica in reportable if replica.why or not _is_healthy(replica)
     )
@@ -139,9 +144,7 @@ def _describe(replica: api.CopyView) -> str:
         remaining = f"is brought up to date: {format_bytes(replica.bytes_left)} left"
         rate = f", {format_bytes(replica.rate)}/s" if replica.rate else ""
         eta = f", {max(1, round(replica.time_left.seconds / MINUTE))} min" if replica.time_left.seconds else ""
-        cause = (
-            "" if replica.why in f"it {remaining}" else f" ({replica.why})"
-        )  # A reason that repeats the sentence adds nothing.
+        cause = "" if replica.why in f"it {remaining}" else f" ({replica.why})"  # omit a redundant reason
         return remaining + rate + eta + cause
     if replica.state == "Broken":
         return f"has no copy to use: {replica.why}"

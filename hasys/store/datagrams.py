@@ -1,4 +1,4 @@
-"""The sockets for datagrams of the leases."""
+"""The UDP sockets on which the lease server exchanges datagrams with the guards."""
 
 from __future__ import annotations
 
@@ -14,31 +14,33 @@ from hasys.lease.wire import MAX_DATAGRAM_BYTES
 log = logging.getLogger(__name__)
 
 BIND_RETRY_SECONDS = 1.0
-"""Seconds between attempts to bind an address that is not there yet."""
+"""Interval between attempts to bind an address that is not available yet."""
 _MIN_READ_SECONDS, _MAX_READ_SECONDS = 0.002, 0.02
-"""Seconds for which a socket is read at one wake-up, at least and at most: a flood is read fast, and nothing else
-starves."""
+"""Bounds of the time for which a socket is read per wake-up. A flood is drained quickly without starving other work."""
 _HEARTBEAT_FRACTION = 1 / 7
-"""With long timings it may take longer: the turns of a large cluster's leader are long too."""
+"""With slow timings, reading may take this fraction of a heartbeat interval instead.
+
+The leader of a large cluster also has long event loop iterations.
+"""
 
 RECEIVE_BUFFER_BYTES = 2 * 1024 * 1024
-"""Bytes of unread datagrams that the kernel keeps per socket: a burst of garbage does not push keep-alives out."""
+"""Size of each socket's receive buffer. It is large so that a burst of garbage does not displace keep-alives."""
 _RCVBUFFORCE = 33  # SO_RCVBUFFORCE, socket(7)
-_FREEBIND = 15  # IP_FREEBIND, ip(7): an address may be bound before its interface is up
+_FREEBIND = 15  # IP_FREEBIND, ip(7): allows binding an address before its interface is up
 
 Route = tuple[socket.socket, tuple[Any, ...]]
-"""(own socket, the other's address as recvfrom gave it)"""
+"""The local socket and the peer's address as ``recvfrom`` returned it."""
 
 
 class DatagramSockets:
-    """One on each address of this member, as soon as the machine has it."""
+    """One UDP socket for each address of this member, bound as soon as the address is available."""
 
     def __init__(
         self, addresses: Sequence[str], port: int, on_datagram: Callable[[bytes, Route], None], errors: Counter[str]
     ) -> None:
-        """``on_datagram`` gets what comes; ``errors`` counts what could not be read or sent."""
+        """``on_datagram`` receives every datagram. ``errors`` counts failed reads and sends by reason."""
         self.bound: dict[str, socket.socket] = {}
-        """By own address."""
+        """The bound sockets by local address."""
         self._addresses = addresses
         self._port = port
         self._on_datagram = on_datagram
@@ -47,10 +49,11 @@ class DatagramSockets:
         self._max_read_seconds = _MAX_READ_SECONDS
 
     def set_heartbeat(self, heartbeat: float) -> None:
+        """Scale the read time limit to the heartbeat interval, given in seconds."""
         self._max_read_seconds = max(_MAX_READ_SECONDS, heartbeat * _HEARTBEAT_FRACTION)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Bind the sockets and serve them until cancelled."""
         unbound, warned = list(self._addresses), set[str]()
         try:
             while True:
@@ -65,6 +68,7 @@ class DatagramSockets:
             self.bound.clear()
 
     def _try_bind(self, address: str, warned: set[str]) -> bool:
+        """Bind one address and return whether that succeeded. A failure is logged once per address."""
         try:
             sock = bind_socket(address, self._port)
         except OSError as e:
@@ -77,8 +81,11 @@ class DatagramSockets:
         return True
 
     def _on_readable(self, sock: socket.socket) -> None:
-        """What came. Many guards may speak at once, and each waits for its answer: they get as much time as all else
-        has taken since they had any. The event loop calls again while there are more."""
+        """Read pending datagrams for a bounded time.
+
+        Many guards can send at once, and each waits for its reply, so reading gets as much time as all other work has
+        taken since the last read. The event loop calls again while more datagrams are pending.
+        """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + min(max(_MIN_READ_SECONDS, loop.time() - self._last_read_at), self._max_read_seconds)
         while True:
@@ -86,7 +93,7 @@ class DatagramSockets:
                 datagram, source = sock.recvfrom(MAX_DATAGRAM_BYTES + 1)
             except (BlockingIOError, InterruptedError):
                 return
-            except OSError as e:  # an ICMP error of an earlier answer
+            except OSError as e:  # an ICMP error caused by an earlier reply
                 self._errors[f"socket: {e.strerror}"] += 1
                 return
             self._on_datagram(datagram, (sock, source))
@@ -95,15 +102,16 @@ class DatagramSockets:
                 return
 
     def send(self, route: Route, datagram: bytes) -> None:
+        """Send a datagram. A failure is counted, not raised."""
         sock, address = route
         try:
             sock.sendto(datagram, address)
-        except OSError as e:  # no route, buffer full: the next keep-alive asks again
+        except OSError as e:  # no route or full buffer: the next keep-alive retries
             self._errors[f"unsent: {e.strerror}"] += 1
 
 
 def bind_socket(address: str, port: int) -> socket.socket:
-    """Bound there, and with room. Raises OSError."""
+    """Return a non-blocking UDP socket with a large receive buffer, bound to the address. Raises ``OSError``."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     sock = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
     try:
@@ -119,5 +127,5 @@ def bind_socket(address: str, port: int) -> socket.socket:
 def _enlarge_buffer(sock: socket.socket) -> None:
     try:
         sock.setsockopt(socket.SOL_SOCKET, _RCVBUFFORCE, RECEIVE_BUFFER_BYTES)
-    except PermissionError:  # without root: as much as the system allows
+    except PermissionError:  # not root: take as much as the system allows
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)

@@ -1,8 +1,8 @@
-"""Who the members are, from the best source there is: the log, the stored Node objects, node.yaml.
+"""Determine the cluster's members from the best available source: the log, the Node objects, or node.yaml.
 
-Members with a store (voters, witnesses, who copies the log to another site) are those that the consensus engine names;
-until their first change these are the ones of node.yaml. Observers at home have no store: they are Node objects, which
-node.yaml only seeds.
+The consensus engine names the members that run a store: voters, witnesses, and members that replicate the log to
+another site. Until the first membership change, these are the members in node.yaml. Observers at the primary site run
+no store. They exist as Node objects, for which node.yaml only provides the initial values.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from hasys.v1.api_pb2 import WatchResponse
 
 
 class MemberDirectory:
-    """The members as of now; tells when they change."""
+    """The current list of members. Subscribers are notified when it changes."""
 
     def __init__(self, config: NodeConfig, machine: ClusterStateMachine, engine: ConsensusEngine) -> None:
         self._config = config
@@ -26,7 +26,7 @@ class MemberDirectory:
         self._listeners: list[Callable[[], None]] = []
         self._members = config.members
         self._stored: dict[str, Member] = {}
-        """By the Node objects as they were read last."""
+        """The members according to the Node objects, as last read."""
         machine.subscribe(self._on_change)
         engine.on_members_change(self.refresh)
 
@@ -41,6 +41,7 @@ class MemberDirectory:
         self._listeners.append(listener)
 
     def refresh(self) -> None:
+        """Recompute the member list, and notify the subscribers if it has changed."""
         stores = self._engine.members()
         if stores is None:
             stores = self._config.stores
@@ -51,6 +52,7 @@ class MemberDirectory:
                 listener()
 
     def _read_observers(self) -> tuple[Member, ...]:
+        """Return the members that run no store."""
         if self._machine.cluster() is None:
             return tuple(member for member in self._config.members if not member.has_store)
         nodes = [obj.node for obj in self._machine.list("Node")]
@@ -62,7 +64,7 @@ class MemberDirectory:
             self.refresh()
 
     def _affects_members(self, change: ObjectChange) -> bool:
-        """Mostly a node's status changes, of which nobody here asks."""
+        """Return whether a change can alter the member list. Most changes of a node only update its status."""
         if change.ref.kind != "Node":
             return change.ref.kind == "Cluster"
         deleted = change.type == WatchResponse.DELETED

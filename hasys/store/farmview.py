@@ -1,4 +1,4 @@
-"""What the status says of a farm: each node with its part of the clients, and what all of them together say."""
+"""Build the status of a farm: each instance with its share of the clients, and a summary across all instances."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hasys.v1 import api_pb2 as api
 def add_instances(
     result: api.GroupView, farm: Group, view: ClusterView, instance_views: Mapping[str, api.GroupView]
 ) -> None:
-    """``instance_views``: node -> what the status would say of its seat."""
+    """Add the instances to a farm's status. ``instance_views`` maps each node to the status of its instance."""
     instances = instances_by_node(farm, view)
     for candidate in farm.candidates:
         node = candidate.node
@@ -42,7 +42,10 @@ def add_instances(
 
 
 def _aggregate_resource(resource: api.ResourceView, instance_views: Mapping[str, api.GroupView]) -> None:
-    """One state for all nodes: it runs as long as it runs somewhere, and who has not got it is named."""
+    """Set one state for a resource across all nodes.
+
+    The resource counts as running if it runs on any node. The message lists the nodes that are in another state.
+    """
     by_node = {
         node: reported
         for node, status in sorted(instance_views.items())
@@ -57,6 +60,6 @@ def _aggregate_resource(resource: api.ResourceView, instance_views: Mapping[str,
 
 
 def dependent_instances(name: str, view: ClusterView | None) -> tuple[Group, ...]:
-    """The seats of a farm, on which the answer for it depends; of other groups none."""
+    """Return the instances on which a farm's status depends, or an empty tuple for any other group."""
     farm = view.groups.get(name) if view is not None else None
     return tuple(instances_by_node(farm, view).values()) if farm is not None and view is not None and farm.farm else ()

@@ -1,5 +1,8 @@
-"""How long writes took, and the latest figures that each node told: in the memory of the leader alone, never in the
-log. Gone with a leader; the nodes tell theirs to the next one within seconds."""
+"""Keep commit latencies and the latest metrics of each node in the leader's memory.
+
+These values never enter the log. They are lost when the leader changes, and the nodes report to the next leader within
+seconds.
+"""
 
 from __future__ import annotations
 
@@ -15,31 +18,34 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 
 MAX_AGE_SECONDS = 30.0
-"""Seconds after which figures are not shown any more: several times the period in which agents tell them."""
+"""Age at which a node's metrics are no longer shown. It is several times the agents' reporting interval."""
 MAX_REPORTS_PER_SECOND = 80
-"""Figures a second that a leader asks of all nodes together, at most: each of a thousand is still fresh."""
+"""Maximum total rate of reports that the leader requests.
+
+With a thousand nodes, each node's metrics are still fresh.
+"""
 MAX_ENTRIES = 4_000
-"""Most interfaces, addresses, and monitors, of one node."""
+"""Maximum number of interfaces, of addresses and of monitors that are kept per node."""
 MAX_PROCESSES = 16
-"""Most of hasys's own processes on one node."""
+"""Maximum number of hasys processes that are kept per node."""
 LATENCY_SAMPLES = 512
-"""Writes of which the quantiles are told."""
+"""Number of recent writes from which the latency quantiles are computed."""
 
 
 class CommitLatencies:
-    """How long writes took. In this process's memory alone."""
+    """The durations of recent writes, kept only in this process's memory."""
 
     def __init__(self) -> None:
         self._count = 0
         self._samples: deque[float] = deque(maxlen=LATENCY_SAMPLES)
 
     def record(self, seconds: float) -> None:
-        """One write was committed and applied."""
+        """Record the duration of one write that was committed and applied."""
         self._count += 1
         self._samples.append(seconds)
 
     def view(self) -> api.CommitView:
-        """For the status; absent parts: nothing was written yet."""
+        """Return the count and quantiles for the status. The message is empty if nothing was written yet."""
         ordered = sorted(self._samples)
         if not ordered:
             return api.CommitView()
@@ -53,7 +59,10 @@ class CommitLatencies:
 
 
 class StoreMetrics:
-    """One per store process. ``clock`` is monotonic."""
+    """The latest metrics that each node has reported.
+
+    There is one instance per store process; ``clock`` is monotonic.
+    """
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
@@ -61,7 +70,7 @@ class StoreMetrics:
         self._updated = asyncio.Event()
 
     def put(self, node: str, metrics: mpb.NodeFigures) -> None:
-        """Take what a member told; the newest counts. The caller has checked who speaks."""
+        """Replace a node's metrics, truncated to the limits. The caller has authenticated the node."""
         stored = mpb.NodeFigures()
         stored.CopyFrom(metrics)
         del stored.monitors[MAX_ENTRIES:]
@@ -73,12 +82,12 @@ class StoreMetrics:
         self._updated.set()
 
     def get(self, node: str) -> mpb.NodeFigures | None:
-        """What the node told lately; None: nothing. Do not change it."""
+        """Return the node's recent metrics, or None if there are none. The caller must not modify them."""
         received_at, metrics = self._by_node.get(node, (0.0, None))
         return metrics if metrics is not None and self._clock() < received_at + MAX_AGE_SECONDS else None
 
     async def wait_for_reports(self, nodes: Collection[str], timeout: float) -> None:
-        """Return when each of these has told something lately, or after so many seconds."""
+        """Wait until each of the nodes has recent metrics, or for at most ``timeout`` seconds."""
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout):
                 while any(self.get(node) is None for node in nodes):

@@ -1,6 +1,7 @@
-"""Gates of a group: monitors that must be Ok on a node before the group may go there. Pure.
+"""Evaluate a group's preconditions (``gates``): monitors that must be Ok on a node before the group may move there.
 
-A gate says nothing about the node that has the group, or had it last: what it has is the latest there is.
+A precondition does not apply to the node that holds the group or held it last, because that node has the latest data.
+The module does no I/O.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def unmet_preconditions(group: pb.Group, members: Mapping[Ref, pb.Object]) -> dict[str, str]:
-    """Node -> what the group waits for there; a node without a closed gate is left out."""
+    """Return the reason why the group must wait for each node that has an unmet precondition."""
     unmet = {}
     for node in group.spec.nodes:
         reasons = [
@@ -26,7 +27,7 @@ def unmet_preconditions(group: pb.Group, members: Mapping[Ref, pb.Object]) -> di
 
 
 def _unmet_reason(group: pb.Group, monitor: str, node: str, members: Mapping[Ref, pb.Object]) -> str:
-    """Empty: it is open."""
+    """Return why the monitor does not allow the group on the node, or "" if it does."""
     obj = members.get(Ref("Monitor", group.metadata.name, monitor))
     if obj is None or obj.monitor.metadata.HasField("deleting"):
         return "there is no such monitor"

@@ -1,8 +1,9 @@
-"""A planned move of everything to another site: what it waits for, and the entry with which this history ends.
+"""Site switchover: the conditions that it waits for, and the log entry that ends the current cluster generation.
 
-No group may be left on any node, which the state machine checks again when the entry is applied. From then on it takes
-no command and nobody gets a grant here. The member that the entry names begins the next history from its own log
-(:mod:`hasys.store.histories`), and all others make room for it as soon as they meet it.
+No group may remain on any node, which the state machine checks again when it applies the entry. After the entry, the
+state machine accepts no commands and this site issues no grants. The successor that the entry names starts the next
+generation from its own log (:mod:`hasys.store.histories`), and all other members yield to the successor as soon as they
+connect to it.
 """
 
 from __future__ import annotations
@@ -25,12 +26,13 @@ from hasys.v1 import store_pb2
 def _site_nodes(group: Group, site: str, view: ClusterView) -> list[str]:
     """Return the nodes at the site on which the group could start, the preferred one first."""
     nodes = [node for node in choice.rank_nodes(group) if node in view.nodes and view.nodes[node].site == site]
-    # A member of an earlier version makes the preferred node's replicas authoritative, whatever they lack.
+    # A member that runs an earlier version makes the preferred node's replicas authoritative, even if they are
+    # incomplete.
     return nodes if view.prepares_moves or not group.has_data else nodes[:1]
 
 
 def _last_batch_receiver(group: Group, view: ClusterView) -> str:
-    """Return the node to which the directory writer would send its last batch if the group stopped now."""
+    """Return the node that would receive the last batch of the group's directories if the group stopped now."""
     if group.record.destination:
         return group.record.destination
     site = view.nodes[group.assignment.node].site
@@ -44,7 +46,7 @@ def _last_batch_receiver(group: Group, view: ClusterView) -> str:
 
 
 def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool) -> str:
-    """Return why the group could not start on the node after an orderly stop, or "" if it could.
+    """Return why the group could not start on the node after a graceful stop, or "" if it could.
 
     With ``prepared``, assume that the node has been the group's destination for long enough.
     """
@@ -80,6 +82,7 @@ def site_obstacles(group: Group, site: str, view: ClusterView, *, prepared: bool
 
 
 def _starts_after_move(group: Group) -> bool:
+    """Return whether the group is meant to run at the new site after the switchover."""
     assignment = group.assignment
     return bool(group.record.starts_at) if assignment.stopped else bool(assignment.node) or not group.record.paused
 
@@ -90,8 +93,8 @@ def _needs_node_at(site: str, group: Group, view: ClusterView) -> bool:
         return True
     if site != view.primary_site:
         return _starts_after_move(group)
-    # A move to the leading site only raises the cluster generation, so that the members of a site that has yielded can
-    # rejoin. A group that does not run here may be waiting for one of them.
+    # A move to the primary site only raises the cluster generation, so that the members of a site that has yielded can
+    # rejoin. A group that does not run here may be waiting for one of those members.
     holder = view.nodes.get(group.assignment.node)
     return holder is not None and holder.site == site and not condition_of(holder, view).is_lost
 
@@ -99,7 +102,7 @@ def _needs_node_at(site: str, group: Group, view: ClusterView) -> bool:
 def list_blockers(site: str, view: ClusterView, *, groups_run: bool, prepared: bool = False) -> Iterator[str]:
     """Yield one line for each group that prevents the move.
 
-    With ``groups_run``, the groups are stopped later, and must be able to stop in order. With ``prepared``, replicas
+    With ``groups_run``, the groups are stopped later, and must be able to stop gracefully. With ``prepared``, replicas
     that :func:`prepare_destinations` can bring in sync count as complete.
     """
     for name, group in sorted(view.groups.items()):
@@ -141,7 +144,10 @@ def prepare_destinations(machine: ClusterStateMachine, site: str, view: ClusterV
 def build_final_entry(
     machine: ClusterStateMachine, successor: str, actor: str, generations_behind: int = 0
 ) -> list[store_pb2.Mutation]:
-    """Of this history. ``generations_behind``: as the engine knows it."""
+    """Return the mutations that end this cluster generation and name its successor.
+
+    ``generations_behind`` is the value from the engine's status.
+    """
     cluster = machine.cluster()
     assert cluster is not None, "it was written before anything else"
     version, obj = cluster.metadata.resource_version, copy_object(wrap(cluster))

@@ -1,8 +1,9 @@
-"""Which stores hear the guards, as guards tell with their probes: who should lead by that, and what is to be mended.
+"""Track which stores each guard can reach, choose the best-connected leader, and report network faults.
 
-A leader that the guard of a serving node does not reach cannot renew its lease: it hands over at once to a voter that
-it reaches. Anything less waits until it has lasted: a new leader first waits for what the old one granted, so a change
-in the middle of a failover makes that longer.
+Guards report their lost network paths in their probes. A leader that the guard of a serving node cannot reach cannot
+renew that node's lease, so it transfers leadership at once to a voter that the guard does reach. A lesser fault must
+persist before it causes a transfer: a new leader first waits for the old leader's grants to expire, so a transfer
+during a failover makes the failover longer.
 """
 
 from __future__ import annotations
@@ -22,38 +23,43 @@ from hasys.store.ways import LostPaths
 log = logging.getLogger(__name__)
 
 REPORT_MAX_AGE_SECONDS = 2.0
-"""Seconds for which a guard's word counts."""
+"""Time for which a guard's report is valid."""
 PROBE_GAP_SECONDS = 1.2
-"""Seconds without a probe, of which two are due in that time."""
+"""Time without a probe after which a guard counts as having been unreachable. Two probes are due in that time."""
 PROBE_ROUND_SECONDS = 0.05
-"""Seconds within which questions of one guard belong together: one for each of its networks."""
+"""Probes of one guard that arrive within this time belong to one round, which has one probe per network."""
 FAULT_DELAY_SECONDS, MTU_FAULT_DELAY_SECONDS = 3.0, 1.0
-"""Seconds for which a way must be lost before it is told: by then consensus knows whether the whole network is. A node
-that large packets do not reach at all is told sooner: it must get no group."""
+"""Time for which a path must be lost before the fault is reported.
+
+By then, the consensus engine knows whether the whole network is down. A node that large packets do not reach on any
+network is reported sooner, because it must not be assigned a group.
+"""
 MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 5.0, 320.0
-"""Seconds between two times that this member hands over for this reason; doubled each time, so that nothing that comes
-and goes keeps the leadership moving."""
+"""Bounds of the backoff between two leadership transfers for better connectivity.
+
+The backoff doubles each time, so that a flapping network cannot keep the leadership moving.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class PathReport:
-    """What a guard said last: the ways to other machines' stores on which it gets no answer."""
+    """A guard's latest report: the network paths to other machines' stores on which its probes get no reply."""
 
     received_at: float
-    """Own clock."""
+    """The time on the local clock."""
     lost: frozenset[NetworkPath] = frozenset()
 
     def small_packets_only(self) -> PathReport:
-        """Of small packets alone, which leases are made of."""
+        """Return the report for small packets only, which is all that leases need."""
         return PathReport(self.received_at, frozenset(path for path in self.lost if not path.large))
 
 
 PathReports = Mapping[str, PathReport]
-"""By the guard's node."""
+"""Reports by the name of the guard's node."""
 
 
 def merge_reports(now: float, *sources: PathReports) -> dict[str, PathReport]:
-    """The newest word of each guard that is not too old."""
+    """Return the newest report of each guard, leaving out expired reports."""
     newest: dict[str, PathReport] = {}
     for reports in sources:
         for node, report in reports.items():
@@ -67,8 +73,11 @@ def merge_reports(now: float, *sources: PathReports) -> dict[str, PathReport]:
 def find_better_leader(
     leader: str, eligible: Set[str], reports: PathReports, members: Mapping[str, Member], primary_site: str = ""
 ) -> str | None:
-    """Who of those that are able to lead is reached by more guards than this leader, or by as many and stands at home,
-    or is reached by more machines with large packets; None: nobody."""
+    """Return the eligible member that would be a better leader than the current one, or None.
+
+    Members are ranked by the number of guards that reach them, then by whether they are at the primary site, then by
+    the number of machines with which they can exchange large packets.
+    """
     ranks = {name: _connectivity_rank(name, reports, members, primary_site) for name in {leader, *eligible}}
     best = max(sorted(ranks), key=lambda name: (ranks[name], name == leader))
     return best if ranks[best] > ranks[leader] else None
@@ -78,8 +87,11 @@ def _connectivity_rank(
     store: str, reports: PathReports, members: Mapping[str, Member], primary_site: str
 ) -> tuple[int, bool, int]:
     def can_reach(guard: str, other: str, *, large: bool) -> bool:
-        """Over one network at least; of who says nothing, nothing is known against it. Where small packets are lost the
-        loss of large ones is no news."""
+        """Return whether the guard reaches the other member's store on at least one network.
+
+        A guard without a report is assumed to reach it. The loss of large packets is ignored on a path that also loses
+        small ones.
+        """
         if guard == other or guard not in reports or not members[other].is_voter:
             return True
         lost = reports[guard].lost
@@ -96,7 +108,7 @@ def _connectivity_rank(
 def find_path_faults(
     reports: PathReports, members: Mapping[str, Member], status: EngineStatus, leader: str
 ) -> dict[str, frozenset[str]]:
-    """Member -> where it is not reached by datagrams, or by large ones, though consensus reaches it there by TCP."""
+    """Return, for each member, the addresses that consensus reaches by TCP but that lose all or large datagrams."""
     live = {leader, *(status.responsive or ())}
     faults: dict[str, frozenset[str]] = {}
     for large in (False, True):
@@ -112,13 +124,15 @@ def find_path_faults(
 
 
 def merge_faults(unreachable: Sequence[str], faults: Sequence[str]) -> tuple[str, ...]:
-    """Where consensus does not reach a member, and where only some packets are lost: of an address that is gone as a
-    whole nothing else is said."""
+    """Combine the addresses that consensus cannot reach with the faults that lose only some packets.
+
+    A partial fault is left out if its address is entirely unreachable.
+    """
     return (*unreachable, *(fault for fault in faults if fault.partition(" ")[0] not in unreachable))
 
 
 def _usable_networks(member: Member, status: EngineStatus) -> set[int]:
-    """Networks on which consensus reaches the member."""
+    """Return the indexes of the networks on which consensus reaches the member."""
     unreachable = status.unreachable.get(member.name, ())
     return {network for network, address in enumerate(member.addresses) if address not in unreachable}
 
@@ -126,7 +140,11 @@ def _usable_networks(member: Member, status: EngineStatus) -> set[int]:
 def _attribute_faults(
     reports: PathReports, members: Mapping[str, Member], status: EngineStatus, live: Set[str], *, large: bool
 ) -> dict[str, set[int]]:
-    """Member -> networks. A guard that gets no answer at all over a network is to blame itself, else who is silent."""
+    """Return, for each member, the networks on which it is the likely cause of lost probes.
+
+    If a guard gets no reply from any of several stores on a network, the fault is attributed to the guard's node.
+    Otherwise it is attributed to the stores that do not reply.
+    """
     faulty: dict[str, set[int]] = {}
     for guard, report in reports.items():
         for network in _usable_networks(members[guard], status) if guard in members else ():
@@ -145,19 +163,22 @@ def _attribute_faults(
 
 
 class ProbeTracker:
-    """What guards said to this store."""
+    """The path reports that guards have sent to this store."""
 
     def __init__(self) -> None:
         self._reports: dict[str, PathReport] = {}
         self._returned_at: dict[str, float] = {}
-        """When each guard was heard again after a silence."""
+        """For each guard, when its probes resumed after a gap."""
         self._rounds: dict[str, tuple[PathReport, PathReport]] = {}
-        """What each guard said in its last two rounds, the older first."""
+        """For each guard, the reports of its last two rounds, the older one first."""
 
     def on_probe(self, probe: ProbeRequest, now: float) -> None:
-        """A probe arrived. Who was cut off has had no answer from anybody, and says so once more when it is back: that
-        must not move the leadership. So what is lost counts from the second time on that it is said, and not at all
-        for a while after a silence."""
+        """Record the report in a probe.
+
+        A guard that was partitioned got no reply from any store, and reports that once more when it returns. That
+        report must not move the leadership. A path therefore counts as lost only after two consecutive rounds, and not
+        at all for a while after a gap in the guard's probes.
+        """
         node, previous = probe.node, self._reports.get(probe.node)
         if previous is not None and now - previous.received_at >= PROBE_GAP_SECONDS:
             self._returned_at[node] = now
@@ -173,13 +194,13 @@ class ProbeTracker:
         return self._reports
 
     def is_isolated(self, now: float) -> bool:
-        """Guards were heard here, and none is any more."""
+        """Return whether this store once received probes but no longer receives them from any guard."""
         return bool(self._reports) and all(
             now - report.received_at >= REPORT_MAX_AGE_SECONDS for report in self._reports.values()
         )
 
     def encode_reports(self, now: float) -> bytes:
-        """For the leader."""
+        """Encode the valid reports for the leader, as a JSON list of [node, age, lost paths]."""
         fresh = merge_reports(now, self._reports)
         return json.dumps(
             [[n, round(now - report.received_at, 3), sorted(report.lost)] for n, report in fresh.items()]
@@ -187,7 +208,7 @@ class ProbeTracker:
 
 
 def decode_reports(data: bytes, received_at: float) -> PathReports:
-    """What another store told at that time; nothing when it cannot be read."""
+    """Decode the reports that another store sent. Return no reports if the data is malformed."""
     try:
         return {
             node: PathReport(received_at - age, frozenset(NetworkPath(*path) for path in lost))
@@ -198,7 +219,7 @@ def decode_reports(data: bytes, received_at: float) -> PathReports:
 
 
 class ReachabilityMonitor:
-    """Part of the store process: looks at the leader's own ears while this member leads."""
+    """Checks how well the guards reach the leader, and transfers leadership to a better-connected voter."""
 
     def __init__(
         self,
@@ -211,8 +232,10 @@ class ReachabilityMonitor:
         get_serving: Callable[[], Set[str]] = frozenset,
         get_primary_site: Callable[[], str] = str,
     ) -> None:
-        """``may_transfer``: the leadership may be handed over; else it is only told what is to be mended. ``get_serving``: nodes
-        that have a group, whose leases end soon if this leader does not hear them. ``get_primary_site``: the site that leads."""
+        """Create the monitor. Without ``may_transfer``, it only reports faults.
+
+        ``get_serving`` returns the nodes that hold a group, whose leases expire soon if they cannot reach this leader.
+        """
         self._get_serving = get_serving
         self._get_primary_site = get_primary_site
         self._name = name
@@ -229,22 +252,26 @@ class ReachabilityMonitor:
         )
         self.lost_paths = LostPaths()
         self.faults: Mapping[str, tuple[str, ...]] = {}
-        """Member -> where it is not reached, as :func:`find_path_faults` says and for long enough."""
+        """For each member, the faults from :func:`find_path_faults` that have lasted long enough to be reported."""
 
     async def run(self, get_interval: Callable[[], float], on_change: Callable[[], None]) -> None:
-        """Look every so many seconds until cancelled; ``on_change`` is called when ``faults`` did."""
+        """Check every ``get_interval()`` seconds until cancelled.
+
+        Call ``on_change`` when faults or lost paths change.
+        """
         while True:
             await asyncio.sleep(get_interval())
             before, now = (self.faults, self.lost_paths.reported), asyncio.get_running_loop().time()
             if self._engine.leadership_proof() is None:
                 self._fault_since, self._candidate, self.faults = {}, "", {}
-                self.lost_paths.update(merge_reports(now, self._probes.reports()), now)  # it may lead in a moment
+                self.lost_paths.update(merge_reports(now, self._probes.reports()), now)  # this member may lead soon
             else:
                 await self._check(now)
             if (self.faults, self.lost_paths.reported) != before:
                 on_change()
 
     async def _check(self, now: float) -> None:
+        """Update the faults, and transfer leadership if another voter has better connectivity."""
         status = self._engine.status()
         members = {member.name: member for member in self._get_members()}
         reports = merge_reports(
@@ -253,7 +280,7 @@ class ReachabilityMonitor:
         self.lost_paths.update(reports, now)
         primary_site = self._get_primary_site()
         is_remote = any(member.site != primary_site for member in members.values() if member.name == self._name)
-        if not is_remote and not any(report.lost for report in reports.values()):  # nearly always: nobody is better off
+        if not is_remote and not any(report.lost for report in reports.values()):  # the common case
             self._fault_since, self._candidate, self.faults = {}, "", {}
             return
         self.faults = dict(self._persistent_faults(find_path_faults(reports, members, status, self._name), now))
@@ -281,6 +308,7 @@ class ReachabilityMonitor:
             await self._engine.transfer_leadership(candidate)
 
     def _persistent_faults(self, faults: Mapping[str, Set[str]], now: float) -> Iterator[tuple[str, tuple[str, ...]]]:
+        """Yield each member with those of its faults that have lasted long enough to be reported."""
         present = {(name, fault) for name, descriptions in faults.items() for fault in descriptions}
         self._fault_since = {key: self._fault_since.get(key, now) for key in present}
         for name, descriptions in faults.items():

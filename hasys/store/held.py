@@ -1,7 +1,8 @@
-"""The last state of stores that are held: nothing is written any more, so another kind of store can go on with exactly
-that, and what the groups run is not touched.
+"""Capture the final state of stores that are on hold, for migration to another kind of store.
 
-Nodes keep what they have until the end of their lease. A new leader finds it at the same epochs and grants it again.
+A held store writes nothing more, so the new store can continue from exactly this state without disturbing the running
+groups. Nodes keep their groups until their leases expire. The new leader finds the groups at the same epochs and grants
+them again.
 """
 
 from __future__ import annotations
@@ -21,13 +22,13 @@ from hasys.v1 import store_pb2
 from hasys.v1.api_pb2 import BackupHeader
 
 ETCD_PREFIX = "etcd:"
-"""Before the name of the member that read it there."""
+"""Precedes the member's name in ``BackupHeader.held`` if the member read the state from etcd."""
 MAX_AGE_SECONDS = 3600.0
-"""Seconds after which such a state is taken for an old one: its stores may have gone on."""
+"""Age at which a held state is refused, because its stores may have resumed since."""
 
 
 def build_backup(config: NodeConfig, held_by: str, term: int, generation: int, state: store_pb2.Snapshot) -> Backup:
-    """The file that ``hasys restore`` takes."""
+    """Wrap a held state in the backup format that ``hasys restore`` reads."""
     data = state.SerializeToString(deterministic=True)
     header = BackupHeader(
         cluster=config.cluster, cluster_id=config.cluster_id, time=now(), size=len(data), term=term, number=generation,
@@ -37,7 +38,7 @@ def build_backup(config: NodeConfig, held_by: str, term: int, generation: int, s
 
 
 def read_local_state(config: NodeConfig) -> Backup:
-    """From the log in its data folder. Raises ``Refused``, OSError."""
+    """Return the state of the log in this member's data directory as a backup. Raises ``Refused`` or ``OSError``."""
     directory = LogDirectory(config.data_dir)
     try:
         if not directory.try_lock():
@@ -51,7 +52,7 @@ def read_local_state(config: NodeConfig) -> Backup:
 
 
 def select_newest(backups: Sequence[Backup]) -> Backup:
-    """The one that lacks nothing. Raises ``Refused`` when that is not sure."""
+    """Return the backup that contains every committed change. Raises ``Refused`` if that is not certain."""
     if len(backups) == 1 and not backups[0].header.held:
         return backups[0]
     held_by = {backup.header.held for backup in backups}
@@ -66,9 +67,9 @@ def select_newest(backups: Sequence[Backup]) -> Backup:
         raise Refused(f"the backup's state cannot be read: {e}") from None
     stores = store_members(state)
     voters = {member.name for member in stores if member.is_voter}
-    if all(name.startswith(ETCD_PREFIX) for name in held_by):  # whoever was held last has read all
+    if all(name.startswith(ETCD_PREFIX) for name in held_by):  # the member that was held last has read everything
         missing = {member.name for member in stores} - {name.removeprefix(ETCD_PREFIX) for name in held_by}
-    else:  # what counts was on most of them
+    else:  # every committed entry is on a majority of the voters
         missing = voters - held_by if 2 * len(held_by & voters) <= len(voters) else set()
     if missing:
         raise Refused(f"the newest changes may be missing: give the files of {', '.join(sorted(missing))} too")

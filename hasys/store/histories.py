@@ -1,10 +1,12 @@
-"""The log of this member begins a new history, or makes room for that of another site.
+"""Start a new cluster generation in this member's log, or give up the log in favor of another site's generation.
 
-Both are done by the next start of its store, before the log is opened. What is to be done stands in one file, and is
-done again from its beginning after a crash. The old log stays beside the new one, under names of its own.
+Both transitions are performed by the next start of the store, before the log is opened. The pending transition is
+recorded in one file, and is repeated from the beginning after a crash. The old log is archived under other names next
+to the new one.
 
-A new history begins when an administrator lets a site take over (``hasys site recover``): from the whole log that was
-copied there, with the members of that site as voters. Terms, entries and epochs jump ahead as after a restore.
+A new generation starts when an administrator makes a site take over (``hasys site recover``). It is based on the whole
+log that was replicated to that site, and the members of that site become the voters. Terms, log indexes and epochs jump
+ahead as they do after a restore.
 """
 
 from __future__ import annotations
@@ -42,17 +44,20 @@ from hasys.v1 import objects_pb2, store_pb2
 
 PENDING_FILE = "history.todo"
 KNOWN_MEMBERS_FILE = "history.joins"
-"""Whom a member knew when it made room: it may have come to the cluster after its node.yaml was written."""
+"""The members that were known when this member yielded. Some may have joined after its node.yaml was written."""
 START_TIMEOUT_SECONDS = 600
-"""Seconds after a planned move in which a group that does not start automatically is started on its destination."""
+"""Time after a site switchover within which a group that does not start automatically is started on its destination."""
 
 
 def schedule_takeover(
     directory: LogDirectory, config: NodeConfig, unusable_groups: Collection[str] = (), *, planned: bool = False
 ) -> None:
-    """Let the site of this member take over. ``unusable_groups``: groups whose copies here cannot be taken; ``planned``: if the
-    log here has the entry that says so; else its store copies it again. Raises ``Refused`` when its log cannot be used,
-    OSError."""
+    """Arrange for this member's site to take over at the next start of the store.
+
+    ``unusable_groups`` names the groups whose replicas on this node cannot be used. With ``planned``, nothing is
+    scheduled unless the local log names this member as the successor; the store then replicates that entry again.
+    Raises ``Refused`` if the log cannot be used, or ``OSError``.
+    """
     machine, journal, members = replay_log(directory, config)
     if machine.cluster() is None:
         raise Refused(f"{config.name} has not copied anything of the cluster yet")
@@ -73,13 +78,16 @@ def schedule_takeover(
     membership = Membership(stores, learners, secrets.randbits(63) | 1, previous.generation + steps)
     data = pack_snapshot(membership, state.SerializeToString(deterministic=True))
     generation = pb.History(index=state.index, term=journal.term + steps * RECOVERY_JUMP, snapshot=data)
-    if not planned:  # else the last leader has said so, if this machine has been on since
+    if not planned:  # otherwise the last leader confirmed it, unless this machine has rebooted
         TakeoverCheck(config.takeover_check_file).record()
     _write_transition(directory, pb.Todo(name=_archive_suffix(directory, previous), begin=generation))
 
 
 def replay_log(directory: LogDirectory, config: NodeConfig) -> tuple[ClusterStateMachine, Journal, MembershipTracker]:
-    """All that the log of this member has. Raises ``Refused`` when it cannot be used, OSError."""
+    """Apply this member's whole log to a new state machine.
+
+    Raises ``Refused`` if the log is unusable, or ``OSError``.
+    """
     journal = _read_journal(directory)
     members = MembershipTracker(config.name, Membership(config.stores))
     machine = ClusterStateMachine()
@@ -92,12 +100,15 @@ def replay_log(directory: LogDirectory, config: NodeConfig) -> tuple[ClusterStat
 
 
 def schedule_yield(directory: LogDirectory, membership: Membership) -> None:
-    """Make room for the log of another site. Raises OSError."""
+    """Arrange for the next start to archive this member's log and replicate another site's. Raises ``OSError``."""
     _write_transition(directory, pb.Todo(name=_archive_suffix(directory, membership), join=membership.encode()))
 
 
 def run_pending_transition(directory: LogDirectory) -> StartupInfo:
-    """Do what was ordered, if anything was. Raises ``Refused`` for an order that cannot be read, OSError."""
+    """Perform the scheduled transition, if there is one, and return what the engine needs in order to start.
+
+    Raises ``Refused`` if the transition file cannot be read, or ``OSError``.
+    """
     raw = directory.read(PENDING_FILE)
     if raw is None:
         return _startup_info(directory)
@@ -115,6 +126,7 @@ def run_pending_transition(directory: LogDirectory) -> StartupInfo:
 
 
 def _startup_info(directory: LogDirectory) -> StartupInfo:
+    """Return the members to contact if this member has yielded and has no new log yet."""
     encoded = directory.read(KNOWN_MEMBERS_FILE) if directory.read(JOURNAL_FILE) is None else None
     if encoded is None:
         return StartupInfo()
@@ -132,7 +144,10 @@ def _read_journal(directory: LogDirectory) -> Journal:
 
 
 def _archive_suffix(directory: LogDirectory, membership: Membership) -> str:
-    """For a log that is set aside. A member may have copied the same history before, and set that aside."""
+    """Return an unused file name suffix for archiving the log.
+
+    The member may already have replicated and archived the same generation.
+    """
     first = f"{membership.generation_id:x}-{membership.generation}"
     names = chain([first], (f"{first}-{number}" for number in count(2)))
     return next(name for name in names if directory.read(f"{JOURNAL_FILE}.{name}") is None)
@@ -143,8 +158,11 @@ def _write_transition(directory: LogDirectory, transition: pb.Todo) -> None:
 
 
 def archive_log(directory: LogDirectory, suffix: str) -> None:
-    """Keep the log beside the next one. The journal last: once that has its new name, whatever has the old ones is an
-    unfinished attempt of the next."""
+    """Rename the log's files so that they are kept next to the new log.
+
+    The journal is renamed last. Once it has its new name, any file under an old name belongs to an unfinished attempt
+    to write the new log.
+    """
     if directory.read(f"{JOURNAL_FILE}.{suffix}") is not None:
         return
     for file in (SNAPSHOT_FILE, MARKERS_FILE):
@@ -174,11 +192,12 @@ def build_next_state(
     planned: bool,
     index: int = 0,
 ) -> store_pb2.Snapshot:
-    """Return the first state of the next cluster generation, in which the site ``primary_site`` of member ``local`` leads.
+    """Return the first state of the next cluster generation, in which the site of member ``local`` is the primary site.
 
-    A planned move keeps the records of which replicas are complete, so no group can start on any other. So does a site
-    that takes its own handover back. After a disaster those records may be out of date, and the best replicas at the
-    site become authoritative; ``unusable_groups`` names the groups whose replicas on ``local`` are unusable.
+    A planned move keeps the records of which replicas are complete, so that no group can start on any other replica. A
+    site that takes its own switchover back keeps them too. After a disaster those records may be out of date, and the
+    best replicas at the site become authoritative. ``unusable_groups`` names the groups whose replicas on ``local`` are
+    unusable.
     """
     state = store_pb2.Snapshot.FromString(b"".join(machine.snapshot_parts()))
     state.index = max(state.index, index)
@@ -200,7 +219,7 @@ def build_next_state(
             node = choose_recovery_node(groups[name], site_nodes, local, local_is_usable=name not in unusable_groups)
             if node and not keeps_records:
                 _make_authoritative(obj, node)
-            if obj.group.status.directories.generation:  # a copy takes nothing from a lower one than it has seen
+            if obj.group.status.directories.generation:  # replicas refuse a lower generation than they have seen
                 obj.group.status.directories.generation += machine.generations_behind * SITE_GENERATION_STEP
     return state
 
@@ -231,6 +250,9 @@ def _manual_start_node(group: Group, site_nodes: Collection[str]) -> str:
 
 
 def _assign_role(node: objects_pb2.NodeSpec, primary_site: str) -> None:
+    """Adjust a node's role for the new primary site: its log replicas vote, and the stores at other sites only
+    replicate.
+    """
     is_primary = node.site == primary_site
     if is_primary and node.copies and node.role == objects_pb2.NodeSpec.Observer:
         node.role = objects_pb2.NodeSpec.Voter
@@ -238,7 +260,7 @@ def _assign_role(node: objects_pb2.NodeSpec, primary_site: str) -> None:
 
 
 def _make_authoritative(obj: objects_pb2.Object, node: str) -> None:
-    """Let the group start from the replicas on this node, whatever they lack."""
+    """Make the group start from the replicas on this node, even if they are incomplete."""
     record = group_record(obj.group.status)
     replicas = {name: replica_record.force_primary(node) for name, replica_record in record.copies.items()}
     directories = (

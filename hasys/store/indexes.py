@@ -1,4 +1,4 @@
-"""The stored objects with the indexes that reads and invariants need. No rules here."""
+"""The stored objects, with the indexes that reads and invariant checks need. No validation happens here."""
 
 from __future__ import annotations
 
@@ -15,23 +15,30 @@ _MEMBER_KINDS = frozenset(MEMBER_KINDS)
 
 @lru_cache(maxsize=4096)
 def bare_address(text: str) -> str:
-    """The address of ``10.0.0.1/24`` in its one canonical spelling. Raises ValueError when it is none."""
+    """Return the canonical address of a value such as ``10.0.0.1/24``.
+
+    Raises ``ValueError`` if it is not an address.
+    """
     return str(ipaddress.ip_interface(text).ip)
 
 
 class ObjectIndex:
-    """Objects by identity, kind, group and claimed address; insertion order is kept."""
+    """The stored objects, indexed by reference, kind, group and claimed address. Insertion order is preserved."""
 
     def __init__(self) -> None:
         self.objects: dict[Ref, pb.Object] = {}
         self.total_bytes = 0
-        """Size of all objects together, encoded; events and operations included."""
+        """The encoded size of all objects, including events and operations."""
         self.level = common_level(())
-        """What every member understands: as the cluster's object says, before it is there what this one does."""
+        """The cluster level from the Cluster object, or this member's own level until that object exists."""
         self._by_kind: dict[str, dict[Ref, pb.Object]] = {"Event": OrderedDict()}
-        """The oldest event goes with each new one: a dict would walk over all the gaps to find it."""
+        """The objects by kind.
+
+        Events use an ``OrderedDict``: each new event evicts the oldest, and a dict would scan all deleted slots to find
+        it.
+        """
         self._sizes: dict[Ref, int] = {}
-        """Asking an object encodes it."""
+        """The encoded size of each object, cached because asking a message for its size encodes it."""
         self._by_group: dict[str, dict[Ref, pb.Object]] = {}
         self._by_address: dict[str, dict[Ref, None]] = {}
 
@@ -45,13 +52,13 @@ class ObjectIndex:
         return self._by_group.get(name, {})
 
     def candidate_refs(self, kind: str, group: str) -> list[Ref]:
-        """Identities that a list of this kind and group has to look at."""
+        """Return the references that a listing for this kind and group must examine."""
         if kind in _MEMBER_KINDS and group:
             return [ref for ref in self.by_group(group) if ref.kind == kind]
         return list(self.by_kind(kind) if kind else self.objects)
 
     def by_address(self, address: str) -> tuple[Ref, ...]:
-        """The virtual IPs that name this address."""
+        """Return the virtual IPs that claim this address."""
         return tuple(self._by_address.get(bare_address(address), ()))
 
     def put(self, ref: Ref, obj: pb.Object) -> None:
@@ -67,7 +74,7 @@ class ObjectIndex:
             self._update_level()
 
     def remove(self, ref: Ref) -> pb.Object:
-        """Take one object out. KeyError when it is absent."""
+        """Remove an object and return it. Raises ``KeyError`` if it does not exist."""
         old = self.objects.pop(ref)
         self.total_bytes -= self._sizes.pop(ref)
         del self._by_kind[ref.kind][ref]

@@ -1,11 +1,11 @@
-"""The lease service of a store: keep-alives in, grants out, by datagrams on every network of this member.
+"""The store's lease service, which receives keep-alives and sends grants as datagrams on every network.
 
-All rules are in :class:`hasys.lease.granting.Grantor`; here are sockets, timers and callbacks. Everything runs in the
-event loop that runs the engine, and on its clock (``loop.time()`` is CLOCK_MONOTONIC).
+All rules are in :class:`hasys.lease.granting.Grantor`; this module has the sockets, timers and callbacks. Everything
+runs in the engine's event loop and uses its clock (``loop.time()`` is CLOCK_MONOTONIC).
 
-A store that does not lead passes keep-alives on to the leader, and grants back: a guard that is cut from the leader
-alone keeps its lease. Nothing trusts the store between: both ends verify, and a grant is counted from the sending of
-the keep-alive that it echoes, however long the way was.
+A follower relays keep-alives to the leader and grants back, so a guard that is cut off only from the leader keeps its
+lease. The relaying store is not trusted: both ends verify each datagram, and a grant counts from the send time of the
+keep-alive that it echoes, however long the path was.
 """
 
 from __future__ import annotations
@@ -30,33 +30,37 @@ from hasys.store.twins import DuplicateDetector
 log = logging.getLogger(__name__)
 
 _IDLE_FACTOR = 5
-"""After all guards were judged, so many times as long passes before the next time."""
+"""After evaluating all guards, the server waits this many times as long as the evaluation took before the next one."""
 _BUCKET_PUSH_SECONDS = 0.005
-"""Seconds between two pushes of clients that nodes of a farm gave up: what many give up at once goes on together, for
-who gets it changes its kernel's filter each time."""
+"""Minimum interval between two pushes of buckets that farm nodes have released.
+
+Buckets that many nodes release at once are passed on together, because each push makes the receiver update its kernel
+packet filter.
+"""
 
 
 @dataclass(slots=True)
 class _GuardPeer:
-    """One node's guard, as datagrams know it."""
+    """The datagram-level state of one node's guard."""
 
     member: Member
     key: bytes
     last_datagram: bytes = b""
-    """Last verified keep-alive; the same bytes again are its copy from another network."""
+    """The last verified keep-alive. Identical bytes are a duplicate of it from another network."""
     previous_datagram: bytes = b""
-    """The one before: its copy may come late, and needs no answer any more."""
+    """The keep-alive before that. A late duplicate of it needs no reply."""
     last_reply: bytes = b""
     routes: dict[int, Route] = field(default_factory=dict)
-    """Own socket's number -> where the last keep-alive came from."""
+    """For each local socket's file descriptor, the route of the last keep-alive that arrived on it."""
     relay: Route | None = None
-    """The store that passed the last keep-alive on; None: it came directly."""
+    """The route to the store that relayed the last keep-alive, or None if it arrived directly."""
 
 
 class LeaseServer:
-    """Answers the guards while this store leads; hints at the leader otherwise.
+    """Grants leases to the guards while this store leads, and otherwise refers them to the leader.
 
-    ``assignments`` gives the applied state's part in grants: the same object while nothing changed in it.
+    ``assignments`` returns the part of the applied state that grants depend on. It must return the same object while
+    nothing in it has changed.
     """
 
     def __init__(
@@ -70,7 +74,7 @@ class LeaseServer:
         secret = wire.parse_secret(config.lease_secret.read_bytes())
         self.config = config
         self.refused: Counter[str] = Counter()
-        """Datagrams that were refused, by reason."""
+        """The number of refused datagrams by reason."""
         self.grantor = Grantor(
             config.cluster_id,
             config.name,
@@ -88,7 +92,7 @@ class LeaseServer:
         self._secret = secret
         self._peers: dict[str, _GuardPeer] = {}
         self._by_datagram: dict[bytes, _GuardPeer] = {}
-        """By their last two keep-alives."""
+        """The peers, indexed by their last two keep-alives."""
         self._store_addresses: frozenset[tuple[str, int]] = frozenset()
         self._members: dict[str, Member] = {}
         self.set_members(config.members)
@@ -100,25 +104,25 @@ class LeaseServer:
         self._push_timer: asyncio.TimerHandle | None = None
         self._broadcast_timer: asyncio.TimerHandle | None = None
         self._next_broadcast_at = 0.0
-        """When all guards may be judged again."""
+        """The earliest time at which all guards may be evaluated again."""
         self._notify_pending = False
         self._bucket_receivers = set[str]()
-        """Nodes that may get clients which others gave up."""
+        """The nodes that may receive buckets that other nodes have released."""
         self._bucket_timer: asyncio.TimerHandle | None = None
         self._last_bucket_push = 0.0
-        """When they were looked at last."""
+        """The time of the last push to those nodes."""
         self._suspicion_timer: asyncio.TimerHandle | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         engine.on_change(self._on_leadership_change)
         engine.on_applied(lambda _: self.check_assignments())
 
-    # ------------------------------------------------------------------ for controllers and status
+    # ------------------------------------------------------------------ interface for the controllers and status
     def facts(self, now: float) -> Mapping[str, NodeFacts]:
-        """What the leader knows of each node's guard; meaningful while this store leads."""
+        """Return what is known about each node's guard. The result is meaningful only while this store leads."""
         return self._duplicates.mark_duplicates(self.grantor.facts(now), now)
 
     def take_new_grants(self) -> list[tuple[str, str, int, float]]:
-        """Group, node, epoch and time of every grant since the last call that named a group for a new holder."""
+        """Return (group, node, epoch, time) for each grant of a group to a new holder since the last call."""
         grants = list(self.grantor.handovers)
         self.grantor.handovers.clear()
         return grants
@@ -130,7 +134,7 @@ class LeaseServer:
             self._check_suspicion()
 
     def set_members(self, members: Iterable[Member]) -> None:
-        """Serve the guards of these nodes from now on, and no others; pass on to these stores."""
+        """Replace the members whose guards are served and to whose stores datagrams are relayed."""
         self._members = {m.name: m for m in members}
         self._store_addresses = frozenset(
             (a, m.lease_port) for m in self._members.values() if m.is_voter for a in m.addresses
@@ -145,18 +149,21 @@ class LeaseServer:
                 self.grantor.add_member(member.name)
 
     def on_change(self, callback: Callable[[], None]) -> None:
-        """Call back at once when facts change materially: a guard is new, back, or silent beyond suspicion; it
-        released or holds other groups; its health changed; this store began or ceased to lead."""
+        """Register a callback that runs as soon as the facts change materially.
+
+        That is when a guard appears, returns or exceeds the suspicion timeout, when its held or released groups or its
+        health change, and when this store gains or loses the leadership.
+        """
         self._callbacks.append(callback)
 
     def check_assignments(self) -> None:
-        """Push what the assignments now allow or revoke. Cheap when they are the same object as before."""
+        """Push the grants and revocations that follow from changed assignments. This is cheap if nothing changed."""
         assignments = self._assignments()
         if assignments is not self._last_assignments:
             self._last_assignments = assignments
             self._broadcast()
 
-    # ------------------------------------------------------------------ life
+    # ------------------------------------------------------------------ lifecycle
     async def run(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._on_leadership_change()
@@ -183,6 +190,7 @@ class LeaseServer:
             self._count_refusal(e.reason)
 
     def _dispatch(self, datagram: bytes, route: Route, address: str) -> None:
+        """Handle a duplicate, a probe, a grant to relay or a new keep-alive. Raises ``DatagramRefused``."""
         if (sender := self._by_datagram.get(datagram)) is not None:
             if sender.last_datagram == datagram:
                 self._on_duplicate(sender, route, address)
@@ -232,7 +240,7 @@ class LeaseServer:
             self._push_buckets()
 
     def _on_probe(self, datagram: bytes, route: Route, address: str) -> None:
-        """Whether it is heard here: the answer is as long as the question."""
+        """Record a connectivity probe, and send a reply of the same size."""
         message = probing.decode(datagram, self.config.cluster_id, self._key_of)
         peer = self._peers[message.node]
         if not isinstance(message, probing.ProbeRequest) or address not in peer.member.addresses:
@@ -242,7 +250,7 @@ class LeaseServer:
         self._sockets.send(route, probing.encode(reply, self.config.cluster_id, peer.key, len(datagram)))
 
     def _on_duplicate(self, peer: _GuardPeer, route: Route, address: str) -> None:
-        """The same keep-alive from the other network: the same answer goes back that way too."""
+        """Handle a keep-alive that already arrived on another network, by sending the same reply on this route too."""
         if address in peer.member.addresses and peer.routes.get(route[0].fileno()) != route:
             peer.routes[route[0].fileno()] = route
         elif address not in peer.member.addresses and route[1][:2] not in self._store_addresses:
@@ -251,9 +259,13 @@ class LeaseServer:
             self._sockets.send(route, peer.last_reply)
 
     def _relay_to_leader(self, datagram: bytes, node: str, leader: str) -> None:
-        """To the leader, on each network. Not for the own node: its guard reaches what this store reaches; and only
-        what came from the guard itself, so that no two stores pass it to and fro. The leader's own guard needs none of
-        this, but who copied its folder does not reach the leader, and is known by what is passed on."""
+        """Relay a keep-alive to the leader on every network.
+
+        Keep-alives of this store's own node are not relayed, because its guard reaches everything that this store
+        reaches. The caller relays only keep-alives that came directly from a guard, so that two stores never bounce one
+        back and forth. Keep-alives that name the leader's own node are relayed although its real guard does not need
+        that: a clone of that node cannot reach the leader, and is detected only through the relayed datagrams.
+        """
         if leader in ("", self.config.name) or node == self.config.name:
             return
         target = self._members.get(leader)
@@ -281,8 +293,12 @@ class LeaseServer:
 
     # ------------------------------------------------------------------ pushes and callbacks
     def _broadcast(self) -> None:
-        """Push what follows from news, and tell of them: at once, but of many guards' news at the same time only as
-        often as leaves the leader most of its time. So the work grows with the guards, not with their square."""
+        """Push the grants that follow from a change, and notify the callbacks.
+
+        This happens at once, but is rate-limited when many guards report changes at the same time, so that the leader
+        keeps most of its time for other work. The cost then grows linearly with the number of guards, not
+        quadratically.
+        """
         if self._loop is None or self._broadcast_timer is not None:
             return
         started = self._now()
@@ -301,7 +317,7 @@ class LeaseServer:
         self._broadcast()
 
     def _push_buckets(self) -> None:
-        """Push what nodes of farms gave up to those who should have it, and to nobody else."""
+        """Push released farm buckets to the nodes that should receive them, and to no other nodes."""
         if self._loop is None or self._bucket_timer is not None:
             return
         if self._now() < self._last_bucket_push + _BUCKET_PUSH_SECONDS:
@@ -317,7 +333,7 @@ class LeaseServer:
         self._push_buckets()
 
     def _push_all(self) -> None:
-        """Send the grants that became possible, or that revoke; arm the timer for the next ones."""
+        """Send all grants and revocations that are due, and set the timer for the next ones."""
         if self._loop is None:
             return
         self._push_to(None)
@@ -325,13 +341,16 @@ class LeaseServer:
 
     def _push_to(self, nodes: Collection[str] | None) -> None:
         for grant in self.grantor.due_grants(self._now(), self._engine.leadership_proof(), self._assignments(), nodes):
-            if peer := self._peers.get(grant.node):  # else it was removed from the cluster
+            if peer := self._peers.get(grant.node):  # otherwise the node was removed from the cluster
                 peer.last_reply = wire.encode(grant, peer.key)
                 for route in (*peer.routes.values(), *([peer.relay] if peer.relay else [])):
                     self._sockets.send(route, peer.last_reply)
 
     def _schedule_push(self, due: float | None, *, only_if_sooner: bool = False) -> None:
-        """Push again at this time; ``only_if_sooner``: if that is before the time that is set."""
+        """Schedule the next push for ``due``, unless an earlier one is pending.
+
+        If ``due`` is None, cancel the pending push, except with ``only_if_sooner``.
+        """
         assert self._loop is not None
         now = self._now()
         if due is None and only_if_sooner:
@@ -360,7 +379,7 @@ class LeaseServer:
         self._notify()
 
     def _check_suspicion(self) -> None:
-        """Notice at once when a guard has been silent beyond suspicion."""
+        """Notify the callbacks as soon as a guard exceeds the suspicion timeout, and schedule the next check."""
         assert self._loop is not None
         if self._suspicion_timer is not None:
             self._suspicion_timer.cancel()

@@ -1,4 +1,4 @@
-"""Who is told when something happens in an engine."""
+"""Lists of callbacks for the events of a consensus engine."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ _Params = ParamSpec("_Params")
 
 
 class Listeners(Generic[_Params]):
-    """Calling it calls each of them; one may be added or go meanwhile."""
+    """A list of callbacks. Calling it calls each of them; callbacks may be added or removed during the call."""
 
     def __init__(self) -> None:
         self._callbacks: list[Callable[_Params, None]] = []
@@ -27,7 +27,7 @@ class Listeners(Generic[_Params]):
 
 
 async def wait_for_call(*sources: Listeners[...]) -> None:
-    """Wait until one of these is called."""
+    """Wait until any of the given callback lists is called."""
     called = asyncio.Event()
 
     def callback(*_: object) -> None:

@@ -1,8 +1,8 @@
-"""The replicated state: every object, changed by committed commands alone.
+"""The replicated state machine, which holds every object and is changed only by committed commands.
 
-Deterministic: the same commands in the same order give the same state and answers on every member. A command is one
-transaction: all of its mutations, or none. Stored objects are shared with readers and never mutated: each change puts a
-new message in place of the old one.
+It is deterministic: the same commands in the same order produce the same state and responses on every member. A command
+is one transaction, so either all of its mutations are applied or none. Stored objects are shared with readers and are
+never mutated; each change replaces the old message with a new one.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from hasys.v1 import store_pb2
 from hasys.v1.api_pb2 import WatchResponse
 
 MAX_EVENTS = 5_000
-"""The newest events stay; older ones go without a trace in watches."""
+"""Number of events that are retained. Older events are dropped without notifying watches."""
 MAX_FINISHED_OPERATIONS = 1_000
-"""The newest finished operations stay."""
+"""Number of finished operations that are retained."""
 SNAPSHOT_PART_OBJECTS = 500
-"""Objects of one piece of a snapshot."""
+"""Number of objects in one part of a snapshot."""
 MAX_CACHED_OUTCOMES = 4_096
-"""Answers kept for repeated command ids: more than can be in flight."""
+"""Number of outcomes that are kept to deduplicate resent commands. It exceeds the number that can be in flight."""
 
 
 class ObjectChange(NamedTuple):
@@ -37,17 +37,17 @@ class ObjectChange(NamedTuple):
     type: WatchResponse.Type.ValueType
     ref: Ref
     object: pb.Object
-    """The new object; for DELETED the last one, with the resource version of its deletion."""
+    """The new object. For DELETED, the last version of the object, with the resource version of its deletion."""
 
 
 CachedOutcome = tuple[str, bytes]
-"""Id of a command and the answer to it, encoded."""
+"""The ID of a command and its encoded outcome."""
 ChangeListener = Callable[[int, Sequence[ObjectChange]], None]
-"""Is told log index and changes after a command changed something. No changes: a snapshot replaced everything."""
+"""Called with the log index and the changes of a command. An empty list means that a snapshot replaced the state."""
 
 
 class ClusterStateMachine:
-    """Implements ``hasys.store.port.StateMachine``, and the reads of server and controllers."""
+    """Implements ``hasys.store.port.StateMachine``, and serves the reads of the API server and the controllers."""
 
     def __init__(self) -> None:
         self._index = 0
@@ -60,21 +60,24 @@ class ClusterStateMachine:
 
     # ------------------------------------------------------------ reads
     def cached_outcome(self, command_id: str) -> bytes | None:
-        """The outcome of the command of that id, if it is among the last ones that were applied."""
+        """Return the encoded outcome of a recently applied command, or None if the ID is not known."""
         return self._outcomes.get(command_id) if command_id else None
 
     @property
     def revision(self) -> int:
-        """Index of the last applied command."""
+        """The index of the last applied command."""
         return self._index
 
     def get(self, ref: Ref) -> pb.Object | None:
-        """The object of that identity. Do not change it."""
+        """Return the object, or None if it does not exist. The caller must not modify it."""
         return self._store.objects.get(ref)
 
     def list(self, kind: str = "", group: str = "", limit: int = 0) -> list[pb.Object]:
-        """Objects of a kind (empty: all) that are about a group (empty: all), sorted by identity; events by age. With
-        a limit: only so many, and of events the newest."""
+        """Return the objects of a kind that concern a group. An empty ``kind`` or ``group`` matches all.
+
+        Objects are sorted by reference, followed by the events from oldest to newest. ``limit`` applies separately to
+        both, and selects the newest events.
+        """
         store = self._store
         if kind in ("", "Event"):
             events: Iterable[pb.Object] = store.by_kind("Event").values()
@@ -103,50 +106,53 @@ class ClusterStateMachine:
         return obj.node if obj is not None else None
 
     def cluster(self) -> pb.Cluster | None:
-        """The cluster object; None before the first leader wrote it."""
+        """Return the Cluster object, or None until the first leader has written it."""
         for obj in self._store.by_kind("Cluster").values():
             return obj.cluster
         return None
 
     @property
     def primary_site(self) -> str:
-        """The site to whose nodes groups go by themselves."""
+        """The site on whose nodes groups are placed automatically."""
         cluster = self.cluster()
         return cluster.status.home if cluster is not None else ""
 
     @property
     def successor(self) -> str:
-        """The member with which all goes on at another site; empty: this history goes on."""
+        """The member at another site that starts the next cluster generation, or "" while this generation continues."""
         cluster = self.cluster()
         return cluster.status.heir if cluster is not None else ""
 
     @property
     def generations_behind(self) -> int:
-        """How many histories later the next one has to be, to be beyond what members saw at another site; or 0."""
+        """How many generations the next one must advance to exceed all that were seen at other sites, or 0."""
         cluster = self.cluster()
         return cluster.status.behind if cluster is not None else 0
 
     @property
     def level(self) -> int:
-        """What every member understands, see :mod:`hasys.model.level`."""
+        """The cluster level that every member supports; see :mod:`hasys.model.level`."""
         return self._store.level
 
     def members_of(self, group: str) -> Mapping[Ref, pb.Object]:
-        """The resources and monitors of a group now; read it before the next change."""
+        """Return the resources and monitors of a group. The mapping is valid only until the next change."""
         return self._store.by_group(group)
 
     def holders_of_address(self, address: str) -> tuple[Ref, ...]:
-        """The virtual IPs that claim an address (any prefix length)."""
+        """Return the virtual IPs that claim an address, with any prefix length."""
         return self._store.by_address(address)
 
     def subscribe(self, listener: ChangeListener) -> Callable[[], None]:
-        """Call the listener on every change; returns what ends the subscription."""
+        """Call the listener on every change. Return a function that cancels the subscription."""
         self._listeners.append(listener)
         return lambda: self._listeners.remove(listener)
 
     # ------------------------------------------------------------ StateMachine
     def apply(self, index: int, command: bytes) -> bytes:
-        """Apply one committed command. Bad input is answered, never raised, and changes nothing."""
+        """Apply one committed command and return its encoded outcome.
+
+        Invalid input changes nothing and never raises.
+        """
         self._index = index
         try:
             parsed = store_pb2.Command.FromString(command)
@@ -180,6 +186,7 @@ class ClusterStateMachine:
         return store_pb2.Outcome(done=True, resource_version=index)
 
     def _commit(self, ref: Ref, new: pb.Object | None, index: int) -> ObjectChange | None:
+        """Store or remove one staged object. Return the change, or None if nothing changed."""
         old = self._store.objects.get(ref)
         if new is None:
             return self._remove(ref, index) if old is not None else None
@@ -189,7 +196,7 @@ class ClusterStateMachine:
         return ObjectChange(WatchResponse.MODIFIED if old is not None else WatchResponse.ADDED, ref, new)
 
     def _track_finished(self, staged: Mapping[Ref, pb.Object | None]) -> None:
-        """Sorted, so that a restored member forgets in the same order."""
+        """Track newly finished operations, in sorted order so that a restored member evicts them in the same order."""
         for ref in sorted([ref for ref in staged if ref.kind == "Operation"]):
             if (obj := staged[ref]) is not None and obj.operation.status.state in FINISHED_STATES:
                 self._finished.setdefault(ref)
@@ -210,18 +217,21 @@ class ClusterStateMachine:
             self._store.remove(next(iter(events)))
 
     def snapshot(self) -> bytes:
-        """The whole state; equal states give equal bytes."""
+        """Return the encoded state. Equal states produce equal bytes."""
         return b"".join(self.snapshot_parts())
 
     def snapshot_parts(self) -> Iterator[bytes]:
-        """The same piece by piece, of the state as it is at this call, whatever is applied meanwhile: objects are
-        replaced and never changed, so a copy of their table is enough. Each piece takes a few milliseconds."""
+        """Return the encoded state as of this call, in parts that each take a few milliseconds to produce.
+
+        Commands may be applied while the parts are consumed. Objects are replaced rather than mutated, so a shallow
+        copy of the object table is sufficient.
+        """
         head = store_pb2.Snapshot(index=self._index, event_serial=self._event_serial, epoch_floor=self._min_epoch)
         events = list(self._store.by_kind("Event").values())
         return _encode_parts(head, dict(self._store.objects), events, list(self._outcomes.items()))
 
     def restore(self, index: int, data: bytes) -> None:
-        """Replace everything by a snapshot. Raises ValueError, and changes nothing, when it cannot be read."""
+        """Replace the state with a snapshot. Raises ``ValueError``, with nothing changed, if it cannot be decoded."""
         try:
             snapshot = store_pb2.Snapshot.FromString(data)
         except DecodeError as e:
@@ -229,12 +239,12 @@ class ClusterStateMachine:
         store = ObjectIndex()
         finished = []
         for obj in snapshot.objects:
-            detached = copy_object(obj)  # a part of the snapshot would keep all of it in memory
+            detached = copy_object(obj)  # a submessage would keep the whole snapshot in memory
             ref = ref_of(detached)
             store.put(ref, detached)
             if ref.kind == "Operation" and detached.operation.status.state in FINISHED_STATES:
                 finished.append((detached.operation.metadata.resource_version, ref))
-        self._index = snapshot.index  # of its last command: the log may have gone on with entries that are none
+        self._index = snapshot.index  # of the last command; later log entries may not be commands
         self._store = store
         self._event_serial = snapshot.event_serial
         self._min_epoch = snapshot.epoch_floor
@@ -253,12 +263,12 @@ def _encode_parts(
     events: Sequence[pb.Object],
     outcomes: Sequence[CachedOutcome],
 ) -> Iterator[bytes]:
-    """Messages that follow each other are one message (protobuf's encoding), so each part is a snapshot of its own."""
+    """Yield the snapshot as a sequence of ``Snapshot`` messages, which protobuf parses as one when concatenated."""
     tables: defaultdict[tuple[str, str], list[Ref]] = defaultdict(list)
     refs = iter(objects)
     while batch := list(islice(refs, 10 * SNAPSHOT_PART_OBJECTS)):
         for ref in batch:
-            if ref.kind != "Event":  # which come by age
+            if ref.kind != "Event":  # events are ordered by age instead
                 tables[ref.kind, ref.group].append(ref)
         if len(batch) == 10 * SNAPSHOT_PART_OBJECTS:
             yield b""
@@ -274,7 +284,7 @@ def _encode_parts(
             head.recent.add(id=command_id).outcome.ParseFromString(outcome)
         yield head.SerializeToString(deterministic=True)
         head = store_pb2.Snapshot()
-    yield head.SerializeToString(deterministic=True)  # of a state without anything
+    yield head.SerializeToString(deterministic=True)  # carries the header if the state is empty
 
 
 def _refusal_outcome(code: str, message: str) -> store_pb2.Outcome:

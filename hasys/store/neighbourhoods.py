@@ -1,6 +1,7 @@
-"""Watches of what concerns one node. In a large cluster a change then costs as much as the few nodes that it concerns.
+"""Watches that are limited to the objects that concern one node.
 
-Such a watch has no history: it is told how things are when it reads, and lists again after a lost connection.
+In a large cluster, the cost of a change then depends only on the few nodes that it concerns. Such a watch has no
+history: each read returns the difference from the current state, and the client lists again after a lost connection.
 """
 
 from __future__ import annotations
@@ -20,20 +21,25 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import Change, WatchResponse
 
 MAX_QUEUED_EVENTS = 200
-"""The newest ones wait for a watcher that does not read."""
+"""Number of events that are queued for a watcher that does not read. The newest are kept."""
 _VOTERS, _CLUSTER = Ref("Voters", "", ""), Ref("Cluster", "", "")
-"""Topics of everybody. Others: a Node, a Group, a node's ``Groups`` and ``Operations``, a farm's ``Seats``."""
+"""The topics that every watcher subscribes to.
+
+The other topics are a Node, a Group, a node's ``Groups`` and ``Operations``, and a farm's instances (``Seats``).
+"""
 _Item = TypeVar("_Item")
 
 
 @dataclass(slots=True, eq=False)
 class _Watcher:
+    """The state of one open watch."""
+
     node: str
     kinds: frozenset[str]
     sent: Mapping[Ref, pb.Object] = field(default_factory=dict)
-    """What it was told."""
+    """The objects as they were last sent to the client."""
     topics: set[Ref] = field(default_factory=set)
-    """News of these may change that."""
+    """The topics whose changes can affect those objects."""
     events: deque[pb.Object] = field(default_factory=lambda: deque(maxlen=MAX_QUEUED_EVENTS))
     wakeup: asyncio.Event = field(default_factory=asyncio.Event)
     end_reason: str = ""
@@ -43,7 +49,7 @@ class _Watcher:
 
 
 class _TopicIndex:
-    """Which objects have a topic."""
+    """Maps each topic to the objects that are filed under it."""
 
     def __init__(self) -> None:
         self._refs: dict[Ref, set[Ref]] = {}
@@ -53,7 +59,7 @@ class _TopicIndex:
         return sorted(self._refs.get(topic, ()))
 
     def put(self, ref: Ref, topics: set[Ref]) -> set[Ref]:
-        """Returns them, and those that it had before."""
+        """Set an object's topics. Return the union of its old and new topics."""
         previous = self._topics.pop(ref, set())
         if topics:
             self._topics[ref] = topics
@@ -62,31 +68,35 @@ class _TopicIndex:
 
 
 class NodeWatches:
-    """Of one server; it costs nothing until somebody watches."""
+    """The per-node watches of one API server. The topic index is built only when the first watch needs it."""
 
     def __init__(self, machine: ClusterStateMachine) -> None:
         self._machine = machine
         self._index: _TopicIndex | None = None
         self._watchers: set[_Watcher] = set()
         self._subscribers: dict[Ref, set[_Watcher]] = {}
-        """By topic."""
+        """The watchers by topic."""
         machine.subscribe(self._on_change)
 
     @property
     def is_needed(self) -> bool:
-        """Is the cluster too large for every node to hear everything?"""
+        """Whether the cluster is too large for every node to watch every object."""
         return self._machine.count("Node") > SMALL_CLUSTER_MEMBERS
 
     def end_all(self, reason: str) -> None:
-        """End every present watch; new ones may begin at once."""
+        """End all open watches. New watches may start immediately."""
         for watcher in self._watchers:
             watcher.end_reason = reason
             watcher.wakeup.set()
         self._index = None
 
     async def watch(self, node: str, kinds: Sequence[str] = ()) -> AsyncGenerator[WatchResponse, None]:
-        """Of these kinds (none: all): what concerns the node as ADDED, SYNCED, then what differs. What concerns it no
-        more is DELETED. Events come from now on. Raises ``Unavailable`` when this server stops serving it."""
+        """Stream the objects of the given kinds (all if empty) that concern the node.
+
+        The existing objects are sent as ADDED, followed by SYNCED and then by the differences. An object that no longer
+        concerns the node is sent as DELETED. Only events that occur after the start are sent. Raises ``Unavailable``
+        when this server ends the watch.
+        """
         watcher = _Watcher(node, frozenset(kinds))
         self._watchers.add(watcher)
         synced = [Change(type=WatchResponse.SYNCED)]
@@ -120,6 +130,7 @@ class NodeWatches:
                 watcher.wakeup.set()
 
     def _take_changes(self, watcher: _Watcher) -> list[Change]:
+        """Return the changes since the watcher's last response, and update its subscriptions."""
         previous, topics = watcher.sent, set[Ref]()
         relevant = ((ref, self._machine.get(ref)) for ref in self._relevant_refs(watcher, topics))
         watcher.sent = current = {ref: obj for ref, obj in relevant if obj is not None and watcher.wants_kind(ref.kind)}
@@ -138,7 +149,10 @@ class NodeWatches:
         return changes
 
     def _relevant_refs(self, watcher: _Watcher, topics: set[Ref]) -> Iterator[Ref]:
-        """Fills ``topics``. A group comes after its members: its status names the version of them that counts."""
+        """Yield the objects that concern the watcher's node, and add the topics that were consulted to ``topics``.
+
+        A group follows its resources and monitors, because its status names the version of them that is in effect.
+        """
         index = self._get_index()
 
         def lookup(topic: Ref) -> list[Ref]:
@@ -164,7 +178,7 @@ class NodeWatches:
         yield from groups
 
     def _with_dependencies(self, groups: Iterable[str]) -> set[str]:
-        """Also those that they need, which a drill starts, and those that their monitors look at."""
+        """Return the groups, plus the groups that they need (a drill starts those) or that their monitors check."""
         closure, pending = set[str](), list(groups)
         while pending:
             if (name := pending.pop()) not in closure:
@@ -185,7 +199,7 @@ class NodeWatches:
 
 
 def _topics_of(obj: pb.Object) -> set[Ref]:
-    """Under which it is found by who does not know its name."""
+    """Return the topics under which a watcher can find the object without knowing its name."""
     match obj.WhichOneof("kind"):
         case "cluster":
             return {_CLUSTER}
@@ -200,7 +214,7 @@ def _topics_of(obj: pb.Object) -> set[Ref]:
 
 
 def _nodes_of(group: pb.Group) -> set[str]:
-    """Where it may run, and where something of it may still be."""
+    """Return the nodes on which the group may run or on which some of its resources may still be active."""
     assignment = group.status.assignment
     return {
         assignment.node,
@@ -211,6 +225,7 @@ def _nodes_of(group: pb.Group) -> set[str]:
 
 
 def _reindex(table: dict[Ref, set[_Item]], item: _Item, before: set[Ref], after: set[Ref]) -> None:
+    """Move an item from the topics in ``before`` to the topics in ``after``."""
     for topic in before - after:
         table[topic].remove(item)
         if not table[topic]:
@@ -220,7 +235,7 @@ def _reindex(table: dict[Ref, set[_Item]], item: _Item, before: set[Ref], after:
 
 
 def _batch_responses(changes: Iterable[Change]) -> Iterator[WatchResponse]:
-    """Without a version, for nothing can be resumed from them."""
+    """Split changes into responses. They carry no resource version, because such a watch cannot be resumed."""
     response, size = WatchResponse(), 0
     for change in changes:
         if len(response.changes) >= MAX_BATCH_CHANGES or size > BATCH_BYTES:

@@ -1,7 +1,7 @@
-"""From stored objects and lease facts to the frozen view that placement decides on.
+"""Build the immutable cluster view for placement from the stored objects and the lease facts.
 
-Keeps what no object records: when this leader first saw an epoch, a phase, an attempt, an operation. A new leader
-starts without these memories; deadlines then count from the beginning of its authority.
+The builder also remembers what no object records: when this leader first saw an epoch, a phase, an attempt or an
+operation. A new leader starts without these times, so its deadlines count from the start of its leadership.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 TIME_SLICE_SECONDS = 0.005
-"""Seconds of reading at a stretch."""
+"""Time for which the builder reads before it yields to the event loop."""
 _NO_FACTS = NodeFacts(since_contact=0.0)
 
 MetricsSource = Callable[[str], mpb.NodeFigures | None]
-"""What a node told this leader last, beside what is stored; None: nothing lately."""
+"""Returns the metrics that a node last reported to this leader, or None if it has not reported recently."""
 EMPTY_METRICS = mpb.NodeFigures()
 
 
 @dataclass(frozen=True, slots=True)
 class LeaderTerm:
-    """One leadership of this member, on its monotonic clock."""
+    """One period in which this member leads. Times are on its monotonic clock."""
 
     term: int
     since: float
@@ -45,15 +45,15 @@ class LeaderTerm:
 
 @dataclass(frozen=True, slots=True)
 class _StoredNode:
-    """A node without what only a leader knows."""
+    """A node as it is stored, without the leader's observations."""
 
     node: model.Node
     keeps_log: bool
-    """It has a store."""
+    """Whether the node runs a store."""
 
 
 class ViewBuilder:
-    """Builds views; one per store process."""
+    """Builds cluster views incrementally. There is one instance per store process."""
 
     def __init__(
         self,
@@ -70,27 +70,28 @@ class ViewBuilder:
         self._leases = leases
         self._groups: dict[str, model.Group] = {}
         self._dirty: set[str] | None = None
-        """Groups to read again; None: all."""
+        """The groups that must be read again. None means all groups."""
         self._last_groups: dict[str, model.Group] = {}
-        """As this leadership saw them last, with the times since when they are so."""
+        """The groups of the previous view in this term, with the times since which they have been in their state."""
         self._last_sources: dict[str, model.Group] = {}
-        """What these were made from."""
+        """The stored groups from which ``_last_groups`` was built."""
         self._last_nodes: dict[str, model.Node] = {}
         self._node_cache: list[_StoredNode] | None = None
-        """All nodes as they are stored; None: one of them changed."""
+        """All nodes as they are stored, or None after any of them has changed."""
         self._unfinished: dict[str, pb.Operation] = {}
-        """Operations that have not ended."""
+        """The operations that have not finished."""
         self._operation_since: dict[str, float] = {}
         self.denial_reason: Callable[[pb.Operation], str] = lambda operation: ""
-        """Why who asked for it may not do so any more."""
+        """Returns why the author of an operation is no longer allowed to request it, or ""."""
         machine.subscribe(self._on_change)
 
     def reset(self) -> None:
-        """A new leadership begins: what was seen in an earlier one proves nothing."""
+        """Discard all observations at the start of a new term, because those of an earlier term prove nothing."""
         self._last_groups, self._last_nodes = {}, {}
         self._operation_since.clear()
 
     def build(self, now: float, term: LeaderTerm, timing: Timing) -> model.ClusterView:
+        """Return the current view of the cluster. Groups that have not changed keep their identity."""
         facts = self._leases.facts(now)
         for _ in self.read_changes():
             pass
@@ -103,9 +104,9 @@ class ViewBuilder:
             last = self._last_groups.get(name)
             if last is not None and self._last_sources.get(name) is stored:
                 previous = last.seen
-                same = previous.may_hold is may_hold or previous.may_hold == may_hold  # it may name a thousand nodes
+                same = previous.may_hold is may_hold or previous.may_hold == may_hold  # may hold a thousand nodes
                 if same and previous.claims == claimed and previous.oaths == overriding:
-                    groups[name] = last  # with hundreds of groups, most are as they were
+                    groups[name] = last  # the common case with hundreds of groups
                     continue
             group = self._with_timestamps(stored, now)
             observed = replace(group.seen, may_hold=may_hold, claims=claimed, oaths=overriding)
@@ -145,7 +146,10 @@ class ViewBuilder:
         return nodes
 
     def _stored_nodes(self) -> Sequence[_StoredNode]:
-        """Read anew when one of them changed: a hundred of them must not keep the leader from its heartbeats."""
+        """Return the stored nodes, cached until one changes.
+
+        Reading a hundred nodes each time would delay heartbeats.
+        """
         if self._node_cache is None:
             self._node_cache = []
             for obj in self._machine.list("Node"):
@@ -173,8 +177,11 @@ class ViewBuilder:
                 self._dirty.add(change.ref.group)
 
     async def refresh(self) -> None:
-        """Read what changed since the last view, in slices: after a start that is everything, and this process must
-        send heartbeats meanwhile. Also for a member that does not lead: it may have to, from one moment to the next."""
+        """Read the changes since the last view, yielding to the event loop after each time slice.
+
+        After a start the whole state must be read, and the process must send heartbeats meanwhile. Followers refresh
+        too, because they can become leader at any moment.
+        """
         started = time.monotonic()
         for _ in self.read_changes():
             if time.monotonic() - started >= TIME_SLICE_SECONDS:
@@ -182,7 +189,7 @@ class ViewBuilder:
                 started = time.monotonic()
 
     def read_changes(self) -> Iterator[None]:
-        """The same, one group in each step."""
+        """Read the changes since the last view, yielding after each group."""
         if self._dirty is None:
             self._groups.clear()
             self._dirty = {obj.group.metadata.name for obj in self._machine.list("Group")}
@@ -201,13 +208,13 @@ class ViewBuilder:
             self._groups[name] = group_of(group, self._machine.members_of(name))
 
     def _with_timestamps(self, group: model.Group, now: float) -> model.Group:
-        """With the times since when this leader saw it, and what monitors found, as it is."""
+        """Return the group with the times since which this leader has seen its state and its monitors' findings."""
         last = self._last_groups.get(group.name)
         if group.findings:
             first_seen = {(f.monitor, f.node): f.since for f in last.findings} if last else {}
             findings = tuple(replace(f, since=first_seen.get((f.monitor, f.node), now)) for f in group.findings)
             group = replace(group, findings=findings)
-        if last is None:  # it is new, or this is the first look of a leader
+        if last is None:  # a new group, or this leader's first view
             return replace(group, seen=replace(group.seen, phase_since=now)) if self._last_nodes else group
         stored = self._machine.group(group.name)
         return group.with_change_times(last, now, stored.metadata.resource_version if stored else 0)
@@ -220,6 +227,7 @@ class ViewBuilder:
             self._unfinished[name] = operation
 
     def _pending_operations(self, now: float) -> tuple[model.Operation, ...]:
+        """Return the unfinished operations, oldest first, each with the time at which this leader first saw it due."""
         operations = sorted(self._unfinished.values(), key=lambda op: op.metadata.created.ToNanoseconds())
         names = {op.metadata.name for op in operations}
         self._operation_since = {name: since for name, since in self._operation_since.items() if name in names}
@@ -239,7 +247,7 @@ class ViewBuilder:
 
 
 def _index_by_group(by_node: Mapping[str, Mapping[str, int]]) -> dict[str, dict[str, int]]:
-    """Node -> group -> epoch, turned round."""
+    """Turn a node -> group -> epoch mapping into a group -> node -> epoch mapping."""
     by_group: dict[str, dict[str, int]] = {}
     for node, epochs in by_node.items():
         for group, epoch in epochs.items():

@@ -1,6 +1,6 @@
-"""What the rest of hasys needs of a consensus engine. PySyncObj's Raft is one engine; etcd can be another.
+"""The interfaces between the consensus engines (embedded Raft, or etcd) and the rest of hasys.
 
-Nothing here names Raft beyond the evidence that a grant needs (docs/architecture).
+They expose nothing of Raft except the leadership proof that a grant needs (see docs/architecture).
 """
 
 from __future__ import annotations
@@ -14,22 +14,24 @@ from hasys.lease.facts import LeadershipProof as LeadershipProof
 
 
 class StateMachine(Protocol):
-    """Deterministic: the same commands in the same order give the same state and answers on every member."""
+    """A deterministic state machine: the same commands in the same order give the same results on every member."""
 
     def apply(self, index: int, command: bytes) -> bytes:
-        """Apply the committed command of log entry ``index`` and return its answer. Never raises for bad input: a
-        command that cannot be applied is answered, and changes nothing."""
+        """Apply the committed command at log index ``index`` and return its response.
+
+        Invalid input never raises. A command that cannot be applied gets an error response and changes nothing.
+        """
 
     def snapshot_parts(self) -> Iterator[bytes]:
-        """The whole state as of this call in pieces, each soon made, also when commands are applied meanwhile."""
+        """Return the state as of this call, in parts that are quick to produce. Commands may be applied meanwhile."""
 
     def restore(self, index: int, data: bytes) -> None:
-        """Replace the state by a snapshot taken after entry ``index``."""
+        """Replace the state with a snapshot that was taken after entry ``index``."""
 
 
 @dataclass(frozen=True, slots=True)
 class ApplyResult:
-    """A proposal that is committed on a durable majority and applied here."""
+    """The result of a proposal that is durable on a majority and applied on this member."""
 
     index: int
     response: bytes
@@ -37,7 +39,7 @@ class ApplyResult:
 
 @dataclass(frozen=True, slots=True)
 class EngineStatus:
-    """For display and for the failover bound."""
+    """The state of a consensus engine, for status output and for the failover bound."""
 
     role: str  # Leader | Follower | Candidate | NonVoting
     leader: str | None
@@ -49,40 +51,50 @@ class EngineStatus:
     quorum: bool
     message: str = ""
     unreachable: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    """By member that is reached, and this one: its addresses that are not. Missing: that is not known yet."""
+    """The unreachable addresses of this member and of each connected peer. A member is absent until they are known."""
     levels: Mapping[str, int] = field(default_factory=dict)
-    """What each member understands (:mod:`hasys.model.level`), this one included. Who is not heard is missing."""
+    """The level (:mod:`hasys.model.level`) that this member and each connected peer supports."""
     is_member: bool = True
-    """False: this one was removed, as its own log or another member says while no leader is heard."""
+    """False if this member was removed, according to its own log or, while it has no leader, to another member."""
     responsive: frozenset[str] | None = None
-    """On a leader: the other members that answered lately, as its authority needs it; None elsewhere."""
+    """On the leader, the peers that responded recently enough to count for its leadership proof.
+
+    None on other members.
+    """
     peer_connectivity: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    """For each of these whom it reaches, by its own word; who says nothing of it is missing."""
+    """For each responsive peer, the members that it reports it can reach. Peers that send no such report are absent."""
 
     peer_reports: Mapping[str, tuple[float, bytes]] = field(default_factory=dict)
-    """On a leader: what other parts of each follower's process said last, and when it came (own clock)."""
+    """On the leader, each follower's latest report from its other components, with its local arrival time."""
     certificate_errors: Mapping[str, str] = field(default_factory=dict)
-    """Members that are not reached for the date of a certificate, and what to do."""
+    """The members that are unreachable because of a certificate's validity period, each with advice on the fix."""
     awaited_remote: tuple[str, ...] = ()
-    """On a leader: members of other sites that have to answer before groups may run, which could run there too: one of
-    them may have taken over while everybody here was off."""
+    """On the leader, the members at other sites that must respond before groups that could also run there may run.
+
+    One of those members may have taken over while all members at this site were down.
+    """
     generation: int = 0
-    """How many restores, and takeovers by another site, led to this log."""
+    """The number of restores and site takeovers that led to this log."""
     competitor: str = ""
-    """A member of another site that has another log, and serves; empty: none was met lately."""
+    """A member at another site that serves with a log of another generation, or "" if none was seen recently."""
     generations_behind: int = 0
-    """So many histories later this log would be beyond every one that was met at another site; 0: it is."""
+    """The number of generations that this log must advance to exceed all that were seen at other sites, or 0."""
     leaderless_seconds: float = 0.0
-    """Seconds without a leader; 0: there is one."""
+    """The time since this member last had a leader, or 0 while it has one."""
     is_full: bool = False
-    """The log takes no entries until an operator makes room."""
+    """Whether the log accepts no entries until an operator frees space."""
     quorum_critical: frozenset[str] | None = None
-    """Where others keep the log, as an etcd does: the members whose loss would end their majority. None: the voters
-    keep it."""
+    """If an external system such as etcd holds the log, the members whose loss would cost that system its majority.
+
+    None if the voters hold the log.
+    """
 
     def has_quorum_without(self, leader: str, node: str) -> bool:
-        """Would the voters that are here now go on without this node? One of them must reach a majority, and be reached
-        by it: what the leader hears of each proves nothing about their ways to each other."""
+        """Return whether the live voters could elect a leader without ``node``.
+
+        One of them must have two-way connectivity with a majority. That the current leader reaches each voter proves
+        nothing about the paths between them.
+        """
         if self.quorum_critical is not None:
             return node not in self.quorum_critical
         remaining = ({leader, *(self.connected if self.responsive is None else self.responsive)} & set(self.voters)) - {
@@ -100,76 +112,96 @@ class EngineStatus:
 
 
 class ConsensusEngine(Protocol):
-    """One member of the replicated log. All calls come from the event loop that runs it; callbacks run there too."""
+    """One member of the replicated log. All calls and callbacks happen in the event loop that runs the engine."""
 
     async def run(self) -> None:
-        """Serve until cancelled. Any internal error ends it with an exception (never silently)."""
+        """Serve until cancelled. An internal error always ends the engine with an exception."""
 
     async def propose(self, command: bytes, *, timeout: float) -> ApplyResult:
-        """Commit and apply a command; works on any member (forwarded to the leader).
+        """Commit and apply a command. On a follower, the command is forwarded to the leader.
 
-        Raises ``hasys.model.errors.Unavailable`` (not accepted, nothing changed), ``Unknown`` (may have happened),
-        ``TimedOut``.
+        Raises ``hasys.model.errors.Unavailable`` if the command was not accepted and nothing changed, ``Unknown`` if it
+        may have been applied, or ``TimedOut``.
         """
 
     async def confirm_leadership(self, *, timeout: float) -> None:
-        """Return when it is proven that this member led at some moment after the call: its applied state then has every
-        write that was acknowledged before the call. Raises ``Unavailable`` when it does not lead or no majority
-        answers in time."""
+        """Return once it is proven that this member was the leader at some moment after the call.
+
+        Its applied state then includes every write that was acknowledged before the call. Raises ``Unavailable`` if
+        this member does not lead or no majority responds in time.
+        """
 
     def leadership_proof(self) -> LeadershipProof | None:
-        """Evidence for grants, or None when this member does not lead or has not committed in its term."""
+        """Return the proof that grants need, or None unless this member leads and has committed in its term."""
 
     def status(self) -> EngineStatus: ...
 
     def on_change(self, callback: Callable[[], None]) -> None:
-        """Call back when leader, role, term or ``EngineStatus.unreachable`` changed, or when authority came or went."""
+        """Register a callback for changes of the leader, role, term or unreachable addresses.
+
+        It also runs when the leadership proof appears or disappears.
+        """
 
     def on_applied(self, callback: Callable[[int], None]) -> None:
-        """Call back after entries were applied, with the last index."""
+        """Register a callback that receives the last applied index after entries were applied."""
 
     def members(self) -> tuple[Member, ...] | None:
-        """The members with a store as the log names them; None: node.yaml names them (nothing was changed yet)."""
+        """Return the members that run a store according to the log, or None while node.yaml still defines them."""
 
     def on_members_change(self, callback: Callable[[], None]) -> None: ...
 
     async def transfer_leadership(self, successor: str = "") -> None:
-        """Ask a caught-up member, or the one of this name, to lead now: before a planned stop, say. Best effort."""
+        """Ask ``successor``, or any caught-up member, to lead, for example before a planned stop.
+
+        The transfer is best effort.
+        """
 
 
 class ReconfigurableEngine(ConsensusEngine, Protocol):
-    """An engine whose members can be changed while it runs. Members are changed on the leader alone."""
+    """An engine whose membership can change while it runs. Only the leader changes the membership."""
 
     def learners(self) -> frozenset[str]:
-        """Members that still copy the log and do not vote yet."""
+        """Return the members that are still catching up on the log and do not vote yet."""
 
     def live_voters(self) -> frozenset[str]:
-        """Voters that answered lately, as the leader sees it."""
+        """Return the voters that have recently responded to the leader."""
 
     def confirm_no_takeover(self) -> tuple[str, ...]:
-        """An operator swears that no other site has taken over; who had to answer first. Raises ``Refused`` when one
-        has, and serves."""
+        """Record an operator's confirmation that no other site has taken over.
+
+        Return the members that were awaited. Raises ``Refused`` if another site has taken over and is serving.
+        """
 
     def yield_to_site(self) -> str:
-        """Make room for the site that has taken over: all members of this one set their logs aside, and copy that one.
-        Returns who was met there. Raises ``Refused`` when none was, ``Unavailable`` without authority."""
+        """Yield to the site that has taken over, and return the member that was seen there.
+
+        All members of this site archive their logs and replicate that site's log. Raises ``Refused`` if no such member
+        was seen, or ``Unavailable`` without a leadership proof.
+        """
 
     def is_membership_committed(self) -> bool:
-        """No change of the members waits for its commit: what ``members`` names will stay."""
+        """Return whether the latest membership change is committed, so that the current membership is final."""
 
     async def add_member(self, member: Member, *, timeout: float) -> None:
-        """Take a member in: it copies the log and votes once it has caught up. For a known name: change its addresses.
-        Returns when that is committed. Raises ``Refused`` with the reason, ``Unavailable``, ``Unknown``."""
+        """Add a member, which replicates the log and votes once it has caught up, or update a known member's addresses.
+
+        Return when the change is committed. Raises ``Refused`` with the reason, ``Unavailable`` or ``Unknown``.
+        """
 
     async def remove_member(self, name: str, *, timeout: float) -> None:
-        """Let a member go. Raises as ``add_member``, and ``Refused`` when the majority that lives would be lost."""
+        """Remove a member. Raises the same errors as ``add_member``, and ``Refused`` if no live majority would
+        remain.
+        """
 
     def check_removal(self, name: str) -> None:
-        """Raises what ``remove_member`` would be refused with now. Of the leader too, which hands over first."""
+        """Raise the error with which ``remove_member`` would be refused now.
+
+        The check also works for the leader itself, which must transfer the leadership before it is removed.
+        """
 
 
 def site_recovery_hint(engine: ConsensusEngine, config: NodeConfig) -> str:
-    """The end of a line by a member that hears no leader: what to do, if another site has most of the votes."""
+    """Return advice to append to a "no leader" message if another site has the majority of the votes, or ""."""
     members, voters = engine.members() or config.members, engine.status().voters
     remote_sites = [member.site for member in members if member.name in voters and member.site != config.me.site]
     largest = max(map(remote_sites.count, remote_sites), default=0)

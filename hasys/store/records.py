@@ -1,7 +1,7 @@
-"""How each record (hasys/model/records.py) is read from its stored object, and written into it.
+"""Convert between the records in hasys/model/records.py and the stored objects that hold them.
 
-A plain value that is called the same on both sides needs no word here. Times are the store's own: what changes is
-stamped, and no decision reads the stamp.
+A plain field with the same name on both sides is copied automatically. Timestamps belong to the store: they are set
+when a value changes, and no decision reads them.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from hasys.v1 import objects_pb2 as pb
 
 _T = TypeVar("_T")
 _LOCAL_FIELDS: dict[str, Any] = {"until": 0, "clock": ""}
-"""Of a copy's notes: what no other node is told."""
+"""The fields of a replica's metadata that are not sent to other nodes, with the values that they get on reading."""
 
 
 def write_record(record: records.Record, obj: pb.Object, now: Timestamp) -> None:
-    """Write the record into its object; what differs from the stored one is stamped."""
+    """Write the record into its object, and set the timestamps of the values that differ from the stored ones."""
     match record:
         case records.GroupRecord():
             _write_group(record, obj.group.status, now)
@@ -58,27 +58,27 @@ def group_record(status: pb.GroupStatus) -> records.GroupRecord:
 
 
 def replica_record_of(stored: pb.Copies) -> ReplicaRecord:
-    """Which copies of a database may take over."""
+    """Return the record of which replicas of a database may take over."""
     return _from_message(ReplicaRecord, stored)
 
 
 def in_sync_set_of(stored: pb.CopySet) -> CopySet:
-    """Which copies of a group's directories have everything."""
+    """Return the in-sync set of a group's directories."""
     return _from_message(CopySet, stored, members=dict(stored.members))
 
 
 def in_sync_set_message(in_sync_set: CopySet) -> pb.CopySet:
-    """As it is stored."""
+    """Return the stored form of an in-sync set."""
     return pb.CopySet(**_field_values(in_sync_set))
 
 
 def replica_metadata_of(stored: pb.CopyNotes) -> Notes:
-    """What a copy knows of itself."""
+    """Return a directory replica's metadata from the message that its node reported."""
     return _from_message(Notes, stored, copies=in_sync_set_of(stored.copies), **_LOCAL_FIELDS)
 
 
 def replica_metadata_message(metadata: Notes) -> pb.CopyNotes:
-    """As a node tells them."""
+    """Return the message in which a node reports a replica's metadata."""
     shared = {name: value for name, value in _field_values(metadata).items() if name not in _LOCAL_FIELDS}
     return pb.CopyNotes(**shared | {"copies": in_sync_set_message(metadata.copies)})
 
@@ -137,6 +137,7 @@ def _write_node(record: records.NodeRecord, node: pb.Node, now: Timestamp) -> No
 
 # ---------------------------------------------------------------- operations
 def operation_record(status: pb.OperationStatus) -> records.OperationRecord:
+    """Return the record of an operation from its stored status."""
     state = records.OperationState(status.state or "Pending")
     return _from_message(records.OperationRecord, status, state=state, duration=seconds(status.duration))
 
@@ -155,9 +156,9 @@ def fencing_record(status: pb.FencingStatus) -> records.FencingRecord:
     return _from_message(records.FencingRecord, status)
 
 
-# ---------------------------------------------------------------- fields that are called the same
+# ---------------------------------------------------------------- fields with matching names
 def _from_message(kind: type[_T], message: Message, **overrides: object) -> _T:
-    """A value with the fields of the message, but for the others."""
+    """Build a dataclass from the message's fields of the same names, except for those given in ``overrides``."""
     copied = {f.name: getattr(message, f.name) for f in fields(kind) if f.name not in overrides}  # type: ignore[arg-type]
     return kind(**copied, **overrides)
 
@@ -167,7 +168,7 @@ def _field_values(value: Any) -> dict[str, Any]:
 
 
 def set_fields(message: Message, values: dict[str, Any]) -> None:
-    """Set these fields, leave the others; None: not set."""
+    """Replace the given fields of a message and leave the others unchanged. None clears a field."""
     for name in values:
         message.ClearField(name)
     message.MergeFrom(type(message)(**values))

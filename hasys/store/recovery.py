@@ -1,4 +1,4 @@
-"""The choice of the replica from which a group starts when a site takes over after a disaster."""
+"""Choose the replica from which a group starts when a site takes over after a disaster."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ _UNUSABLE_STATES = ("Broken", "Copying", "Rewinding")
 
 
 def is_in_sync(group: Group, node: str) -> bool:
-    """Tell whether the store records every replica of the group on this node as complete."""
+    """Return whether the store records every replica of the group on this node as complete."""
     members = group.record.directories.members
     return not group.outdated_reason(node) and (not group.has_directories or not members or node in members)
 
 
 def has_no_directory_replica(group: Group, node: str) -> bool:
-    """Tell whether the node never reported a replica of directories that other nodes already have."""
+    """Return whether the node never reported a replica of directories that other nodes already have."""
     members, reported = group.record.directories.members, group.copied.get(node)
     return group.has_directories and bool(members) and node not in members and not (reported and reported.notes)
 
@@ -39,7 +39,8 @@ def choose_recovery_node(group: Group, site_nodes: Collection[str], local: str, 
     """Return the node of the site whose replicas become authoritative, or "" if no node has usable ones.
 
     A replica that is recorded as complete comes first. Next comes the one on ``local``, the node where the command
-    runs, because only its loss can be announced exactly. Priority decides last: it says nothing about the data.
+    runs, because only its data loss can be announced exactly. Priority decides last, because it is unrelated to the
+    data.
     """
     usable = [
         node

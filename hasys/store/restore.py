@@ -1,11 +1,11 @@
-"""The store from a backup: the file, and a data folder in which a new history begins.
+"""Read and write backup files, and restore a backup into a data directory as a new cluster generation.
 
-The restored member is the only voter; the other members of the backup are learners, and vote again once they have
-copied the log with empty data folders. What they hold from before belongs to another history and is refused (see
-``Membership.generation_id``).
+The restored member is the only voter. The other members in the backup are learners, and vote again once they have
+replicated the log into empty data directories. Data that they still hold belongs to another generation and is refused
+(see ``Membership.generation_id``).
 
-Term, log index and epochs jump far ahead of anything that was written after the backup: guards, agents and clients that
-saw the lost future then take nothing of the restored past for older than what they know.
+The term, log index and epochs jump far ahead of anything that was written after the backup. Guards, agents and clients
+that saw the lost changes therefore never regard the restored state as older than what they know.
 """
 
 from __future__ import annotations
@@ -36,30 +36,33 @@ MAGIC = b"hasysbk1"
 _LENGTH = struct.Struct(">I")
 DIGEST_BYTES = 32
 TIMELINE_JUMP = 100
-"""The same for lines of a database; each is a small file beside its log."""
+"""How far a database's timeline number jumps ahead.
+
+It is small, because each timeline is a small file next to the WAL.
+"""
 MAX_COUNTER = 2**62
-"""Term, log entry or epoch."""
+"""The highest term, log index or epoch that a backup may contain."""
 CONNECT_TIMEOUT_SECONDS = 0.5
-"""Seconds that another member gets to answer before it counts as stopped."""
+"""Time that another member's store has to accept a connection before it counts as stopped."""
 
 
 @dataclass(frozen=True, slots=True)
 class Backup:
-    """The content of a backup file."""
+    """The contents of a backup file."""
 
     header: BackupHeader
     data: bytes
 
 
 def encode_backup(backup: Backup) -> bytes:
-    """The bytes of the file: magic, header, data, and the checksum of all of them."""
+    """Return the bytes of a backup file: magic, header, data, and a checksum of all three."""
     header = backup.header.SerializeToString()
     body = MAGIC + _LENGTH.pack(len(header)) + header + backup.data
     return body + hashlib.sha256(body).digest()
 
 
 def decode_backup(raw: bytes) -> Backup:
-    """The reverse. Raises ``Refused`` for what is no backup, cut or damaged."""
+    """Parse a backup file. Raises ``Refused`` if the data is not a backup, or is truncated or damaged."""
     start = len(MAGIC) + _LENGTH.size
     if not raw.startswith(MAGIC) or len(raw) < start + DIGEST_BYTES:
         raise Refused("this is no backup of hasys")
@@ -75,7 +78,10 @@ def decode_backup(raw: bytes) -> Backup:
 
 
 def restore(config: NodeConfig, backup: Backup) -> tuple[str, ...]:
-    """Fill this stopped member's empty data folder; returns the others' names. Raises ``Refused``, OSError."""
+    """Restore a backup into this stopped member's empty data directory, and return the other members' names.
+
+    Raises ``Refused`` or ``OSError``.
+    """
     state = prepare_state(backup, config)
     check_all_stopped(store_members(state, config), config.name)
     directory = LogDirectory(config.data_dir)
@@ -92,14 +98,14 @@ def restore(config: NodeConfig, backup: Backup) -> tuple[str, ...]:
 
 
 def prepare_state(backup: Backup, config: NodeConfig) -> store_pb2.Snapshot:
-    """The backup's state, above all that anybody has seen. Raises ``Refused`` when no store could start with it."""
+    """Return the backup's state with its counters advanced. Raises ``Refused`` if no store could start from it."""
     if not config.me.is_voter:
         raise Refused(f"{config.name} is an observer and has no store: restore on a voter or the witness")
     if backup.header.cluster_id != config.cluster_id:
         raise Refused(f"the backup is of another cluster ({backup.header.cluster}, {backup.header.cluster_id})")
     try:
         state = store_pb2.Snapshot.FromString(backup.data)
-        if not backup.header.held:  # else nothing came after it
+        if not backup.header.held:  # nothing was written after a held state
             advance_generation(state, "restored from a backup", outdated=True)
         ClusterStateMachine().restore(state.index, state.SerializeToString())
         Membership(store_members(state, config)).encode()
@@ -111,14 +117,21 @@ def prepare_state(backup: Backup, config: NodeConfig) -> store_pb2.Snapshot:
 
 
 def list_managers(backup: Backup) -> tuple[str, ...]:
-    """Web managers that were let in when it was made. None is any more: one of them may have been shut out since."""
+    """Return the web managers that were enrolled at the time of the backup.
+
+    A restore removes all of them, because one may have been revoked since.
+    """
     state = store_pb2.Snapshot.FromString(backup.data)
     return tuple(obj.manager.metadata.name for obj in state.objects if obj.HasField("manager"))
 
 
 def advance_generation(state: store_pb2.Snapshot, cause: str, *, outdated: bool, keep_replicas: bool = False) -> None:
-    """Above all that anybody has seen; nobody has a group. ``outdated``: managers may have been shut out since, and a copy
-    of directories may know a newer set. ``keep_replicas``: the copies of databases that counted still do."""
+    """Advance all counters beyond any value that was in use, and unassign every group.
+
+    ``outdated`` means that the state may have been superseded: managers may have been revoked since, and a directory
+    replica may know a newer in-sync set. With ``keep_replicas``, the database replicas that were recorded as current
+    remain so.
+    """
     state.index += RECOVERY_JUMP
     state.epoch_floor += RECOVERY_JUMP
     retained = [obj for obj in state.objects if not outdated or not obj.HasField("manager")]
@@ -126,9 +139,9 @@ def advance_generation(state: store_pb2.Snapshot, cause: str, *, outdated: bool,
     state.objects.extend(retained)
     volumes = {ref_of(obj)[1:] for obj in state.objects if obj.HasField("replicated_volume")}
     for obj in state.objects:
-        if not obj.HasField("event") and not obj.HasField("operation"):  # else who watches on believes to know it
+        if not obj.HasField("event") and not obj.HasField("operation"):  # or watchers would assume no change
             unwrap(obj).metadata.resource_version = state.index
-        if obj.HasField("group"):  # who runs it is decided anew, above every epoch that anybody has seen
+        if obj.HasField("group"):  # reassigned later, at an epoch above all that were in use
             assignment = obj.group.status.assignment
             epoch, stopped, previous_cause = assignment.epoch + RECOVERY_JUMP, assignment.stopped, assignment.cause
             assignment.Clear()
@@ -137,16 +150,16 @@ def advance_generation(state: store_pb2.Snapshot, cause: str, *, outdated: bool,
                 stopped,
                 previous_cause if stopped else cause,
             )
-            for name, replicas in obj.group.status.copies.items():  # another one may have taken over since
+            for name, replicas in obj.group.status.copies.items():  # another replica may have taken over since
                 if not keep_replicas:
                     if (obj.group.metadata.name, name) in volumes:
-                        replicas.ClearField("system")  # DRBD knows, as soon as both are there
+                        replicas.ClearField("system")  # DRBD decides once both sides are connected
                     replicas.ClearField("primary")
                     replicas.ClearField("partner")
                 replicas.number += TIMELINE_JUMP
                 replicas.generation += RECOVERY_JUMP
             if outdated:
-                obj.group.status.ClearField("directories")  # their copies know better
+                obj.group.status.ClearField("directories")  # the replicas have newer information
         elif obj.HasField("cluster"):
             obj.cluster.status.history += 1
             obj.cluster.status.ClearField("heir")
@@ -158,7 +171,7 @@ def advance_generation(state: store_pb2.Snapshot, cause: str, *, outdated: bool,
 
 
 def check_all_stopped(members: Iterable[Member], local: str) -> None:
-    """Raises ``Refused`` while the store of another member runs."""
+    """Raise ``Refused`` while the store of another member is running."""
     running = _find_running(members, local)
     if running:
         raise Refused(
@@ -167,7 +180,7 @@ def check_all_stopped(members: Iterable[Member], local: str) -> None:
 
 
 def _find_running(members: Iterable[Member], local: str) -> str:
-    """The name of another member whose store listens; empty when all are silent."""
+    """Return the name of another member whose store accepts connections, or "" if there is none."""
     for member in members:
         for address in member.addresses if member.name != local else ():
             try:
@@ -179,7 +192,10 @@ def _find_running(members: Iterable[Member], local: str) -> str:
 
 
 def store_members(state: store_pb2.Snapshot, config: NodeConfig | None = None) -> tuple[Member, ...]:
-    """The members with a store: those of the backup, which may be newer than node.yaml, and this one in any case."""
+    """Return the members in the backup that run a store, plus the member of ``config`` if it is given.
+
+    The members in the backup may be newer than those in node.yaml.
+    """
     nodes = (member_from(obj.node.metadata.name, obj.node.spec) for obj in state.objects if obj.HasField("node"))
     stores = tuple(m for m in nodes if m.has_store and (config is None or m.name != config.name))
     return stores if config is None else (config.me, *stores)

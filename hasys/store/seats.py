@@ -1,8 +1,8 @@
-"""Keeps the seats of each farm like the farm: the leader compares them when it looks, and writes one step at a time.
+"""Keep the instances of each farm consistent with the farm's spec, one write per reconcile pass.
 
-What is new comes at once. What changes reaches one serving seat after the other, the next when the last serves again:
-a farm is never changed as a whole, and a change with which nothing runs ends at the first node. Where it ends what
-runs, the clients go elsewhere first.
+New instances are created at once. A change is rolled out to one serving instance at a time, and the next follows only
+when the previous one serves again. A farm is therefore never changed all at once, and a broken change stops at the
+first node. If a change interrupts running resources, the instance's clients are drained first.
 """
 
 from __future__ import annotations
@@ -26,15 +26,18 @@ GroupObjects = Mapping[Ref, pb.Object]
 
 
 class FarmReconciler:
-    """One per store process. A farm that was as it should be is compared again when something of it changed."""
+    """Creates, updates and deletes farm instances. There is one instance of this class per store process.
+
+    A farm that was up to date is compared again only after one of its objects has changed.
+    """
 
     def __init__(self, machine: ClusterStateMachine) -> None:
         self._machine = machine
         self._up_to_date: set[str] = set()
         self._restarting: dict[str, str] = {}
-        """Farm -> its seat where a change ends what runs, until it serves again."""
+        """For each farm, the instance that a disruptive change is being applied to, until it serves again."""
         self.next_check_at = math.inf
-        """When the clients of such a seat have had their time."""
+        """The time at which the drain period of such an instance ends."""
         machine.subscribe(self._on_change)
 
     def _on_change(self, index: int, changes: Sequence[ObjectChange]) -> None:
@@ -45,11 +48,11 @@ class FarmReconciler:
 
     @property
     def restarting_instances(self) -> frozenset[str]:
-        """For :class:`ClusterView`."""
+        """The instances that are undergoing a disruptive change, for the :class:`ClusterView`."""
         return frozenset(self._restarting.values())
 
     def next_command(self, view: ClusterView) -> store_pb2.Command | None:
-        """The next write; None: all is as it should be, or one seat has to serve first."""
+        """Return the next write, or None if all farms are up to date or an instance must serve again first."""
         machine, self.next_check_at = self._machine, math.inf
         if not view.farms:
             return None
@@ -67,7 +70,7 @@ class FarmReconciler:
         return None
 
     def _reconcile_farm(self, command: store_pb2.Command, view: ClusterView, farm: pb.Group) -> bool:
-        """Add the farm's next step. Is anything not yet as it should be?"""
+        """Add the farm's next step to the command. Return whether the farm is still not up to date."""
         machine, name = self._machine, farm.metadata.name
         members = machine.members_of(name)
         desired = {
@@ -101,7 +104,7 @@ class FarmReconciler:
 
 
 def _remove_orphan(command: store_pb2.Command, machine: ClusterStateMachine, view: ClusterView, name: str) -> None:
-    """The farm has gone, or has left the node: its clients there have their time."""
+    """Delete an instance whose farm is gone, or whose node has left the farm and has been drained of clients."""
     group, farm = view.groups[name], view.groups.get(farm_of(name))
     node = group.candidates[0].node
     if group.deleting or (farm is not None and farm.farm and not farm.deleting and farm.candidate(node)):
@@ -113,7 +116,7 @@ def _remove_orphan(command: store_pb2.Command, machine: ClusterStateMachine, vie
 
 
 def _ensure_hash_seed(command: store_pb2.Command, farm: pb.Group) -> None:
-    """Its hash: all nodes must have the same, and nobody else may know which client goes where."""
+    """Give the farm a random hash seed. All nodes must share it, and outsiders must not predict where a client goes."""
     if not farm.status.farm.seed:
         obj = pb.Object(group=farm)
         obj.group.status.farm.seed = secrets.randbelow(2**32 - 1) + 1
@@ -121,18 +124,21 @@ def _ensure_hash_seed(command: store_pb2.Command, farm: pb.Group) -> None:
 
 
 def _rollout_order(view: ClusterView, farm: pb.Group, name: str) -> tuple[bool, bool]:
-    """Whose turn comes later: first who has no clients already, the relay at the end."""
+    """Return an instance's sort key for a rollout: instances without clients come first, and the relay comes last."""
     farm_view, node = view.groups[farm.metadata.name], view.groups[name].candidates[0].node
     return bool(farm_view.record.shares.get(node)), farm_view.assignment.node == node
 
 
 def _is_disruptive(machine: ClusterStateMachine, name: str, desired: GroupObjects) -> bool:
-    """Would the change end something that runs?"""
+    """Return whether the change would stop a running resource."""
     return any(interrupts_clients(obj, desired.get(ref)) for ref, obj in machine.members_of(name).items())
 
 
 def _must_serve_first(machine: ClusterStateMachine, view: ClusterView, name: str) -> bool:
-    """Has the seat been changed, and has yet to show that it serves? Not if its node or an operator is the reason."""
+    """Return whether the rollout must wait for this instance to serve with its current spec.
+
+    It does not wait if the node or an operator is the reason why the instance does not serve.
+    """
     group = view.groups[name]
     if farms.is_excused(group, view):
         return False
@@ -140,13 +146,13 @@ def _must_serve_first(machine: ClusterStateMachine, view: ClusterView, name: str
 
 
 def _has_stale_status(obj: pb.Object) -> bool:
-    """What its node says of it is about an earlier spec."""
+    """Return whether a resource's status refers to an earlier spec."""
     reported = resource_in(obj)
     return reported is not None and reported.status.observed_generation < reported.metadata.generation
 
 
 def blocking_instance(machine: ClusterStateMachine, view: ClusterView, farm: pb.Group) -> str:
-    """The seat that keeps a change from the others; empty: none does."""
+    """Return the instance that holds up the rollout of a change to the others, or ""."""
     members, name = machine.members_of(farm.metadata.name), farm.metadata.name
     desired = {instance_name(name, node.name): instance_objects(farm, members, node.name) for node in farm.spec.nodes}
     if any(instance not in view.groups for instance in desired):
@@ -161,7 +167,7 @@ def blocking_instance(machine: ClusterStateMachine, view: ClusterView, farm: pb.
 
 
 def _pending_mutations(machine: ClusterStateMachine, name: str, desired: GroupObjects) -> Iterator[store_pb2.Mutation]:
-    """What makes the seat as it should be; nothing while something that it will have again is still going."""
+    """Yield the mutations that bring an instance up to date; none while an object that it needs is being deleted."""
     group_ref = Ref("Group", "", name)
     stored = {ref: obj for ref in (group_ref,) if (obj := machine.get(ref)) is not None} | dict(
         machine.members_of(name)

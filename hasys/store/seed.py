@@ -1,4 +1,4 @@
-"""What the first leader of a cluster writes, and what a leader keeps in step with its node.yaml and the clock."""
+"""Bootstrap the Cluster and Node objects, and keep them consistent with the membership, level and timings."""
 
 from __future__ import annotations
 
@@ -26,9 +26,12 @@ def sync_objects(
     stores: tuple[Member, ...] | None = None,
     levels: Mapping[str, int] = MappingProxyType({}),
 ) -> store_pb2.Command | None:
-    """The cluster object, and Node objects in step with the members; None: all is there. ``stores``: the members with a
-    store as the log names them; None: node.yaml names them. Observers of node.yaml are added once, at the beginning.
-    ``levels``: what the members that are heard understand; a new cluster begins with what all of them do."""
+    """Return the command that creates the Cluster object or brings the Node objects in line with the members.
+
+    Return None if nothing is missing. ``stores`` holds the members that run a store according to the log, or None while
+    node.yaml defines them. The observers in node.yaml are added only once, when the cluster is created. ``levels``
+    holds the level of each connected member; a new cluster starts at the level that all of them support.
+    """
     command = store_pb2.Command(id=secrets.token_hex(8), actor="controller", time=now())
     if machine.cluster() is None:
         spec = pb.ClusterSpec(profile=config.profile, timing=timing_message(config.seed_timing()))
@@ -61,7 +64,7 @@ def _sync_node(command: store_pb2.Command, member: Member, machine: ClusterState
 
 
 def _remove_departed(command: store_pb2.Command, stores: set[str], machine: ClusterStateMachine) -> None:
-    """A member that was removed from the log goes from the objects too."""
+    """Delete the Node objects of members that were removed from the log's membership."""
     for obj in machine.list("Node"):
         name = obj.node.metadata.name
         if member_from(name, obj.node.spec).has_store and name not in stores:
@@ -70,7 +73,7 @@ def _remove_departed(command: store_pb2.Command, stores: set[str], machine: Clus
 
 
 def record_cluster_id(config: NodeConfig, machine: ClusterStateMachine) -> store_pb2.Command | None:
-    """Put the cluster id into the cluster's status, once."""
+    """Return the command that writes the cluster ID into the cluster's status, or None if it is already there."""
     cluster = machine.cluster()
     if cluster is None or cluster.status.cluster_id:
         return None
@@ -78,7 +81,10 @@ def record_cluster_id(config: NodeConfig, machine: ClusterStateMachine) -> store
 
 
 def lower_ttl_max(machine: ClusterStateMachine) -> store_pb2.Command | None:
-    """The second write after a change of timings: the caller knows that grants with a larger TTL are over."""
+    """Return the second write of a timing change, which lowers ``ttl_max``, or None if it is not needed.
+
+    The caller has established that all grants with a longer TTL have expired.
+    """
     cluster = machine.cluster()
     if cluster is None or seconds(cluster.status.ttl_max) <= timing_of(cluster.spec).ttl:
         return None
@@ -86,7 +92,7 @@ def lower_ttl_max(machine: ClusterStateMachine) -> store_pb2.Command | None:
 
 
 def record_generation_gap(machine: ClusterStateMachine, generations_behind: int) -> store_pb2.Command | None:
-    """A later history was met: the next leader may not meet it any more."""
+    """Return the command that records a later cluster generation, which the next leader may no longer see."""
     cluster = machine.cluster()
     return (
         _update_status(cluster, behind=generations_behind)
@@ -98,7 +104,7 @@ def record_generation_gap(machine: ClusterStateMachine, generations_behind: int)
 def raise_level(
     config: NodeConfig, machine: ClusterStateMachine, stores: tuple[Member, ...] | None, levels: Mapping[str, int]
 ) -> store_pb2.Command | None:
-    """After an upgrade, once every member has told that it understands more than the cluster uses."""
+    """Return the command that raises the cluster level once every member has reported a higher one, or None."""
     cluster = machine.cluster()
     if cluster is None or machine.level >= level.LEVEL:
         return None
@@ -112,7 +118,7 @@ def raise_level(
 
 
 def _update_status(cluster: pb.Cluster, **values: Any) -> store_pb2.Command:
-    """Put these fields into the cluster's status, if it is still as it was read."""
+    """Return a command that sets fields of the cluster's status, provided that the object has not changed."""
     desired = wrap(cluster)
     set_fields(desired.cluster.status, values)
     command = store_pb2.Command(id=secrets.token_hex(8), actor="controller", time=now())
@@ -121,7 +127,10 @@ def _update_status(cluster: pb.Cluster, **values: Any) -> store_pb2.Command:
 
 
 def current_timing(config: NodeConfig, machine: ClusterStateMachine) -> tuple[Timing, float]:
-    """The timing in force and the largest TTL that may still run: from the store, before that from node.yaml."""
+    """Return the timing in effect and the longest TTL that may still be running.
+
+    Both come from the Cluster object, or from node.yaml until that object exists.
+    """
     cluster = machine.cluster()
     if cluster is None:
         timing = config.seed_timing()

@@ -1,4 +1,4 @@
-"""How long a group may take to start, as far as its settings tell."""
+"""Estimate from a group's settings how long the group can take to start."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def max_start_duration(members: Mapping[Ref, pb.Object]) -> float:
-    """Seconds that the longest path of a group's flow takes to start by its settings."""
+    """Return the seconds that the longest path through a group's start order can take, according to its settings."""
     durations: dict[str, float] = {}
     after: dict[str, list[str]] = {}
     for ref, obj in members.items():
@@ -22,7 +22,7 @@ def max_start_duration(members: Mapping[Ref, pb.Object]) -> float:
     ready_at: dict[str, float] = {}
 
     def ready_time(name: str, seen: frozenset[str]) -> float:
-        if name in seen or name not in durations:  # the store refuses cycles; a stale one must not hang the status
+        if name in seen or name not in durations:  # the store refuses cycles, but a stale one must not hang
             return 0.0
         if name not in ready_at:
             before = max((ready_time(other, seen | {name}) for other in after[name]), default=0.0)

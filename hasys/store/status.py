@@ -1,4 +1,4 @@
-"""The answer of the Status service as the leader sees it now: stored objects, lease facts, placement's judgement."""
+"""Build the response of the Status service from the stored objects, the lease facts and placement's assessment."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ _NO_FACTS = NodeFacts(since_contact=0.0)
 
 
 class StatusBuilder:
-    """Builds the answer; ``controllers``: what a leader sees of the cluster."""
+    """Builds status responses. ``controllers`` provides the leader's view of the cluster."""
 
     def __init__(
         self,
@@ -58,7 +58,7 @@ class StatusBuilder:
         metrics: StoreMetrics | None = None,
     ) -> None:
         self._config = config
-        """Also what is shown of a new cluster, whose members have not agreed on anything yet."""
+        """Also the source of the status of a new cluster, whose members have not committed anything yet."""
         self._name = config.name
         self._machine = machine
         self._engine = engine
@@ -67,22 +67,25 @@ class StatusBuilder:
         self._controllers = controllers
         self._clock = clock
         self.metrics = metrics or StoreMetrics(clock)
-        """What nodes told last beside the replicated state."""
+        """The metrics that the nodes last reported, which are not part of the replicated state."""
         self.commits = CommitLatencies()
-        """How long writes took here."""
+        """The latencies of the writes on this member."""
         self._cache = GroupStatusCache(self._group_status)
         self.get_lost_paths: Callable[[str], Iterable[api.WayView]] = lambda node: ()
-        """Ways from a node on which its heartbeats get no answer."""
+        """Returns the network paths from a node on which its probes get no reply."""
 
     def __call__(self, group: str = "") -> api.StatusResponse:
-        """The whole cluster, or one group with the nodes. A member that does not lead tells what it has stored."""
+        """Return the status of the whole cluster, or of one group and the nodes.
+
+        A follower reports its stored state.
+        """
         response = api.StatusResponse()
         for _ in self.fill(response, group):
             pass
         return response
 
     def fill(self, response: api.StatusResponse, group: str = "") -> Iterator[None]:
-        """The same in short steps: a process that must send heartbeats does other things in between."""
+        """Fill in the status, yielding after each short step so that the process can send heartbeats in between."""
         yield from self._controllers.read_changes()
         now = self._clock()
         view = self.view(now)
@@ -100,7 +103,7 @@ class StatusBuilder:
         for obj in self._machine.list("Group", group):
             name = obj.group.metadata.name
             if obj.group.metadata.owner and not group:
-                continue  # its farm tells of it
+                continue  # reported as part of its farm
             overrun, instances = self._lease_overrun(name), farmview.dependent_instances(name, view)
             inputs = GroupStatusInputs(
                 overrun, planned.get(name, ()), instances, _is_drill_overdue(obj.group), status.is_full
@@ -109,8 +112,11 @@ class StatusBuilder:
             yield
 
     def view(self, now: float) -> ClusterView | None:
-        """What the leader sees, with whose agent has confirmed what the store says of its node; who never told this
-        leader is believed to. None without authority."""
+        """Return the leader's view, or None without a leadership proof.
+
+        The view also marks the nodes whose agents have not yet confirmed the current version of their Node object. An
+        agent that has not reported to this leader is assumed to be up to date.
+        """
         view = self._controllers.view(now)
         if view is None:
             return None
@@ -168,7 +174,7 @@ class StatusBuilder:
             result.networks[fault.interface] = fault.text
             result.message = result.message or fault.text
         result.lost.extend(self.get_lost_paths(name))
-        result.cut.extend(entry for entry in info.seen.cut or () if " " not in entry)  # addresses alone
+        result.cut.extend(entry for entry in info.seen.cut or () if " " not in entry)  # plain addresses only
         if info.seen.cut and not result.message:
             result.message = f"not reached at {', '.join(info.seen.cut)}{network_advice(info.seen.cut)}"
         result.message = result.message or (self._engine.status().message if name == self._name else "")
@@ -181,7 +187,7 @@ class StatusBuilder:
         return result
 
     def _leaderless_state(self, name: str) -> tuple[str, str]:
-        """State and message of a member while there is no leader to say more."""
+        """Return a member's state and message as far as they are known without a leader."""
         status = self._engine.status()
         if name == self._name and status.message:
             return NodeState.NOT_READY.value, status.message
@@ -281,20 +287,21 @@ class StatusBuilder:
         )
         result.redundant = not result.alone
         bound = self._compute_bound(info, view, overrun)
-        if not view.by_tokens and bound < math.inf:  # else a lost node waits for its operator: nobody knows how long
+        if not view.by_tokens and bound < math.inf:  # otherwise failover waits for an operator, without a bound
             result.failover_bound.CopyFrom(_rounded_duration(bound))
         return result
 
     def failover_bound(self, group: Group, view: ClusterView) -> float:
-        """L1: the longest time from the loss of its node until every resource runs elsewhere, as far as settings tell.
+        """Return the longest time from the loss of the group's node until every resource runs elsewhere.
 
-        An armed watchdog, the wait for a fence, or the time that a lost node has for its unmount, delays it; delays
-        and start times of the flow come last.
+        This is the bound of guarantee L1, as far as the settings determine it. An armed watchdog, the wait for a fence,
+        or the time that a lost node has for unmounting extends it. The delays and start times of the resources are
+        added last.
         """
         return self._compute_bound(group, view, self._lease_overrun(group.name))
 
     def _lease_overrun(self, group: str) -> float:
-        """Seconds for which its node, once lost, may keep something of the group."""
+        """Return the seconds for which the group's resources can stay active on its node after the node is lost."""
         assignment = self._assignments().groups.get(group)
         return assignment.overrun_on(assignment.node) if assignment else 0.0
 
@@ -304,7 +311,7 @@ class StatusBuilder:
 
 
 def _scheduled_operations(view: ClusterView | None) -> dict[str, tuple[Operation, ...]]:
-    """What waits for its time, by group."""
+    """Return the operations that wait for their scheduled time, by group."""
     by_group: dict[str, tuple[Operation, ...]] = {}
     for op in view.operations if view is not None else ():
         if op.at and not op.record.is_running:
@@ -313,7 +320,7 @@ def _scheduled_operations(view: ClusterView | None) -> dict[str, tuple[Operation
 
 
 def _certificate_warning(status: pb.NodeStatus, now: float) -> str:
-    """What to say of a member whose certificate ends soon."""
+    """Return a warning if the member's certificate expires soon, or "" otherwise."""
     expires_at = status.certificate_ends.ToSeconds()
     if not expires_at or expires_at - now > EXPIRY_WARNING_SECONDS:
         return ""
@@ -322,7 +329,7 @@ def _certificate_warning(status: pb.NodeStatus, now: float) -> str:
 
 
 def _is_drill_overdue(group: pb.Group) -> bool:
-    """By its schedule there should have been two drills since the last one."""
+    """Return whether two scheduled drills should have run since the last one."""
     if not group.spec.HasField("drill"):
         return False
     last = group.status.drill.began if group.status.drill.HasField("began") else group.metadata.created
@@ -330,7 +337,7 @@ def _is_drill_overdue(group: pb.Group) -> bool:
 
 
 def _resource_status(obj: pb.Object, assignment: pb.Assignment) -> api.ResourceView:
-    """A resource as last reported; a report of an older epoch says nothing about now."""
+    """Return a resource's status as last reported. A report from an older epoch is disregarded."""
     stored = resource_in(obj)
     assert stored is not None, "members of a group are resources"
     result = api.ResourceView(kind=kind_name(stored), name=stored.metadata.name)
@@ -349,7 +356,7 @@ def _resource_status(obj: pb.Object, assignment: pb.Assignment) -> api.ResourceV
 
 
 def _add_database_replicas(result: api.ResourceView, replicas: Mapping[str, pb.CopyStatus], view: ClusterView) -> None:
-    """What nodes that are heard say of their copies of a database, beside the one that serves."""
+    """Append the messages of the database replicas on reachable nodes, except for the node that serves."""
     for node, replica in sorted(replicas.items()):
         node_view = view.nodes.get(node)
         if (
@@ -368,7 +375,7 @@ def _add_directory_replicas(result: api.ResourceView, replicas: list[api.CopyVie
 
 
 def _monitor_statuses(monitor: pb.Monitor, assignment: pb.Assignment) -> list[api.MonitorView]:
-    """A monitor as each node that looks last reported it."""
+    """Return a monitor's status as last reported by each node that runs it."""
     spec = monitor.spec
     common = api.MonitorView(
         name=monitor.metadata.name, watches=monitor_type(spec), action=mpb.MonitorSpec.Action.Name(spec.action)
@@ -376,7 +383,7 @@ def _monitor_statuses(monitor: pb.Monitor, assignment: pb.Assignment) -> list[ap
     views = []
     for node, result in sorted(monitor.status.nodes.items()):
         if result.state == "Idle" or (result.epoch and (node, result.epoch) != (assignment.node, assignment.epoch)):
-            continue  # it does not look now, or what it saw was under another epoch
+            continue  # not running, or the result is from another epoch
         views.append(api.MonitorView(node=node, state=result.state, message=result.message))
         views[-1].MergeFrom(common)
     if not views:
@@ -388,7 +395,7 @@ def _monitor_statuses(monitor: pb.Monitor, assignment: pb.Assignment) -> list[ap
 
 
 def network_advice(faults: Iterable[str]) -> str:
-    """What to mend where some packets arrive and others do not."""
+    """Return advice for a network on which only some packets arrive, or "" if there is none."""
     text = " ".join(faults)
     if "UDP" in text:
         return ": open it in the firewall there"
@@ -396,7 +403,10 @@ def network_advice(faults: Iterable[str]) -> str:
 
 
 def mark_unconfirmed(report: api.ResourceView | api.MonitorView, condition: NodeCondition | None) -> None:
-    """What a node that is not heard any more (None: nobody can tell) reported last is not what is: its guard fences."""
+    """Set a reported state to Unknown if its node is lost, because the node's guard fences its resources.
+
+    ``condition`` is None if the node's condition cannot be determined, which has the same effect.
+    """
     if report.node and report.state not in ("Stopped", "Unknown") and (condition is None or condition.is_lost):
         report.message = f"{report.state} as last reported" + (f"; {report.message}" if report.message else "")
         report.state = "Unknown"

@@ -1,7 +1,8 @@
-"""What the status says of a group, kept for as long as nothing that it depends on changes.
+"""Cache each group's status for as long as none of its inputs changes.
 
-To say it of 500 groups takes the leader a long moment, and most of them are as they were a second ago. It is a function
-of what placement sees of the group, and of the nodes without the times at which they were heard last.
+Building the status of 500 groups takes the leader noticeable time, and most groups are the same as a second earlier. A
+group's status is a function of placement's view of the group, and of the nodes without the times at which they were
+last seen.
 """
 
 from __future__ import annotations
@@ -20,22 +21,25 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 _VOLATILE_FIELDS = frozenset({"heard", "confirmed", "released", "state_since", "connected_since", "networks_since"})
-"""Of a node: the times count through its condition alone, and what its guard has released shows in each group."""
+"""Node fields that are left out of the cache key.
+
+The times matter only through the node's condition, and what its guard has released shows in each group.
+"""
 _stable_fields = attrgetter(*(field.name for field in fields(NodeObservation) if field.name not in _VOLATILE_FIELDS))
 
 
 class GroupStatusInputs(NamedTuple):
-    """What else the answer for one group depends on."""
+    """The inputs of one group's status, other than the view."""
 
     overrun: float
-    """Seconds for which its node, once lost, may keep something of the group."""
+    """The seconds for which the group's resources can stay active on its node after the node is lost."""
     planned: tuple[Operation, ...]
     instances: tuple[Group, ...] = ()
-    """Of a farm."""
+    """The instances, if the group is a farm."""
     drill_overdue: bool = False
-    """There should have been a drill."""
+    """Whether a scheduled drill is overdue."""
     store_full: bool = False
-    """Nothing can be stored."""
+    """Whether the store accepts no writes."""
 
 
 class _CacheEntry(NamedTuple):
@@ -44,16 +48,16 @@ class _CacheEntry(NamedTuple):
     inputs: GroupStatusInputs
     status: api.GroupView
     expires_at: float
-    """Then an age in it is wrong, in seconds since 1970."""
+    """The Unix time at which an age in the status becomes outdated."""
 
     def is_valid(self, cache_key: object, group: Group | None, inputs: GroupStatusInputs) -> bool:
-        """Is all as it was then?"""
+        """Return whether the inputs are unchanged and the entry has not expired."""
         same = self.cache_key is cache_key and self.group is group and self.inputs == inputs
         return same and (self.expires_at == math.inf or convert.now().seconds < self.expires_at)
 
 
 class GroupStatusCache:
-    """One per source of the status. ``build`` works out the answer for one group."""
+    """Caches the results of ``build``, which computes the status of one group. Each status builder has one cache."""
 
     def __init__(self, build: Callable[[pb.Group, ClusterView | None, GroupStatusInputs], api.GroupView]) -> None:
         self._build = build
@@ -61,7 +65,10 @@ class GroupStatusCache:
         self._entries: dict[str, _CacheEntry] = {}
 
     def update_key(self, view: ClusterView | None) -> object:
-        """An answer is begun: the same object as last time, if nothing changed that concerns all groups."""
+        """Return the cache key for a new response.
+
+        It is the same object as before if nothing changed for all groups.
+        """
         cache_key = None if view is None else _cluster_key(view)
         if cache_key != self._cache_key:
             self._cache_key = cache_key
@@ -72,7 +79,7 @@ class GroupStatusCache:
     def get(
         self, group: pb.Group, view: ClusterView | None, inputs: GroupStatusInputs, cache_key: object
     ) -> api.GroupView:
-        """What ``say`` says, or said when all was as it is. Do not change it."""
+        """Return the group's status, from the cache if its inputs are unchanged. The caller must not modify it."""
         name = group.metadata.name
         group_view = view.groups.get(name) if view is not None else None
         entry = self._entries.get(name)
@@ -85,7 +92,7 @@ class GroupStatusCache:
 
 
 def _cluster_key(view: ClusterView) -> object:
-    """What the status of every group may depend on."""
+    """Return the parts of the view that any group's status can depend on."""
     nodes = [
         (name, condition_of(node, view), node.role, node.record, node.fencing, _stable_fields(node.seen))
         for name, node in view.nodes.items()

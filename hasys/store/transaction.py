@@ -1,6 +1,7 @@
-"""One command, worked out beside the stored state: what would be put and removed, or why it is refused.
+"""Evaluate one command against the stored state, and stage its changes or refuse it.
 
-Every rule that must hold although two valid requests race is checked here, at apply time, on every member alike.
+Every invariant that two valid but concurrent requests could break is checked here, at apply time, in the same way on
+every member.
 """
 
 from __future__ import annotations
@@ -21,11 +22,11 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 
 FINISHED_STATES = ("Succeeded", "Failed")
-"""End states of an operation."""
+"""The final states of an operation."""
 
 
 class CommandRefused(Exception):
-    """The command changes nothing; ``code`` as in ``Outcome``."""
+    """The command is refused and changes nothing. ``code`` is the value for ``Outcome.code``."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)
@@ -34,7 +35,9 @@ class CommandRefused(Exception):
 
 
 class Transaction:
-    """Works out one command. After ``run``, ``staged`` maps identities to new objects, or None for removed ones."""
+    """Evaluates one command. After :meth:`run`, ``staged`` maps each reference to its new object, or to None if
+    removed.
+    """
 
     def __init__(
         self, store: ObjectIndex, index: int, command: store_pb2.Command, event_serial: int, min_epoch: int
@@ -46,9 +49,9 @@ class Transaction:
         self.min_epoch = min_epoch
         self.staged: dict[Ref, pb.Object | None] = {}
         self._reordered_groups: dict[str, None] = {}
-        """Groups whose ``after`` arrows must be looked at, in order of appearance."""
+        """The groups whose ``after`` dependencies must be validated, in order of appearance."""
         self._grown_groups: dict[str, None] = {}
-        """Groups that get another member, in order of appearance."""
+        """The groups that gain a resource or monitor, in order of appearance."""
 
     def run(self) -> None:
         """Stage every mutation. Raises :class:`CommandRefused`."""
@@ -80,7 +83,7 @@ class Transaction:
         for group in self._reordered_groups:
             self._check_start_order(group)
 
-    # ------------------------------------------------------------ looking through what is staged
+    # ------------------------------------------------------------ reads that include staged changes
     def _get(self, ref: Ref) -> pb.Object | None:
         if ref in self.staged:
             return self.staged[ref]
@@ -91,7 +94,7 @@ class Transaction:
         return obj.group if obj is not None else None
 
     def _members(self, group: str) -> Mapping[Ref, pb.Object]:
-        """The resources and monitors of a group as they will be."""
+        """Return the resources and monitors that a group will have after this transaction."""
         members = dict(self._store.by_group(group))
         for ref, obj in self.staged.items():
             if ref.group == group and KINDS[ref.kind].grouped:
@@ -108,6 +111,7 @@ class Transaction:
             raise CommandRefused("Invalid", "an object of no known kind") from None
 
     def _check_expectations(self, mutation: store_pb2.Mutation, ref: Ref, old: pb.Object | None) -> None:
+        """Raise :class:`CommandRefused` unless the mutation's ``expect_absent`` and ``expect_version`` hold."""
         if mutation.expect_absent and old is not None:
             raise CommandRefused("Exists", f"{ref}: exists already")
         if mutation.expect_version:
@@ -183,7 +187,7 @@ class Transaction:
         target.metadata.resource_version = self._index
         if spec_changed:
             target.metadata.generation += 1
-            getattr(target, "spec").CopyFrom(getattr(requested, "spec"))  # noqa: B009  (the kinds' specs differ in type)
+            getattr(target, "spec").CopyFrom(getattr(requested, "spec"))  # noqa: B009  # the spec types differ by kind
         if ref.kind == "Group" and spec_changed:
             new.group.status.resources_version = self._index
         elif ref.kind == "Cluster" and spec_changed:
@@ -196,7 +200,10 @@ class Transaction:
                 self._reordered_groups[ref.group] = None
 
     def _keep_longest_ttl(self, new: pb.Cluster, old: pb.Cluster | None) -> None:
-        """Until a later write of the leader says that old grants are over, the longest TTL of all counts."""
+        """Set ``ttl_max`` to the longest TTL so far.
+
+        It applies until the leader records that the old grants have expired.
+        """
         try:
             ttls = [timing_of(new.spec).ttl]
             if old is not None:
@@ -222,6 +229,7 @@ class Transaction:
             self._check_address(ref, res, group)
 
     def _check_address(self, ref: Ref, res: pb.VirtualIP, group: pb.Group) -> None:
+        """Raise :class:`CommandRefused` if the address is invalid or another virtual IP claims it."""
         try:
             claims = self._store.by_address(res.spec.address)
         except ValueError:
@@ -234,12 +242,12 @@ class Transaction:
         ]  # fmt: skip
         for other in (*claims, *staged):
             if self._get(other) is None or (other.group != ref.group and farm_of(other.group) == farm_of(ref.group)):
-                continue  # the seats of a farm have its addresses
+                continue  # the instances of a farm share its addresses
             if other.group == ref.group or not are_both_farms(group, self._group(other.group)):
                 raise CommandRefused("Invalid", f"{ref}: address {address} belongs to {other} of group {other.group!r}")
 
     def _bump_resources_version(self, group: str) -> None:
-        """The group's plan is another one from this entry on."""
+        """Record that the group's plan changes with this entry."""
         ref = Ref("Group", "", group)
         old = self._get(ref)
         if old is not None and old.group.status.resources_version != self._index:
@@ -248,7 +256,7 @@ class Transaction:
             new.group.metadata.resource_version = self._index
 
     def _check_start_order(self, group: str) -> None:
-        """Every ``after`` names a resource that stays, and there is no cycle."""
+        """Check that every ``after`` names a resource that is not being deleted, and that there is no cycle."""
         dependencies: dict[str, Iterable[str]] = {}
         for obj in self._members(group).values():
             res = resource_in(obj)
@@ -279,7 +287,8 @@ class Transaction:
         self._check_status(ref, old, desired)
         new = copy_object(old)
         target = unwrap(new)
-        getattr(target, "status").CopyFrom(getattr(requested, "status"))  # noqa: B009  (the kinds' statuses differ in type)
+        # the status types differ by kind
+        getattr(target, "status").CopyFrom(getattr(requested, "status"))  # noqa: B009
         if ref.kind == "Group":
             new.group.status.resources_version = old.group.status.resources_version
         if new == old:
@@ -295,6 +304,9 @@ class Transaction:
             self._purge_deleted(ref.name, unassigned=is_unassigned(new.group))
 
     def _check_status(self, ref: Ref, old: pb.Object, desired: pb.Object) -> None:
+        """Raise :class:`CommandRefused` if the new status would go back in epoch or break a rule of the object's
+        kind.
+        """
         res, requested = resource_in(old), resource_in(desired)
         if res is not None and requested is not None:
             if requested.status.epoch < res.status.epoch:
@@ -315,7 +327,7 @@ class Transaction:
                 raise CommandRefused("Conflict", f"{ref}: has ended: {old.operation.status.state}")
 
     def _check_all_unassigned(self) -> None:
-        """Whoever goes on elsewhere waits for nobody's lease."""
+        """Refuse to name a successor while any node may hold a group, because the successor waits for no lease."""
         for obj in self._store.by_kind("Group").values():
             assignment = obj.group.status.assignment
             if not is_unassigned(obj.group) or assignment.earlier:
@@ -324,7 +336,7 @@ class Transaction:
                 )
 
     def _is_released(self, res: Resource) -> bool:
-        """A deleted resource goes when the one node that could still have it says that it is gone."""
+        """Return whether a deleted resource can be removed: the only node that could have it reports it as gone."""
         group = self._group(res.metadata.group)
         if group is None or not res.metadata.HasField("deleting") or not res.status.gone:
             return False
@@ -365,8 +377,10 @@ class Transaction:
             self.staged[ref] = new
 
     def _purge_deleted(self, group: str, *, unassigned: bool) -> None:
-        """What was deleted goes once nobody has the group (``unassigned``), or once its one node said that it is gone there:
-        maybe before, while an earlier node might still have had it."""
+        """Remove the group's deleted resources if no node holds the group or its only node reports them gone.
+
+        That report may have come earlier, while a previous node could still have had the resource.
+        """
         for member, obj in sorted(self._members(group).items()):
             res = resource_in(obj)
             if res is not None and res.metadata.HasField("deleting") and (unassigned or self._is_released(res)):
@@ -374,7 +388,7 @@ class Transaction:
 
     def _delete_member(self, ref: Ref, old: pb.Object, *, purge: bool) -> None:
         group = self._group(ref.group)
-        if resource_in(old) is None or not runs_directly(group, old):  # nothing of it is left on any node
+        if resource_in(old) is None or not runs_directly(group, old):  # nothing of it remains on any node
             self.staged[ref] = None
             return
         marked = unwrap(old).metadata.HasField("deleting")
@@ -404,7 +418,9 @@ class Transaction:
 
 
 def is_unassigned(group: pb.Group) -> bool:
-    """The group is assigned to no node and was taken from none that may still have it. Whoever clears the assignment's
-    ``node`` and ``previous_node`` has the proof (a release, or grants that are over)."""
+    """Return whether the group is assigned to no node, and no previous node may still hold it.
+
+    The writer that clears the assignment's ``node`` and ``previous_node`` has the proof: a release, or expired grants.
+    """
     assignment = group.status.assignment
     return not assignment.node and not assignment.previous_node

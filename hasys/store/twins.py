@@ -1,8 +1,9 @@
-"""Two machines that are one member: a copied folder, or a cloned machine with its addresses.
+"""Detect two machines that run as the same member, after a node's directory was copied or its machine cloned.
 
-A guard that was replaced is never heard again, for the next one starts after its end. So when keep-alives of an earlier
-guard go on after those of a later one, both live. One late datagram may look the same: it takes several. Here it is
-found out and told; which of the two is wrong only people know.
+A guard that was replaced never sends again, because its successor starts only after it has exited. If keep-alives of an
+earlier guard continue after those of a later one, both are therefore alive. A single late datagram looks the same, so
+several are required. This module only detects and reports the duplicate; an operator must decide which machine is the
+wrong one.
 """
 
 from __future__ import annotations
@@ -14,36 +15,41 @@ from hasys.lease.facts import NodeFacts
 from hasys.lease.wire import KeepAlive
 
 MIN_ALTERNATIONS = 3
-"""How often an earlier guard must be heard after another one."""
+"""Number of times that an earlier guard must be heard after another one before the node counts as duplicated."""
 EXPIRY_SECONDS = 30.0
-"""Seconds since its last return after which there is one again."""
+"""Time after the last alternation at which the node no longer counts as duplicated."""
 _MAX_BOOT_IDS = 8
 
 
 @dataclass(slots=True)
 class _GuardHistory:
+    """The guards that have sent keep-alives under one node's name."""
+
     seqs: dict[str, int] = field(default_factory=dict)
-    """Boot -> number of its newest keep-alive, in the order of their first words."""
+    """For each guard's boot ID, the sequence number of its newest keep-alive, in order of first appearance."""
     last_boot: str = ""
     alternations: int = 0
     alternated_at: float = 0.0
-    """Of the last return."""
+    """The time of the last alternation."""
 
 
 class DuplicateDetector:
-    """Which nodes speak with two voices to a store that leads. Times are the caller's."""
+    """Detects nodes from which the leader receives the keep-alives of two guards. The caller supplies the times."""
 
     def __init__(self, local: str = "") -> None:
-        """``local``: the node of the store that asks."""
+        """``local`` is the name of this store's node."""
         self._local = local
         self._nodes: dict[str, _GuardHistory] = {}
 
     def accept_keepalive(self, message: KeepAlive, now: float, *, relayed: bool) -> bool:
-        """Take note of a verified keep-alive. False: it comes from a double of this very node, whose own guard needs no
-        other store to pass on what it says."""
+        """Record a verified keep-alive, and return whether to process it.
+
+        A relayed keep-alive in the name of this store's own node is rejected. It comes from a clone, because the real
+        guard needs no relay.
+        """
         history = self._nodes.setdefault(message.node, _GuardHistory())
         last_seq = history.seqs.get(message.boot)
-        if last_seq is None or message.seq > last_seq:  # copies of earlier ones say nothing
+        if last_seq is None or message.seq > last_seq:  # duplicates of earlier keep-alives prove nothing
             if last_seq is not None and message.boot != history.last_boot:
                 history.alternations = history.alternations + 1 if now < history.alternated_at + EXPIRY_SECONDS else 1
                 history.alternated_at = now
@@ -53,7 +59,7 @@ class DuplicateDetector:
         return not (relayed and message.node == self._local)
 
     def duplicated_nodes(self, now: float) -> frozenset[str]:
-        """Nodes of which there are two now."""
+        """Return the nodes that currently run on two machines."""
         return frozenset(
             node
             for node, history in self._nodes.items()
@@ -61,7 +67,10 @@ class DuplicateDetector:
         )
 
     def mark_duplicates(self, facts: Mapping[str, NodeFacts], now: float) -> Mapping[str, NodeFacts]:
-        """Such a node keeps what it has, is given nothing more, and says why."""
+        """Return the facts with duplicated nodes marked as not armed, with the reason.
+
+        Such a node keeps its groups but gets no new ones.
+        """
         duplicated = self.duplicated_nodes(now) & facts.keys()
         marked = {n: replace(facts[n].health, armed=False, message=duplicate_message(n)) for n in duplicated}
         return (
@@ -70,5 +79,5 @@ class DuplicateDetector:
 
 
 def duplicate_message(node: str) -> str:
-    """Why such a node is not ready."""
+    """Return the message that explains why a duplicated node is not ready."""
     return f"two machines run as {node}: a copy of its folder, or a clone of the machine; stop hasys on the wrong one"

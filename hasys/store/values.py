@@ -1,4 +1,4 @@
-"""Stored messages as the values that placement decides on."""
+"""Convert stored objects to the immutable values that placement decides on."""
 
 from __future__ import annotations
 
@@ -20,16 +20,18 @@ from hasys.store.records import fencing_record, group_record, node_record, opera
 from hasys.v1 import objects_pb2 as pb
 
 RUN_TIMEOUT_SECONDS = 60.0
-"""Seconds that ``hasys run`` gives a command when nothing else is said."""
+"""Default timeout of a command that ``hasys run`` starts."""
 MAX_COMMAND_CHARS = 200
-"""Most characters of a command in the history."""
+"""Maximum length of a command line in the event history."""
 MAX_LAG_SECONDS = 90
-"""Seconds that a remote replica of directories may lag for a planned move: one batch interval, plus the minute that an
-orderly stop waits for the last batch."""
+"""Lag that a remote directory replica may have for a planned move.
+
+It is one batch interval, plus the minute that a graceful stop waits for the last batch.
+"""
 
 
 def observation_of(facts: NodeFacts) -> model.NodeObservation:
-    """What the leader knows of a member by its guard."""
+    """Return what the leader has observed of a node through its guard."""
     health = facts.health
     return model.NodeObservation(
         heard=facts.last_seen,
@@ -53,8 +55,7 @@ def observation_of(facts: NodeFacts) -> model.NodeObservation:
 
 
 def node_of(node: pb.Node, fencing: pb.Fencing | None = None) -> model.Node:
-    """A member from its object, and from that which says how it is switched off from outside; without what only a
-    leader knows."""
+    """Convert a Node object and its Fencing object, without the leader's observations."""
     role = model.Role(pb.NodeSpec.Role.Name(node.spec.role))
     node_fencing = fencing_of(fencing) if fencing is not None else None
     name, site, copies = node.metadata.name, node.spec.site, node.spec.copies
@@ -67,7 +68,7 @@ def fencing_of(fencing: pb.Fencing) -> model.Fencing:
 
 
 def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
-    """A group from its object and its members; without what only a leader knows."""
+    """Convert a Group object with its resources and monitors, without the leader's observations."""
     spec, failover = group.spec, group.spec.failover
     members = {ref: obj for ref, obj in members.items() if runs_directly(group, obj)}
     return model.Group(
@@ -111,8 +112,11 @@ def _candidate(node: pb.GroupNode) -> model.Candidate:
 
 
 def _directory_fields(members: Mapping[Ref, pb.Object], nodes: Collection[str]) -> dict[str, Any]:
-    """What is known of a group's replicated directories on its nodes. All have one set, and each node says the same of
-    all; what a node said that has left the group counts no more."""
+    """Return the fields of a group that describe its replicated directories.
+
+    All directories of a group share one in-sync set, and each node reports the same for all of them. Reports from nodes
+    that have left the group are ignored.
+    """
     directories = [
         obj.replicated_directory for ref, obj in sorted(members.items()) if ref.kind == "ReplicatedDirectory"
     ]
@@ -132,9 +136,8 @@ def _directory_report(status: pb.CopyStatus) -> model.DirectoryReplica:
     metadata = replica_metadata_of(status.directory.notes) if status.directory.HasField("notes") else None
     secondaries = status.directory.others.items() if status.state == "Writing" else ()
     remote = frozenset(node for node, other in secondaries if other.far and other.HasField("until") and not other.why)
-    lag = {
-        node: status.since.seconds - other.until.seconds for node, other in secondaries if not other.current
-    }  # one clock
+    # same clock
+    lag = {node: status.since.seconds - other.until.seconds for node, other in secondaries if not other.current}
     lagging = frozenset(node for node in remote if lag.get(node, 0) > MAX_LAG_SECONDS)
     return model.DirectoryReplica(
         status.directory.life, metadata, status.directory.files, status.state == "Writing", remote, lagging
@@ -142,7 +145,7 @@ def _directory_report(status: pb.CopyStatus) -> model.DirectoryReplica:
 
 
 def _is_orphaned_record(group: pb.Group, name: str, members: Mapping[Ref, pb.Object]) -> bool:
-    """Is the record that of a resource which is gone? A volume that was made anew has no part in the old one's."""
+    """Return whether a replica record belongs to a deleted resource. A recreated volume does not inherit the record."""
     group_name, system = group.metadata.name, group.status.copies[name].system
     volume = members.get(Ref("ReplicatedVolume", group_name, name))
     if volume is not None:
@@ -153,12 +156,12 @@ def _is_orphaned_record(group: pb.Group, name: str, members: Mapping[Ref, pb.Obj
 def _failover_limit(stored: pb.FailoverLimit) -> model.FailoverLimit:
     limit = pb.FailoverLimit()
     limit.CopyFrom(stored)
-    fill_defaults(limit)  # what an older store or client left out
+    fill_defaults(limit)  # an older store or client may have left fields out
     return model.FailoverLimit(limit.failovers, seconds(limit.within), seconds(limit.quiet))
 
 
 def interfaces_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> dict[str, frozenset[str]]:
-    """Node -> interfaces that the group's addresses use there."""
+    """Return, for each node, the interfaces that the group's addresses use there."""
     addresses = [obj.virtual_ip.spec for obj in members.values() if obj.WhichOneof("kind") == "virtual_ip"]
     return {
         node.name: frozenset(filter(None, (interface_on(ip, node.name) for ip in addresses)))
@@ -186,7 +189,7 @@ def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
 
 
 def findings_of(obj: pb.Object) -> Iterator[Finding]:
-    """What a monitor has found wrong, node by node; nothing for other objects."""
+    """Yield a monitor's failures that call for an action, one per node. Other objects yield nothing."""
     for node, result in sorted(obj.monitor.status.nodes.items()):
         if result.state == "Failed" and result.action in ("Failover", "Stop", "Prefer"):
             action, spec = MonitorAction(result.action), obj.monitor.spec
@@ -221,7 +224,7 @@ def operation_of(operation: pb.Operation, since: float) -> model.Operation:
 
 
 def _operation_timeout(spec: pb.OperationSpec) -> float:
-    """Seconds that the command, or the fence agent, may take."""
+    """Return the seconds that the operation's command or fence agent may take."""
     if spec.type == pb.OperationSpec.Fence:
         return seconds_of(spec.fencing, "timeout")
     return seconds(spec.timeout) if spec.HasField("timeout") else RUN_TIMEOUT_SECONDS

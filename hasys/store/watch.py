@@ -1,7 +1,7 @@
-"""Watches over the state machine: a bounded history that every watcher reads at its own pace.
+"""Watches on the state machine, served from a bounded history that each watcher reads at its own pace.
 
-A watcher costs a position in the history, nothing more: a slow one cannot grow memory. Who falls behind the history's
-end, or asks for a version that is older, must list again.
+A watcher costs only a position in the history, so a slow watcher cannot increase the memory use. A watcher that falls
+behind the oldest retained change, or requests an older version, must list again.
 """
 
 from __future__ import annotations
@@ -21,32 +21,35 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import Change, WatchResponse
 
 MAX_HISTORY_CHANGES = 20_000
-"""Changes kept to resume from."""
+"""Number of changes that are retained for resuming watches."""
 MAX_HISTORY_BYTES = 32 * 1024 * 1024
-"""Of their objects, encoded: fewer changes are kept when the objects are large."""
+"""Limit of the encoded size of the retained objects. Fewer changes are retained if the objects are large."""
 MAX_BATCH_CHANGES = 500
-"""Most changes of one answer."""
+"""Maximum number of changes in one response."""
 BATCH_BYTES = 1024 * 1024
-"""An answer is closed once it is larger than this; one object more may follow, still far below the message limit."""
+"""A response is sent once it exceeds this size.
+
+One more object may be added, which stays far below the message limit.
+"""
 PROGRESS_SECONDS = 15.0
-"""Seconds without a matching change after which a watcher is told how far it has seen everything."""
+"""Time without a matching change after which a watcher is sent the version that it has reached."""
 
 ObjectPredicate: TypeAlias = Callable[[pb.Object], bool]
-"""What else is asked of an object."""
+"""An additional condition that an object must meet."""
 
 
 @dataclass(frozen=True, slots=True)
 class _WatchFilter:
-    """By one watcher."""
+    """The selection criteria of one watcher."""
 
     kinds: frozenset[str]
     group: str
     predicate: ObjectPredicate | None
     labels: Mapping[str, str]
     is_resumed: bool
-    """It may know objects of an earlier watch."""
+    """Whether the watcher may already have objects from an earlier watch."""
     _has_object: dict[Ref, bool] = field(default_factory=dict)
-    """With labels: whether the watcher has the object, where that is not what ``is_resumed`` says."""
+    """With a label selector: whether the watcher has each object, where that differs from ``is_resumed``."""
 
     def _matches(self, change: ObjectChange) -> bool:
         ref: Ref = change.ref
@@ -57,7 +60,7 @@ class _WatchFilter:
         return self.predicate is None or self.predicate(change.object)
 
     def select_initial(self, obj: pb.Object) -> bool:
-        """Is it told at the beginning?"""
+        """Return whether the object belongs in the initial listing, and remember it if so."""
         if (self.predicate is not None and not self.predicate(obj)) or not has_labels(obj, self.labels):
             return False
         if self.labels:
@@ -65,7 +68,10 @@ class _WatchFilter:
         return True
 
     def change_type(self, change: ObjectChange) -> WatchResponse.Type.ValueType | None:
-        """What the change is to this watcher; None: nothing. An object that loses a label has gone for him."""
+        """Return the type with which the watcher sees the change, or None if it is filtered out.
+
+        An object that stops matching the labels appears as DELETED.
+        """
         if not self._matches(change):
             return None
         if not self.labels:
@@ -84,7 +90,7 @@ class _WatchFilter:
 
 
 class WatchHub:
-    """Turns the machine's changes into streams."""
+    """Turns the state machine's changes into watch streams."""
 
     def __init__(
         self,
@@ -95,34 +101,34 @@ class WatchHub:
     ) -> None:
         self._machine = machine
         self._history: deque[tuple[int, ObjectChange, int]] = deque()
-        """Each change with its index and its bytes."""
+        """Each change with its log index and encoded size."""
         self._limit = history
         self._limit_bytes = history_bytes
         self._bytes = 0
         self._next_position = 0
-        """Position of the next change; positions count all changes since the start."""
+        """The position of the next change. Positions count all changes since the start of the process."""
         self._oldest_version = machine.revision
-        """Changes after this index are in the history."""
+        """The history holds all changes after this log index."""
         self._generation = 0
-        """Grows when everything was replaced or ended: older watchers stop."""
+        """Incremented whenever all watches are ended, which makes the existing watchers stop."""
         self._end_reason = ""
         self._waiters: set[asyncio.Future[None]] = set()
         self._unsubscribe = machine.subscribe(self._on_change)
 
     def close(self) -> None:
-        """End every watch and stop listening."""
+        """End all watches and unsubscribe from the state machine."""
         self._unsubscribe()
         self.end_all("the server stops")
 
     def end_all(self, reason: str) -> None:
-        """End every present watch; new ones may begin at once."""
+        """End all open watches. New watches may start immediately."""
         self._generation += 1
         self._end_reason = reason
         self._wake()
 
     @property
     def first_position(self) -> int:
-        """Position of the oldest change kept."""
+        """The position of the oldest retained change."""
         return self._next_position - len(self._history)
 
     def _on_change(self, index: int, changes: Sequence[ObjectChange]) -> None:
@@ -156,9 +162,12 @@ class WatchHub:
         predicate: ObjectPredicate | None = None,
         labels: Mapping[str, str] | None = None,
     ) -> AsyncIterator[WatchResponse]:
-        """Changes of these kinds (none: all) that are about a group (empty: all), of objects that have all of these
-        ``labels``, after version ``start``. With 0: first what there is as ADDED, then SYNCED. Raises :class:`Relist`
-        at once, or later when the watcher is too slow; ``Unavailable`` when this server stops serving it."""
+        """Stream the changes after version ``start`` that match the kinds, the group and all of the labels.
+
+        An empty ``kinds`` or ``group`` matches everything. If ``start`` is 0, the existing objects are sent first as
+        ADDED, followed by SYNCED. Raises :class:`Relist` at once if ``start`` is out of range, or later if the watcher
+        is too slow. Raises ``Unavailable`` when this server ends the watch.
+        """
         selector = _WatchFilter(frozenset(kinds), group, predicate, dict(labels or {}), start > 0)
         if start == 0:
             return self._list_and_follow(selector)
@@ -168,7 +177,10 @@ class WatchHub:
         return self._follow(self._position_after(start), selector, start, self._generation)
 
     def _position_after(self, version: int) -> int:
-        """Position of the first change after a version. From the end: who resumes was here a moment ago."""
+        """Return the position of the first change after a version.
+
+        Resumed watches are recent, so search from the end.
+        """
         position = self._next_position
         for index, _, _ in reversed(self._history):
             if index <= version:
@@ -180,12 +192,12 @@ class WatchHub:
         position, version, generation = self._next_position, self._machine.revision, self._generation
         for response in self._initial_responses(selector, version):
             yield response
-        del response  # this watch may live for months: it keeps nothing of what there was
+        del response  # the watch may last for months: release the listing
         async for later in self._follow(position, selector, version, generation):
             yield later
 
     def _initial_responses(self, selector: _WatchFilter, version: int) -> Iterator[WatchResponse]:
-        """What there is now as ADDED, then SYNCED; all of it as of the first step."""
+        """Yield the existing objects as ADDED, then SYNCED. All objects are read in the first step."""
         response, size = WatchResponse(resource_version=version), 0
         for obj in self._list_objects(selector):
             change = Change(type=WatchResponse.ADDED, object=obj)
@@ -227,8 +239,11 @@ class WatchHub:
                 await self._wait_for_change(last_sent_at + PROGRESS_SECONDS)
 
     def _collect(self, position: int, version: int, selector: _WatchFilter) -> tuple[int, int, WatchResponse]:
-        """The next answer from a position on, and where it ended. Its version is one that is complete in it: an answer
-        that ends inside a large command names the version before."""
+        """Build the next response from ``position``, and return the new position, the version and the response.
+
+        The response carries a version whose changes it completes. If it ends within a large command, that is the
+        version before the command.
+        """
         response, size, complete = WatchResponse(), 0, True
         for index, change, change_size in islice(self._history, position - self.first_position, None):
             if len(response.changes) >= MAX_BATCH_CHANGES or size > BATCH_BYTES:
@@ -242,7 +257,7 @@ class WatchHub:
         return position, version, response
 
     async def _wait_for_change(self, deadline: float) -> None:
-        """Wait for a change, or until a time of the loop's clock."""
+        """Wait for a change, or until the deadline on the loop's clock."""
         loop = asyncio.get_running_loop()
         future: asyncio.Future[None] = loop.create_future()
         self._waiters.add(future)

@@ -1,4 +1,4 @@
-"""Since when the guards get no answer on which ways: for people who look which network is down between whom."""
+"""Track since when each guard's probes have failed on each network path, to show users which network is down."""
 
 from __future__ import annotations
 
@@ -10,29 +10,29 @@ from hasys.lease.probing import NetworkPath
 from hasys.v1 import api_pb2 as api
 
 REPORT_DELAY_SECONDS = 1.0
-"""Seconds for which a way must be lost before it is told: single packets get lost."""
+"""Time for which a path must be lost before it is reported, because single packets get lost."""
 
 
 class HasLostPaths(Protocol):
-    """What a guard said last."""
+    """A guard's latest report of lost paths."""
 
     @property
     def lost(self) -> Set[NetworkPath]: ...
 
 
 class LostPaths:
-    """Each member counts them, so that one that begins to lead knows since when."""
+    """The lost network paths. Every member tracks them, so that a new leader knows since when each has been lost."""
 
     def __init__(self, wall_clock: Callable[[], float] = time.time) -> None:
         self._wall_clock = wall_clock
         self._since: dict[tuple[str, NetworkPath], tuple[float, int]] = {}
-        """Guard's node and way -> first moment by our own clock, and by the wall."""
+        """For each guard's node and path, when the path was first lost, on the monotonic and the wall clock."""
         self.reported: frozenset[tuple[str, NetworkPath]] = frozenset()
-        """Those that have lasted."""
+        """The paths that have been lost long enough to be reported."""
 
     def update(self, reports: Mapping[str, HasLostPaths], now: float) -> None:
-        """What each guard says now, by its node."""
-        if not self._since and not any(report.lost for report in reports.values()):  # nearly always
+        """Update the lost paths from the current report of each guard, given by node."""
+        if not self._since and not any(report.lost for report in reports.values()):  # the common case
             return
         present = {(node, path) for node, report in reports.items() for path in report.lost}
         wall = int(self._wall_clock())
@@ -40,7 +40,7 @@ class LostPaths:
         self.reported = frozenset(key for key, (since, _) in self._since.items() if now - since >= REPORT_DELAY_SECONDS)
 
     def from_node(self, node: str) -> Iterable[api.WayView]:
-        """From this node. Where small packets are lost the loss of large ones is no news."""
+        """Yield the lost paths from a node. The loss of large packets is left out where small packets are lost too."""
         lost = sorted(path for name, path in self.reported if name == node)
         for path in lost:
             if not path.large or path._replace(large=False) not in lost:

@@ -1,4 +1,4 @@
-"""From what was decided to one conditional transaction per subject."""
+"""Convert placement decisions to store commands, with one conditional transaction per changed subject."""
 
 from __future__ import annotations
 
@@ -22,8 +22,11 @@ from hasys.v1 import store_pb2
 def build_command(
     change: Change, machine: ClusterStateMachine, clock: str = "", revision: float = inf
 ) -> store_pb2.Command | None:
-    """The transaction, conditional on the present versions; None when a subject has gone meanwhile, or has changed
-    after the version that was ``revision``. ``clock`` is the member whose clock its events go by: this one."""
+    """Return the transaction for a change, conditional on the current versions of its objects.
+
+    Return None if an object was deleted, or has changed after ``revision``. ``clock`` names the member whose clock
+    timestamps the events, which is this member.
+    """
     now = event_time()
     command = store_pb2.Command(id=secrets.token_hex(8), actor="controller", time=now)
     records: dict[Ref, Record | None] = {}
@@ -45,7 +48,7 @@ def build_command(
             if unwrap(stored).metadata.resource_version > revision:
                 return None
             _add_record_mutations(command, ref, stored, record, now)
-        elif not isinstance(record, FencingRecord):  # nobody misses the record of a fencing that was deleted meanwhile
+        elif not isinstance(record, FencingRecord):  # the record of a deleted Fencing object is not needed
             return None
     for obj in fence_operations:
         command.mutations.add(put_spec=obj, expect_absent=True)
@@ -59,6 +62,7 @@ def build_command(
 def _add_record_mutations(
     command: store_pb2.Command, ref: Ref, stored: pb.Object, record: Record | None, now: Timestamp
 ) -> None:
+    """Add the mutations that write a record into its stored object. A record of None deletes the object."""
     before = unwrap(stored)
     version = before.metadata.resource_version
     if record is None:
@@ -71,13 +75,16 @@ def _add_record_mutations(
     assert not isinstance(after, pb.Event), "an event has no record"
     if after.spec != before.spec:
         command.mutations.add(put_spec=obj, expect_version=version)
-        version = 0  # of two mutations of an object only the first can be conditional
+        version = 0  # only an object's first mutation can be conditional
     if after.status != before.status:
         command.mutations.add(put_status=obj, expect_version=version)
 
 
 def _fence_operation(request: FenceRequest, spec: pb.FencingSpec, now: Timestamp) -> pb.Object:
-    """A new operation. The note that it is under way is written with it, so that there is never a second one."""
+    """Return a new fence operation.
+
+    It is written together with the record that it is running, so it is never duplicated.
+    """
     obj = pb.Object()
     obj.operation.metadata.name = f"fence-{request.node}-{secrets.token_hex(4)}"
     obj.operation.spec.CopyFrom(
@@ -91,7 +98,7 @@ def _fence_operation(request: FenceRequest, spec: pb.FencingSpec, now: Timestamp
 
 
 def build_event(event: Event, time: Timestamp, clock: str = "") -> pb.Event:
-    """The event object; the store gives it its name."""
+    """Return the Event object for a placement event. The store assigns its name."""
     regarding = pb.Key(kind="Group", name=event.group) if event.group else pb.Key(kind="Node", name=event.node)
     elapsed = event.duration
     return pb.Event(
@@ -110,7 +117,7 @@ def build_event(event: Event, time: Timestamp, clock: str = "") -> pb.Event:
 
 
 def build_events_command(timed_events: Sequence[tuple[Event, float]], clock: str) -> store_pb2.Command:
-    """Events alone, each with the seconds since it happened."""
+    """Return a command that only records events, each given with the seconds since it happened."""
     now = event_time()
     command = store_pb2.Command(id=secrets.token_hex(8), actor="controller", time=now)
     for event, age in timed_events:
@@ -121,6 +128,7 @@ def build_events_command(timed_events: Sequence[tuple[Event, float]], clock: str
 
 
 def cluster_event(reason: str, **parts: str) -> pb.Event:
+    """Return an event about the cluster as a whole. ``parts`` fills the placeholders of the reason's message."""
     event = build_event(Event(reason, events.format_message(reason, **parts)), event_time())
     event.regarding.CopyFrom(pb.Key(kind="Cluster", name=parts.get("name", "")))
     return event

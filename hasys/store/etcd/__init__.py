@@ -1,1 +1,1 @@
-"""An etcd that is there already, as engine of the store: docs/decisions/0036."""
+"""A consensus engine that keeps the store's log in an existing etcd cluster. See docs/decisions/0036."""

@@ -1,4 +1,4 @@
-"""Commands go into the log in etcd: those that come together as one entry, by one transaction."""
+"""Append commands to the log in etcd. Commands that arrive together form one entry and one transaction."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from hasys.store.raft.proposals import OutcomeCallback
 
 @dataclass(slots=True)
 class PendingEntry:
-    """Commands, and who waits for each."""
+    """A log entry that is being written: its commands, and one result callback for each command."""
 
     name: str = field(default_factory=lambda: secrets.token_hex(8))
     commands: list[bytes] = field(default_factory=list)
@@ -30,7 +30,11 @@ class PendingEntry:
 
 
 class Appender:
-    """Takes proposals as the embedded engine's core does; the engine has each entry of :meth:`take` written."""
+    """Collects proposals into log entries and writes them to etcd.
+
+    It accepts proposals through the same interface as the Raft core. The engine calls :meth:`write` for each entry that
+    :meth:`take_entries` returns.
+    """
 
     def __init__(self, log: EtcdLog, leadership: Election) -> None:
         self._log, self._leadership = log, leadership
@@ -49,24 +53,25 @@ class Appender:
         last.size += len(command)
 
     def take_entries(self) -> list[PendingEntry]:
-        """What was proposed since the last call."""
+        """Return the entries that were proposed since the last call, and track them as in flight."""
         entries, self._queued = self._queued, []
         self._in_flight.update((pending.name, pending) for pending in entries)
         return entries
 
     def on_applied(self, name: str, results: Sequence[ApplyResult]) -> None:
-        """The log has brought that entry, which may be another member's."""
+        """Deliver the results of an applied entry. Entries that other members wrote are ignored."""
         if (pending := self._in_flight.pop(name, None)) is not None:
             pending.settled.set()
             for on_done, result in zip(pending.callbacks, results, strict=True):
                 on_done(result)
 
     def stop(self) -> None:
+        """Fail all entries in flight with an unknown outcome."""
         for pending in tuple(self._in_flight.values()):
             self._fail(pending, Unknown("this member stops: the change may have been made"))
 
     async def write(self, pending: PendingEntry) -> None:
-        """Until each of its callers was told what became of it."""
+        """Write an entry, and return once each of its callbacks has received the outcome."""
         try:
             async with asyncio.timeout(TXN_TIMEOUT_SECONDS):
                 await self._write_with_retries(pending)
@@ -80,7 +85,7 @@ class Appender:
         maybe_written = False
         while not pending.settled.is_set():
             try:
-                for txn in (*parts, final):  # a server that is silent is soon left for another
+                for txn in (*parts, final):  # the short timeout abandons a silent server early
                     response = await self._log.txn(txn, timeout=self._leadership.timing.leader_fallback)
             except HasysError as e:
                 if not maybe_written and isinstance(e, QuotaExceeded):
@@ -91,14 +96,18 @@ class Appender:
                     return
                 if maybe_written:
                     await asyncio.sleep(self._leadership.timing.heartbeat / 4)
-                maybe_written = True  # the same once more, which does nothing if it is there
+                maybe_written = True  # retry; a duplicate write has no effect
             else:
-                if not (response.succeeded or maybe_written):  # a snapshot came between
+                if not (response.succeeded or maybe_written):  # a snapshot was taken in between
                     self._fail(pending, ProposalFailure.NOT_ACCEPTED)
                 await pending.settled.wait()
 
     async def _settle_at_quota(self, pending: PendingEntry, write: pb.TxnRequest, error: QuotaExceeded) -> None:
-        """Report a refusal only if a read proves that the entry is absent. Otherwise wait for the log to bring it."""
+        """Handle a write that etcd refused because it has reached its quota.
+
+        The refusal is reported only if a read proves that the entry is absent. Otherwise, wait until the entry is
+        applied.
+        """
         try:
             timeout = self._leadership.timing.leader_fallback
             response = await self._log.txn(build_absence_check(write), timeout=timeout)

@@ -1,4 +1,4 @@
-"""A log in etcd that begins with a state from elsewhere: a backup, or the log that the members kept themselves."""
+"""Initialize the log in etcd with an existing state: a backup, or the state of the members' own Raft log."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from hasys.store.restore import Backup, check_all_stopped, prepare_state, store_
 from hasys.v1 import store_pb2
 
 TXN_TIMEOUT_SECONDS = 10.0
-"""Seconds for each transaction."""
+"""Timeout of each transaction."""
 
 
 def create_client(settings: EtcdConfig) -> EtcdClient:
@@ -41,8 +41,11 @@ def create_client(settings: EtcdConfig) -> EtcdClient:
 async def initialize_log(
     etcd: EtcdClient, keys: KeyLayout, state: store_pb2.Snapshot, term: int, members: Membership
 ) -> bool:
-    """The log goes on from this state, and leaders come after ``term``. False: there is a log already, and nothing was
-    changed. Raises ``Unavailable``, ``Unknown``, ``Refused``; then the same may be tried again."""
+    """Start the log from ``state``, with leader terms above ``term``.
+
+    Return False, with nothing changed, if a log already exists. Raises ``Unavailable``, ``Unknown`` or ``Refused``,
+    after which the call may be retried.
+    """
     snapshot_id, size, crc, number = secrets.token_hex(8), 0, 0, 0
     for number, piece in enumerate(split_into_chunks([state.SerializeToString(deterministic=True)]), 1):
         size, crc = size + len(piece), zlib.crc32(piece, crc)
@@ -59,13 +62,13 @@ async def initialize_log(
     succeeded = (await etcd.txn(pb.TxnRequest(compare=absent, success=writes), timeout=TXN_TIMEOUT_SECONDS)).succeeded
     if not succeeded:
         prefix = keys.snapshot_chunks + snapshot_id.encode() + b"/"
-        with suppress(HasysError):  # the next snapshot removes them too
+        with suppress(HasysError):  # otherwise the next snapshot removes them
             await etcd.txn(pb.TxnRequest(success=[delete(prefix, prefix_end(prefix))]), timeout=TXN_TIMEOUT_SECONDS)
     return succeeded
 
 
 async def read_last_state(config: NodeConfig) -> Backup:
-    """What etcd has, while no store runs. Raises ``HasysError``."""
+    """Read the state from etcd as a backup, while no store is running. Raises ``HasysError``."""
     machine = ClusterStateMachine()
     engine = EtcdEngine(config, config.seed_timing(), machine)
     term = await engine.load_once()
@@ -74,7 +77,10 @@ async def read_last_state(config: NodeConfig) -> Backup:
 
 
 def restore(config: NodeConfig, backup: Backup) -> None:
-    """Fill the empty name space of this cluster. Raises ``Refused``, and what :func:`initialize_log` does."""
+    """Restore a backup into the cluster's empty key space.
+
+    Raises ``Refused`` and the errors of :func:`initialize_log`.
+    """
     assert config.etcd is not None, "node.yaml names an etcd"
     state = prepare_state(backup, config)
     members = store_members(state, config)

@@ -1,4 +1,4 @@
-"""The calls to etcd's servers: transactions, watches, alarms. Any server will do; one that does not answer is left."""
+"""A minimal etcd v3 client for transactions, watches and alarms, with failover between the servers."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from hasys.store.etcd.v3 import rpc_pb2 as pb
 log = logging.getLogger(__name__)
 
 MAX_RESPONSE_BYTES = 256 * 1024 * 1024
-"""Bytes of one answer: a page of large entries."""
+"""Maximum size of one response. It must hold a full page of large entries."""
 _CHANNEL_OPTIONS = (
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", 500),
@@ -28,13 +28,13 @@ _CHANNEL_OPTIONS = (
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 3_000),
 )
-"""etcd refuses who asks for a sign of life more often than every 5 s."""
+"""gRPC channel options. etcd rejects clients that send keep-alive pings more often than every 5 s."""
 CERT_CHECK_SECONDS = 5.0
-"""Seconds between two looks whether the certificate is a new one."""
+"""Interval between checks for a renewed certificate."""
 SLOW_SERVER_SECONDS = 0.5
-"""Seconds after which a server that still owes an answer is asked nothing more, if there are others."""
+"""A server with a request outstanding for this long gets no new requests while other servers are available."""
 _REQUIRE_LEADER = (("hasleader", "true"),)
-"""A server without a leader then refuses at once, instead of waiting for one."""
+"""Request metadata that makes a server without a leader fail at once instead of waiting for an election."""
 _NOT_APPLIED_ERRORS = (
     "etcdserver: no leader",
     "etcdserver: too many requests",
@@ -44,26 +44,28 @@ _NOT_APPLIED_ERRORS = (
     "auth: revision in header is old",
     "failed to connect to all addresses",
 )
-"""What begins the text of an error that proves that nothing has changed, and that may pass: the last two come when
-somebody changes etcd's users or roles meanwhile."""
+"""Prefixes of transient errors that prove that the request changed nothing.
+
+The two errors about the auth revision occur when etcd's users or roles change during the request.
+"""
 _NO_SPACE_ERROR = "etcdserver: mvcc: database space exceeded"
 
 
 class QuotaExceeded(Unavailable):
-    """etcd has reached its quota: it takes no writes until an operator makes room.
+    """etcd has reached its storage quota and accepts no writes until an operator frees space.
 
-    The write that crosses the quota gets this answer although etcd has applied it (``quotaApplierV3.Txn``). A caller
+    The write that crosses the quota gets this error although etcd has applied it (``quotaApplierV3.Txn``). A caller
     that reports the outcome of a write must read the key to learn it.
     """
 
 
 class RevisionCompacted(Exception):
-    """etcd has forgotten that revision."""
+    """etcd has compacted the requested revision."""
 
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """How we and etcd prove who we are."""
+    """The files for mutual TLS with etcd."""
 
     ca: Path
     certificate: Path
@@ -71,12 +73,15 @@ class TlsFiles:
 
     @property
     def mtimes(self) -> tuple[int, ...]:
-        """Another one after the files were renewed. Raises OSError."""
+        """The modification times of the files, which change on renewal. Raises ``OSError``."""
         return tuple(file.stat().st_mtime_ns for file in (self.ca, self.certificate, self.key))
 
 
 class EtcdClient:
-    """``endpoints``: ``host:port`` of each server. Use within one event loop."""
+    """A client for one etcd cluster.
+
+    ``endpoints`` holds ``host:port`` of each server. Use it in one event loop only.
+    """
 
     def __init__(self, endpoints: Sequence[str], tls: TlsFiles | None = None) -> None:
         self.endpoints = tuple(endpoints)
@@ -86,11 +91,11 @@ class EtcdClient:
         self._closing: set[asyncio.Task[None]] = set()
         self._endpoint_index = 0
         self.in_flight: dict[str, list[float]] = {endpoint: [] for endpoint in self.endpoints}
-        """By server: when that was asked which it has not answered."""
+        """For each endpoint, the send times of its outstanding requests."""
         self.current_endpoint = self.endpoints[0]
-        """Who did last."""
+        """The endpoint that is used by default: normally the one that responded last."""
         self.errors: dict[str, str] = {}
-        """By server: why its last answer is missing."""
+        """For each failing endpoint, the error of its last request."""
 
     async def close(self) -> None:
         channels, self._channels = self._channels, {}
@@ -98,7 +103,10 @@ class EtcdClient:
             await channel.close(None)
 
     def next_endpoint(self) -> str:
-        """Each in its turn: what is sent again and again reaches a living server whichever is dead."""
+        """Return the next endpoint in round-robin order, skipping slow servers.
+
+        A request that is sent repeatedly therefore reaches a live server, whichever one is down.
+        """
         cutoff = asyncio.get_running_loop().time() - SLOW_SERVER_SECONDS
         self._endpoint_index += 1
         order = [(self._endpoint_index + step) % len(self.endpoints) for step in range(len(self.endpoints))]
@@ -107,14 +115,17 @@ class EtcdClient:
         return self.endpoints[self._endpoint_index]
 
     def overdue_endpoints(self, timeout: float) -> dict[str, str]:
-        """What to say of the servers that have not answered for so many seconds, though they still may."""
+        """Return a message for each server that has had a request outstanding for more than ``timeout`` seconds."""
         cutoff = asyncio.get_running_loop().time() - timeout
         late = (endpoint for endpoint, sent_times in self.in_flight.items() if min(sent_times, default=cutoff) < cutoff)
         return {endpoint: f"etcd at {endpoint} did not answer within {format_seconds(timeout)}" for endpoint in late}
 
     async def txn(self, request: pb.TxnRequest, *, timeout: float, endpoint: str = "") -> pb.TxnResponse:
-        """Raises ``Unavailable`` when nothing has changed (but see :class:`QuotaExceeded`), ``Unknown`` when it may have,
-        ``Refused`` when it never can."""
+        """Run a transaction on the given endpoint, or on the current one.
+
+        Raises ``Unavailable`` if nothing has changed (but see :class:`QuotaExceeded`), ``Unknown`` if the transaction
+        may have been applied, and ``Refused`` if it can never succeed.
+        """
         endpoint = endpoint or self.current_endpoint
         call = self._get_channel(endpoint).unary_unary(
             "/etcdserverpb.KV/Txn", pb.TxnRequest.SerializeToString, pb.TxnResponse.FromString
@@ -137,7 +148,7 @@ class EtcdClient:
         return response
 
     def _record_error(self, endpoint: str, error: str) -> None:
-        """Say once that a server fails, and that it answers again."""
+        """Record an endpoint's error ("" after a success), and log only when it starts failing or recovers."""
         previous = self.errors.pop(endpoint, "")
         if error:
             self.errors[endpoint] = error
@@ -145,11 +156,14 @@ class EtcdClient:
             log.warning("%s", error or f"etcd at {endpoint} answers again")
 
     async def watch(self, create: pb.WatchCreateRequest, endpoint: str) -> AsyncGenerator[pb.WatchResponse, None]:
-        """What happens from ``start_revision`` on. Raises :class:`RevisionCompacted`, and ``Unavailable`` when it breaks."""
+        """Yield the watch responses from ``start_revision`` on.
+
+        Raises :class:`RevisionCompacted`, or ``Unavailable`` when the stream breaks.
+        """
         watch = self._get_channel(endpoint).stream_stream(
             "/etcdserverpb.Watch/Watch", pb.WatchRequest.SerializeToString, pb.WatchResponse.FromString
         )
-        call = watch(metadata=_REQUIRE_LEADER)  # type: ignore[call-arg]  # it lasts as long as we might say more
+        call = watch(metadata=_REQUIRE_LEADER)  # type: ignore[call-arg]  # the request stream stays open
         try:
             await call.write(pb.WatchRequest(create_request=create))
             async for response in call:
@@ -167,7 +181,7 @@ class EtcdClient:
             call.cancel()
 
     async def list_alarms(self, *, timeout: float) -> frozenset[str]:
-        """What etcd complains of: ``NOSPACE``, ``CORRUPT``. Raises as :meth:`txn`."""
+        """Return etcd's active alarms (``NOSPACE``, ``CORRUPT``). Raises the same errors as :meth:`txn`."""
         endpoint = self.current_endpoint
         call = self._get_channel(endpoint).unary_unary(
             "/etcdserverpb.Maintenance/Alarm", pb.AlarmRequest.SerializeToString, pb.AlarmResponse.FromString
@@ -179,7 +193,7 @@ class EtcdClient:
         return frozenset(pb.AlarmType.Name(alarm.alarm) for alarm in response.alarms)
 
     async def get_version(self, endpoint: str, *, timeout: float) -> str:
-        """Return the release that a server runs, such as ``3.5.16``. Raises as :meth:`txn`."""
+        """Return the release that a server runs, such as ``3.5.16``. Raises the same errors as :meth:`txn`."""
         call = self._get_channel(endpoint).unary_unary(
             "/etcdserverpb.Maintenance/Status", bytes, pb.StatusResponse.FromString
         )
@@ -190,13 +204,15 @@ class EtcdClient:
         return response.version
 
     def _reconnect_if_renewed(self) -> None:
-        """Connect anew after somebody has renewed the certificate: connections that are there show the old one until
-        they break, and the next would show it too."""
+        """Drop all channels if the certificate was renewed.
+
+        A channel keeps presenting the old certificate, even after it reconnects.
+        """
         now = asyncio.get_running_loop().time()
         if self._tls is None or now < self._tls_checked_at + CERT_CHECK_SECONDS:
             return
         self._tls_checked_at = now
-        with suppress(OSError):  # they are being replaced
+        with suppress(OSError):  # the files are being replaced
             mtimes = self._tls.mtimes
             if mtimes != self._tls_mtimes:
                 self._tls_mtimes, channels, self._channels = mtimes, self._channels, {}
@@ -219,7 +235,10 @@ class EtcdClient:
 
 
 def _translate_error(error: grpc.aio.AioRpcError, endpoint: str, timeout: float) -> Exception:
-    """By etcd's own error texts: its codes do not tell whether something has changed."""
+    """Map a gRPC error to an exception of this package.
+
+    The mapping uses etcd's error texts, because the status codes do not show whether the request was applied.
+    """
     text = error.details() or ""
     if "required revision has been compacted" in text:
         return RevisionCompacted(f"{endpoint}: {text}")

@@ -1,6 +1,7 @@
-"""Which of the other members are there, and what they hear. Nothing here decides who leads: etcd does.
+"""Monitor which other members are reachable, and which members they can reach.
 
-The members' stores keep the same connections as with the embedded engine, and tell each other at every heartbeat.
+Nothing here decides who leads; etcd does. The stores keep the same connections as with the Raft engine, and exchange a
+report at every heartbeat.
 """
 
 from __future__ import annotations
@@ -19,8 +20,10 @@ from hasys.v1 import raft_pb2 as pb
 def quorum_critical_members(
     endpoints: Iterable[str], failing: Container[str], members: Iterable[Member]
 ) -> frozenset[str]:
-    """Members on whose machines a server of etcd runs without which etcd would have no majority. ``endpoints``: all of
-    etcd's servers, as ``host:port``; several of one machine are one server."""
+    """Return the members whose machines run an etcd server that etcd's majority depends on.
+
+    ``endpoints`` lists all etcd servers as ``host:port``. Several endpoints on one machine count as one server.
+    """
     owners = _members_by_address(members)
     is_up: dict[str, bool] = {}
     for endpoint in endpoints:
@@ -31,8 +34,10 @@ def quorum_critical_members(
 
 
 def server_errors(endpoints: Sequence[str], failing: Mapping[str, str], members: Iterable[Member]) -> list[str]:
-    """What to say of servers that fail. One that answers at another address is well: its member tells of the lost
-    network."""
+    """Return the error messages of the etcd servers that fail.
+
+    A server that responds at another address counts as healthy, because its member reports the lost network.
+    """
     owners = _members_by_address(members)
     healthy = {owners.get(_host_of(endpoint), endpoint) for endpoint in endpoints if endpoint not in failing}
     return [
@@ -49,22 +54,25 @@ def _host_of(endpoint: str) -> str:
 
 
 class PeerMonitor:
-    """The other members with a store, as this one sees them."""
+    """Exchanges heartbeats with the other members that run a store, and tracks which of them are reachable."""
 
     def __init__(self, config: NodeConfig, get_report: Callable[[], bytes], on_change: Callable[[], None]) -> None:
         self._config, self._get_report, self._on_change = config, get_report, on_change
         self._members = config.stores
         self.transport: Transport | None = None
         self.reports: dict[str, tuple[float, pb.Sight]] = {}
-        """What each said last, and when it came."""
+        """For each peer, the arrival time and content of its latest report."""
         self._peer_rounds: dict[str, int] = {}
-        """The newest round of each that was heard here: milliseconds of its clock."""
+        """For each peer, its newest round that was received here.
+
+        A round number is the sender's clock in milliseconds.
+        """
         self._echoed_rounds: dict[str, int] = {}
-        """Our newest round that each has heard."""
+        """For each peer, this member's newest round that the peer has confirmed."""
         self._started_ms = _now_ms()
 
     async def run(self, get_timing: Callable[[], Timing]) -> None:
-        """Serve until cancelled. Raises :class:`ListenError`, ``ConfigRefused``."""
+        """Serve until cancelled. Raises :class:`ListenError` or ``ConfigRefused``."""
         contexts = await asyncio.to_thread(TlsContexts.load, self._config)
         failure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
@@ -93,7 +101,7 @@ class PeerMonitor:
             await transport.stop()
 
     def set_members(self, members: tuple[Member, ...]) -> None:
-        """Who has a store, from now on."""
+        """Replace the set of members that run a store."""
         self._members = members
         if self.transport is not None:
             self.transport.set_members(members)
@@ -107,7 +115,7 @@ class PeerMonitor:
             transport.send(OutgoingMessage(name, self.build_heartbeat(name, report)))
 
     def build_heartbeat(self, peer: str, report: pb.Sight) -> pb.Message:
-        """What that member is told now."""
+        """Return the heartbeat for a peer, which echoes the newest round that was received from it."""
         answer = pb.HeartbeatAnswer(round=_now_ms(), match=self._peer_rounds.get(peer, 0), sight=report)
         return pb.Message(heartbeat_answer=answer)
 
@@ -118,15 +126,15 @@ class PeerMonitor:
             self._peer_rounds[peer], self._echoed_rounds[peer] = heartbeat.round, heartbeat.match
 
     def responsive_peers(self, within: float) -> frozenset[str]:
-        """Who has heard what we said in the last so many seconds, and is heard."""
+        """Return the peers that have confirmed a heartbeat that was sent in the last ``within`` seconds."""
         cutoff = _now_ms() - 1000 * within
         return frozenset(name for name, echoed in self._echoed_rounds.items() if echoed >= cutoff)
 
     def partition_without(self, leader: str, within: float) -> frozenset[str]:
-        """This member and those that answer it, if none of them is in touch with that leader; else nobody."""
+        """Return this member and its responsive peers if none of them reaches ``leader``, else an empty set."""
         responsive = self.responsive_peers(within)
         if self._started_ms > _now_ms() - 1000 * within:
-            return frozenset()  # its connections are only being made
+            return frozenset()  # the connections are still being established
         if leader in responsive or any(leader in self.reports[name][1].reached for name in responsive):
             return frozenset()
         return responsive | {self._config.name}

@@ -1,4 +1,4 @@
-"""The engine: one member's part in a log that etcd keeps, and in leading."""
+"""The consensus engine that keeps the log in etcd and elects the leader through an etcd key."""
 
 from __future__ import annotations
 
@@ -42,7 +42,10 @@ log = logging.getLogger(__name__)
 
 
 class EtcdEngine:
-    """See ``hasys.store.port.ConsensusEngine``. Use within one event loop; :meth:`run` serves until it is cancelled."""
+    """An implementation of ``hasys.store.port.ReconfigurableEngine`` on top of etcd.
+
+    Use it in one event loop only. :meth:`run` serves until it is cancelled.
+    """
 
     def __init__(self, config: NodeConfig, timing: Timing, machine: StateMachine) -> None:
         assert config.etcd is not None, "node.yaml names an etcd"
@@ -69,24 +72,24 @@ class EtcdEngine:
         self._election_wakeup = asyncio.Event()
         self._keys_deleted = False
         self._progress = asyncio.Event()
-        """Set and replaced whenever something was applied, or the leader changed."""
+        """Set and then replaced whenever an entry is applied or the leader changes."""
         self.on_write_latency: Callable[[float], None] = lambda seconds: None
-        """Is told how long each write took."""
+        """Called with the duration of each write in seconds."""
         self.get_path_faults: Callable[[], Mapping[str, Sequence[str]]] = dict
-        """Member -> where else it is not reached."""
+        """Returns, for each member, the network faults that were detected outside the engine."""
         self.get_report: Callable[[], bytes] = lambda: b""
-        """What other parts of this process say to the leader."""
+        """Returns the report that other components of this process send to the leader."""
         self.has_successor: Callable[[], bool] = lambda: False
-        """It is of one site, and never does."""
+        """Always false, because a cluster that uses etcd has only one site."""
         self._peers = PeerMonitor(config, lambda: self.get_report(), self._on_change)
         self.membership = EtcdMembership(config.name, config.stores)
         self._on_members: Listeners[[]] = Listeners()
         self._election.is_unreachable = lambda name: name not in self.live_voters()
         self._election.is_partitioned = self._is_leader_partitioned
         self.is_leader_stranded: Callable[[str, Set[str]], bool] = lambda leader, unreachable: False
-        """Is that leader worse off than this member, and without those who are not heard here?"""
+        """Returns whether the leader has a failed link, unlike this member, and has no other member on its side."""
 
-    # ------------------------------------------------------------ the port
+    # ------------------------------------------------------------ engine interface
     async def run(self) -> None:
         self._started_at = asyncio.get_running_loop().time()
         try:
@@ -109,7 +112,9 @@ class EtcdEngine:
         return applied
 
     async def _append_loop(self, tasks: asyncio.TaskGroup) -> None:
-        """It wakes in the next turn of the loop: what is proposed until then goes along."""
+        """Write proposals to etcd. The task wakes in the next loop iteration, so proposals made until then share an
+        entry.
+        """
         while True:
             await self._proposed.wait()
             self._proposed.clear()
@@ -183,7 +188,7 @@ class EtcdEngine:
         )
 
     def awaited_remote_members(self) -> tuple[str, ...]:
-        """There is one site."""
+        """Return no members, because a cluster that uses etcd has only one site."""
         return ()
 
     def on_change(self, callback: Callable[[], None]) -> None:
@@ -199,7 +204,7 @@ class EtcdEngine:
         self._on_members.add(callback)
 
     async def wait_durable(self) -> None:
-        """All that is applied is on the disks of a majority."""
+        """Return at once: every applied entry is already on the disks of a majority of the etcd servers."""
 
     async def transfer_leadership(self, successor: str = "") -> None:
         loop = asyncio.get_running_loop()
@@ -212,9 +217,9 @@ class EtcdEngine:
                 while self._election.leader.name in ("", self.name):
                     await self._wait_for_progress()
 
-    # ------------------------------------------------------------ members: see ChangingEngine
+    # ------------------------------------------------------------ membership
     def learners(self) -> frozenset[str]:
-        """Nobody copies the log: etcd has it."""
+        """Return an empty set: no member replicates the log, because etcd holds it."""
         return frozenset()
 
     def live_voters(self) -> frozenset[str]:
@@ -246,7 +251,7 @@ class EtcdEngine:
         await self._change_members(self.membership.without(name, self.live_voters()), timeout)
 
     async def _change_members(self, desired: Membership, timeout: float) -> None:
-        """While we lead, and if nobody has changed them meanwhile."""
+        """Write the new membership, provided that this member still leads and no other change came first."""
         keys, revision = self._keys, self.membership.revision
         compare = [value_equals(keys.leader, self._election.leader.encode()), revision_equals(keys.members, revision)]
         change = pb.TxnRequest(compare=compare, success=[put(keys.members, desired.encode())])
@@ -268,10 +273,10 @@ class EtcdEngine:
             self._peers.set_members(self.membership.current.members if self.membership.includes_self else ())
             self._on_members()
 
-    # ------------------------------------------------------------ beyond the port
+    # ------------------------------------------------------------ methods outside the engine interface
     @property
     def is_low_priority(self) -> Callable[[], bool]:
-        """Shall others lead rather than this member?"""
+        """The predicate that returns whether other members should lead in preference to this one."""
         return self._election.is_low_priority
 
     @is_low_priority.setter
@@ -283,7 +288,7 @@ class EtcdEngine:
         self._election_wakeup.set()
 
     async def load_once(self) -> int:
-        """Only read what there is; returns the term of its last leader. Raises ``HasysError``."""
+        """Load the state without joining the election, and return the last leader's term. Raises ``HasysError``."""
         try:
             await self._log.load()
             return self._election.term
@@ -291,15 +296,16 @@ class EtcdEngine:
             await self._etcd.close()
 
     def _on_log_progress(self) -> None:
-        """Something was seen: tell whom it concerns."""
+        """Notify the listeners and wake the election loop after the log has delivered changes."""
         if self.replay.applied_index != self._notified_index:
             self._notified_index = self.replay.applied_index
             self._on_applied(self.replay.applied_index)
         self._election_wakeup.set()
         self._notify_changes()
 
-    # ------------------------------------------------------------ leading
+    # ------------------------------------------------------------ leader election
     async def _election_loop(self, tasks: asyncio.TaskGroup) -> None:
+        """Send the election's transactions when they are due, and take snapshots while this member leads."""
         loop = asyncio.get_running_loop()
         snapshot_task: asyncio.Task[None] | None = None
         while True:
@@ -325,7 +331,11 @@ class EtcdEngine:
                     await self._election_wakeup.wait()
 
     def _is_leader_partitioned(self, leader: str) -> bool:
-        """From most of the members; or from this one, while it has nobody else and has lost a link."""
+        """Return whether this member should depose a leader that it cannot reach.
+
+        That is the case if the leader is cut off from a majority of the members, or if it has lost a network link and
+        no other member is on its side.
+        """
         partition = self._peers.partition_without(leader, self._election.timing.election_min)
         all_members = {member.name for member in self.membership.current.members}
         if not partition or self._election.is_low_priority():
@@ -335,10 +345,10 @@ class EtcdEngine:
         )
 
     async def _run_election_txn(self, txn: ElectionTxn) -> None:
-        """Send one transaction of the leadership, and tell it what became of it."""
+        """Send one election transaction and report its outcome to the election."""
         loop, election = asyncio.get_running_loop(), self._election
         txn_request = build_election_txn(self._keys, txn)
-        is_repeated = txn.kind is not TxnKind.RESIGN  # that goes to a server that answers
+        is_repeated = txn.kind is not TxnKind.RESIGN  # a resignation goes to a responsive server
         timeout = election.timing.ttl if is_repeated else election.timing.leader_fallback
         try:
             response = await self._log.txn(
@@ -366,9 +376,12 @@ class EtcdEngine:
             await self._recreate_leader_key()
 
     async def _recreate_leader_key(self) -> None:
-        """Terms jump as after a restore: this member may not have seen the last ones."""
+        """Recreate a deleted leader key.
+
+        The term jumps as after a restore, because this member may have missed terms.
+        """
         vacant = LeaderRecord(self._election.term + RECOVERY_JUMP, "", secrets.token_hex(8))
-        with suppress(HasysError):  # the next look finds it missing again
+        with suppress(HasysError):  # the next read finds the key missing again
             response = await self._log.txn(build_recreate_txn(self._keys, vacant), timeout=TXN_TIMEOUT_SECONDS)
             self._keys_deleted = not response.succeeded and not response.responses[0].response_range.kvs
             if response.succeeded:
@@ -381,9 +394,9 @@ class EtcdEngine:
             log.warning("no snapshot: %s", e)
             await asyncio.sleep(TXN_TIMEOUT_SECONDS)
 
-    # ------------------------------------------------------------ telling
+    # ------------------------------------------------------------ status and notifications
     def _status_message(self) -> str:
-        """In one line; empty: all is well."""
+        """Return a one-line description of the most important problem, or "" if the engine is healthy."""
         if not self.membership.includes_self:
             return "is no member any more"
         if self._keys_deleted:
@@ -401,6 +414,7 @@ class EtcdEngine:
         await self._progress.wait()
 
     def _notify_changes(self) -> None:
+        """Wake the tasks that wait for progress, and notify the listeners if the role, leader or term has changed."""
         self._progress.set()
         self._progress = asyncio.Event()
         election = self._election

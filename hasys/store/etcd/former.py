@@ -1,4 +1,4 @@
-"""The log that a member kept itself, before etcd had the state: it must never count again."""
+"""Retire the Raft log that a member kept before the state moved to etcd, so that it is never used again."""
 
 from __future__ import annotations
 
@@ -18,8 +18,10 @@ TXN_TIMEOUT_SECONDS, RETRY_SECONDS = 5.0, 0.5
 
 
 async def retire_local_log(data_dir: Path, etcd: EtcdClient, keys: KeyLayout) -> None:
-    """Set it aside once etcd has the state. Raises ``Refused`` when etcd has none: a new cluster would begin there,
-    beside the one whose log this is."""
+    """Archive the local log, if there is one, once etcd is known to hold the state.
+
+    Raises ``Refused`` if etcd holds no state: a new cluster would start there next to the one that owns the local log.
+    """
     if not (data_dir / JOURNAL_FILE).exists():
         return
     read = pb.TxnRequest(success=[get(keys.snapshot, keys_only=True), get(keys.last, keys_only=True)])

@@ -1,4 +1,4 @@
-"""The keys of one cluster in etcd, and the transactions on them."""
+"""The key layout of one cluster in etcd, and builders for the transactions on these keys."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from hasys.store.etcd.leading import ElectionTxn, LeaderRecord, TxnKind
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 
 MAX_VALUE_BYTES = 1024 * 1024
-"""Bytes of one value: etcd takes 1.5 MiB in one request."""
+"""Maximum size of one value. etcd accepts 1.5 MiB per request."""
 _LENGTH = struct.Struct("!I")
 
 
 class LogCorrupt(Exception):
-    """etcd does not hold the log that this process has applied, or that was written."""
+    """The log in etcd differs from the log that was written or that this process has applied."""
 
 
 class KeyLayout:
-    """The keys of one cluster, below a name space of its own."""
+    """The keys and key prefixes of one cluster, all below the cluster's own prefix."""
 
     def __init__(self, prefix: str) -> None:
         self.prefix = prefix.encode()
         self.log = self.prefix + b"log/"
-        """Watched by every member."""
+        """The prefix that every member watches."""
         self.entry, self.part = self.log + b"entry/", self.log + b"part/"
         self.last, self.leader, self.snapshot = self.log + b"last", self.log + b"leader", self.log + b"saved"
         self.members = self.log + b"members"
@@ -35,21 +35,21 @@ class KeyLayout:
 
 
 def prefix_end(prefix: bytes) -> bytes:
-    """The end of the range of all keys that begin so."""
+    """Return the exclusive end of the range of all keys with this prefix."""
     return prefix[:-1] + bytes([prefix[-1] + 1])
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotManifest:
-    """Which snapshot counts."""
+    """Identifies the current snapshot. The field names are the JSON keys of the value in etcd."""
 
     id: str
     index: int
-    """Of the state machine's last command in it."""
+    """The index of the last state machine command in the snapshot."""
     count: int
-    """The place in the log of the entry that had this command."""
+    """The position in the log of the entry that contained that command."""
     revision: int
-    """Of etcd, up to which all is in it."""
+    """The etcd revision up to which the snapshot includes all changes."""
     pieces: int
     size: int
     crc: int
@@ -65,14 +65,14 @@ class SnapshotManifest:
             raise LogCorrupt(f"the key of the snapshot has {value[:80]!r}") from e
 
     def verify(self, data: bytes) -> bytes:
-        """Raises :class:`LogCorrupt` when that is not the snapshot that was written."""
+        """Return ``data`` if it matches the recorded size and checksum. Raises :class:`LogCorrupt` otherwise."""
         if (len(data), zlib.crc32(data)) != (self.size, self.crc):
             raise LogCorrupt(f"snapshot {self.id} has {len(data)} bytes that differ from the {self.size} written")
         return data
 
 
 NO_SNAPSHOT = SnapshotManifest("", 0, 0, 0, 0, 0, 0)
-"""Before the first snapshot."""
+"""The manifest that applies before the first snapshot."""
 
 
 # ---------------------------------------------------------------- transactions
@@ -93,7 +93,7 @@ def value_equals(key: bytes, value: bytes) -> pb.Compare:
 
 
 def revision_equals(key: bytes, revision: int) -> pb.Compare:
-    """0: it does not exist."""
+    """Compare the key's modification revision. Revision 0 means that the key does not exist."""
     return pb.Compare(target=pb.Compare.MOD, key=key, mod_revision=revision)
 
 
@@ -104,12 +104,12 @@ def key_exists(key: bytes, *, expected: bool = True) -> pb.Compare:
 
 
 def pack_commands(commands: Iterable[bytes]) -> bytes:
-    """The value of an entry: each command after its length."""
+    """Encode the value of an entry: each command preceded by its length."""
     return b"".join(field for command in commands for field in (_LENGTH.pack(len(command)), command))
 
 
 def unpack_commands(value: bytes) -> list[bytes]:
-    """The commands of an entry. Raises :class:`LogCorrupt`."""
+    """Decode the commands of an entry. Raises :class:`LogCorrupt`."""
     commands, offset = [], 0
     while offset + _LENGTH.size <= len(value):
         (length,) = _LENGTH.unpack_from(value, offset)
@@ -123,8 +123,11 @@ def unpack_commands(value: bytes) -> list[bytes]:
 def build_entry_txns(
     layout: KeyLayout, name: str, value: bytes, snapshot_revision: int
 ) -> tuple[list[pb.TxnRequest], pb.TxnRequest]:
-    """What writes an entry: its parts if it is long, each by itself, then all that makes it count. It may be sent
-    again: what was written stays there until the next snapshot, and ``snapshot_revision`` is the revision of the last."""
+    """Return the transactions that write an entry: one for each leading part of a long entry, and a final commit.
+
+    They are safe to resend, because a written entry stays in etcd until the next snapshot. ``snapshot_revision`` is the
+    revision of the last snapshot, and the commit fails if it has changed.
+    """
     chunks = list(split_into_chunks([value]))
     part_keys = [layout.part + f"{name}/{number:04}".encode() for number in range(len(chunks) - 1)]
     parts = [pb.TxnRequest(success=[put(key, chunk)]) for key, chunk in zip(part_keys, chunks, strict=False)]
@@ -141,13 +144,14 @@ def build_entry_txns(
 def build_absence_check(write: pb.TxnRequest) -> pb.TxnRequest:
     """Return a read that succeeds only if the final transaction of :func:`build_entry_txns` has not been applied.
 
-    It checks that the entry's key is absent and that no snapshot, which would have removed the key, came between.
+    It checks that the entry's key is absent and that no snapshot, which would have removed the key, was taken in
+    between.
     """
     return pb.TxnRequest(compare=write.compare[:2])
 
 
 def split_into_chunks(parts: Iterable[bytes]) -> Iterator[bytes]:
-    """The same bytes, each piece small enough for one value."""
+    """Yield the concatenated bytes in chunks that each fit into one value."""
     buffer = bytearray()
     for part in parts:
         buffer += part
@@ -158,7 +162,7 @@ def split_into_chunks(parts: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def build_election_txn(keys: KeyLayout, txn: ElectionTxn) -> pb.TxnRequest:
-    """The transaction that does what :class:`TxnKind` says."""
+    """Return the etcd request for an election transaction; see :class:`TxnKind`."""
     key, value = keys.leader, txn.leader.encode()
     writes, reads = [put(key, value), put(keys.mark, b"")], [get(key)]
     match txn.kind:
@@ -184,16 +188,21 @@ def build_election_txn(keys: KeyLayout, txn: ElectionTxn) -> pb.TxnRequest:
 
 
 def build_recreate_txn(keys: KeyLayout, vacant: LeaderRecord) -> pb.TxnRequest:
-    """The key of the leader anew, if somebody has deleted it and left the log. Without the mark, so that the next
-    leader counts on nothing from before its own claim. Else it reads whether the log is there."""
+    """Return the transaction that recreates the leader key if it was deleted while the log still exists.
+
+    The transaction also deletes the mark, so that the next leader relies on nothing from before its own claim. If its
+    condition fails, it reads whether the log exists.
+    """
     compare = [key_exists(keys.leader, expected=False), key_exists(keys.last)]
     writes = [put(keys.leader, vacant.encode()), delete(keys.mark)]
     return pb.TxnRequest(compare=compare, success=writes, failure=[get(keys.last, keys_only=True)])
 
 
 def parse_claim_response(claim: ElectionTxn, response: pb.TxnResponse) -> tuple[int, bool] | None:
-    """Whether a claim was carried out, by this copy of it or an earlier one: the revision, and whether it found the
-    mark."""
+    """Return the claim's revision and whether it found the mark, or None if the claim was not applied.
+
+    The claim also counts as applied if an earlier transmission of it succeeded.
+    """
     ranges = [op.response_range.kvs for op in response.responses if op.HasField("response_range")]
     first, *rest = (next(iter(kvs), None) for kvs in ranges)
     if response.succeeded:

@@ -1,15 +1,17 @@
-"""Who leads, by one key of etcd. Pure: the caller passes the time, and sends to etcd what is asked for.
+"""Leader election through a single etcd key. The module does no I/O.
 
-A leader writes its key again and again: that tells the others that it lives, and proves its authority. Two rules carry
-all of safety (docs/decisions/0036 has the argument, tests/sim/grants/etcd.py attacks it):
+The caller passes in the time and sends the requested transactions to etcd. The leader rewrites the key periodically,
+which shows the other members that it is alive and provides its leadership proof. Safety rests on two rules;
+docs/decisions/0036 gives the argument and tests/sim/grants/etcd.py tests it:
 
-1.  ``t_q`` is when a transaction was *sent* that succeeded because the key was ours.
-2.  Nobody becomes leader but by a transaction that finds the key as it was last seen, at revision R. So no write of an
-    earlier leader came after R, and each was sent before R was seen here: that moment is ``silent_since``.
+1. ``t_q`` is the *send* time of a transaction that succeeded because this member owned the key.
+2. A member becomes leader only through a transaction that finds the key at the last seen revision R. No write of an
+   earlier leader followed R, so each one was sent before R was seen here. That moment is ``silent_since``.
 
-A full etcd takes no writes. Then the leader proves itself by reads, which leave no trace. Before the first it deletes
-the *mark*, which comes back only together with a write of the key, and a read counts only while there is none. Who
-takes over and finds no mark counts from the answer to its own transaction instead.
+A full etcd accepts no writes. The leader then proves its leadership with reads, which other members cannot observe.
+Before the first such read it deletes the *mark*, a second key that is recreated only together with a write of the
+leader key. A read counts only while the mark is absent. A new leader that finds no mark counts ``silent_since`` from
+the response to its own claim instead.
 """
 
 from __future__ import annotations
@@ -25,22 +27,22 @@ from hasys.model.timing import Timing
 
 @dataclass(frozen=True, slots=True)
 class LeaderRecord:
-    """What the key says."""
+    """The value of the leader key."""
 
     term: int
     name: str
-    """Empty: the last one has let go."""
+    """The leader's name, or "" if the last leader has resigned."""
     token: str
-    """Of one election: no two values of the key are equal."""
+    """A random value per election, so that no two records are equal."""
     successor: str = ""
-    """Who shall lead now."""
+    """The member that should lead next after a resignation."""
 
     def encode(self) -> bytes:
         return json.dumps({"term": self.term, "name": self.name, "to": self.successor, "token": self.token}).encode()
 
     @classmethod
     def decode(cls, value: bytes) -> LeaderRecord:
-        """Raises ValueError when nobody can have written that."""
+        """Parse the value of the key. Raises ``ValueError`` if no member can have written it."""
         try:
             data = json.loads(value)
             return cls(int(data["term"]), str(data["name"]), str(data["token"]), str(data.get("to", "")))
@@ -49,7 +51,7 @@ class LeaderRecord:
 
 
 class TxnKind(Enum):
-    """What etcd is asked for. All but LOOK and CLAIM only if the key has our value."""
+    """The kinds of election transactions. All except POLL and CLAIM require that this member owns the key."""
 
     WRITE = "write the key"
     MARK = "write the key and the mark"
@@ -62,63 +64,66 @@ class TxnKind(Enum):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ElectionTxn:
-    """One transaction."""
+    """One transaction that the election wants sent to etcd."""
 
     kind: TxnKind
     sent_at: float
-    """Own clock, before it left."""
+    """The local time just before the transaction was sent."""
     leader: LeaderRecord
-    """What the key has to say now; of a claim and of letting go: shall say."""
+    """The value that the key must have. For CLAIM and RESIGN, the value to write."""
     revision: int = 0
-    """Claim: of the key as it is known."""
+    """For CLAIM: the last seen revision of the key."""
     silent_since: float = 0.0
-    """Claim: when that was seen first."""
+    """For CLAIM: the time at which that revision was first seen."""
     expected: LeaderRecord | None = None
-    """Letting go: what the key has to say now."""
+    """For RESIGN: the value that the key must have."""
 
 
 NO_LEADER = LeaderRecord(0, "", "")
 
 
 class Election:
-    """One member's view. Times are seconds of its monotonic clock."""
+    """One member's state in the leader election. Times are seconds on its monotonic clock."""
 
     def __init__(self, name: str, timing: Timing, new_token: Callable[[], str], min_term: int = 0) -> None:
         self.name, self.timing = name, timing
         self.is_low_priority: Callable[[], bool] = lambda: False
-        """Shall others lead rather than this member?"""
+        """Returns whether other members should lead in preference to this one."""
         self.is_unreachable: Callable[[str], bool] = lambda name: False
-        """Is that member not heard here, whatever etcd does? Then it needs no turn before others."""
+        """Returns whether a member is unreachable from here, regardless of etcd. Such a leader gets no grace period."""
         self.is_partitioned: Callable[[str], bool] = lambda name: False
-        """Does that member reach etcd, and not those whom it should lead? Then its writes keep nobody waiting."""
+        """Returns whether a leader reaches etcd but not the members that it should lead.
+
+        Its writes then delay no claim.
+        """
         self._new_token, self._min_term = new_token, min_term
         self.revision = -1
-        """Of the key, as seen last; 0: nobody ever led; -1: not seen yet."""
+        """The last seen revision of the key: 0 if no member has ever led, -1 before the first read."""
         self.leader = NO_LEADER
         self.seen_at = float("-inf")
-        """When that revision was seen first."""
+        """The time at which that revision was first seen."""
         self._own_record: LeaderRecord | None = None
         self._start_revision = 0
-        """Revision from which on we lead: what was written before must be applied first."""
+        """The revision at which this member became leader. All earlier writes must be applied before it acts."""
         self.t_q = self.silent_since = float("-inf")
         self._claim: ElectionTxn | None = None
         self._next_txn_at = self._no_claim_before = float("-inf")
         self._responsive_since, self._last_poll_at = float("inf"), float("-inf")
-        """Since when etcd has answered looks without a gap, and when it did last."""
+        """Since when etcd has answered polls without a gap, and when it answered the last one."""
         self.is_full = False
-        """etcd takes no writes."""
+        """Whether etcd refuses writes because it has reached its quota."""
         self._marked = True
         self._retry_write_at = float("-inf")
         self._unwatched_writes: deque[tuple[int, float]] = deque()
-        """Own writes that the stream has not brought yet: revision, and when etcd answered."""
+        """This member's writes that the watch has not delivered yet, as (revision, response time)."""
         self._watched_revision = 0
         self._last_response_at = float("-inf")
-        """When etcd did last."""
+        """The time of etcd's last response."""
 
-    # ------------------------------------------------------------ how it stands
+    # ------------------------------------------------------------ state
     @property
     def is_leader(self) -> bool:
-        """The key is ours, as far as we know. Permits nothing."""
+        """Whether this member owns the key, as far as it knows. This alone authorizes nothing."""
         return self._own_record is not None
 
     @property
@@ -126,17 +131,26 @@ class Election:
         return max(self.leader.term, self._min_term)
 
     def has_proof(self, now: float, applied_revision: int) -> bool:
-        """Is there evidence that a grant could still use? ``applied_revision``: the revision up to which all is applied."""
+        """Return whether this member has a leadership proof that is recent enough for a grant.
+
+        ``applied_revision`` is the revision up to which all entries are applied.
+        """
         self._expire_term(now)
         return self._own_record is not None and applied_revision >= self._start_revision
 
     def _expire_term(self, now: float) -> None:
-        """Without evidence a term is over for good: who asked meanwhile has forgotten what it granted in it."""
+        """End the term for good once its proof has expired.
+
+        A caller that found no proof in the meantime has discarded its record of the term's grants.
+        """
         if now >= self.t_q + self.timing.ttl - self.timing.fence_budget:
             self._own_record = None
 
     def has_leader(self, now: float) -> bool:
-        """Does somebody lead, as its writes tell? While etcd is full there are none, and nobody can take over."""
+        """Return whether a leader is alive, judging by its writes.
+
+        While etcd is full there are no writes, but no other member can take over either.
+        """
         last_write_at = self.t_q if self._own_record is not None else self.seen_at
         frozen = self.is_full and now - self._last_poll_at < self.timing.election_max
         return bool(self.leader.name) and (frozen or now - last_write_at < self.timing.election_max)
@@ -145,9 +159,9 @@ class Election:
         self._expire_term(now)
         self.timing = timing
 
-    # ------------------------------------------------------------ what is seen
+    # ------------------------------------------------------------ observations
     def on_leader_key(self, now: float, revision: int, leader: LeaderRecord) -> None:
-        """The key as etcd told it, by whatever way; older news change nothing."""
+        """Record the key's value from a watch or a response. Revisions that are already known are ignored."""
         if revision <= self.revision:
             return
         self.revision, self.leader, self.seen_at, self.is_full = revision, leader, now, False
@@ -157,14 +171,14 @@ class Election:
             self._claim = None
 
     def on_watch_progress(self, revision: int) -> None:
-        """The stream has brought everything up to this revision."""
+        """Record that the watch has delivered all changes up to this revision."""
         self._watched_revision = revision
         while self._unwatched_writes and self._unwatched_writes[0][0] <= revision:
             self._unwatched_writes.popleft()
 
-    # ------------------------------------------------------------ what to ask for
+    # ------------------------------------------------------------ transactions to send
     def due_txns(self, now: float) -> list[ElectionTxn]:
-        """What to send now."""
+        """Return the transactions to send now."""
         self._expire_term(now)
         if self.revision < 0 or now < self._next_txn_at:
             return []
@@ -173,19 +187,18 @@ class Election:
         return self._campaign(now)
 
     def next_deadline(self, now: float) -> float:
-        """When to call :meth:`due_txns` again, if nothing is seen before."""
+        """Return when :meth:`due_txns` must be called again, unless a change is observed first."""
         if self._own_record is not None or self.revision < 0:
             return max(self._next_txn_at, now)
         return max(self._next_txn_at, self._election_deadline() - 3 * self.timing.heartbeat)
 
     def _renew_proof(self, now: float, record: LeaderRecord) -> list[ElectionTxn]:
+        """Return the leader's next transactions: a write of the key, or reads while etcd is full."""
         self._next_txn_at = now + self.timing.heartbeat
         if self._unwatched_writes and now - self._unwatched_writes[0][1] > self.timing.leader_fallback:
-            return []  # we would decide by an old state: somebody else shall lead
+            return []  # the applied state is stale: let another member lead
         if now - self._last_response_at > self.timing.leader_fallback:
-            return [
-                ElectionTxn(TxnKind.POLL, now, record)
-            ]  # our writes may arrive though no answer does: others shall notice
+            return [ElectionTxn(TxnKind.POLL, now, record)]  # writes without responses would hide the fault from others
         if not self.is_full:
             return [ElectionTxn(TxnKind.WRITE if self._marked else TxnKind.MARK, now, record)]
         self._marked = False
@@ -196,12 +209,17 @@ class Election:
         return txns
 
     def _election_deadline(self) -> float:
+        """Return the time at which this member may claim the key if the leader does not write it again."""
         if self.leader.name == self.name or (not self.leader.name and self.leader.successor in ("", self.name)):
             return float("-inf")
         return self.seen_at + (self.timing.election_max if self.is_low_priority() else self.timing.election_min)
 
     def _campaign(self, now: float) -> list[ElectionTxn]:
-        """Silence counts only while etcd answers: after an outage of etcd a living leader must have had its turn."""
+        """Return a follower's next transactions: a poll, or a claim once the leader is overdue.
+
+        The leader's silence counts only while etcd responds. After an etcd outage, a live leader gets a chance to write
+        first.
+        """
         deadline, heartbeat = self._election_deadline(), self.timing.heartbeat
         if (
             self.leader.name not in ("", self.name)
@@ -222,8 +240,11 @@ class Election:
         return [self.claim(now)]
 
     def claim(self, now: float) -> ElectionTxn:
-        """Take over from whoever leads. The same claim again and again, since its answer may be lost: whichever comes
-        to etcd first is carried out. Not for long, because its proof counts from the first."""
+        """Return the transaction that takes over from the current leader.
+
+        The same claim is resent because its response can be lost, and the first copy to reach etcd is applied. It is
+        soon replaced by a new claim, because its proof counts from the first transmission.
+        """
         claim = self._claim
         is_current = claim is not None and (claim.revision == self.revision or claim.leader == self.leader)
         if claim is None or not is_current or now - claim.sent_at > self.timing.leader_fallback:
@@ -232,7 +253,10 @@ class Election:
         return claim
 
     def resign(self, now: float, successor: str = "") -> ElectionTxn | None:
-        """Have somebody else lead; None when we do not. From now on no new evidence is taken."""
+        """Give up the leadership and return the transaction that announces it, or None if this member does not lead.
+
+        No new leadership proof is accepted after this call.
+        """
         record, self._own_record = self._own_record, None
         if record is None:
             return None
@@ -240,10 +264,13 @@ class Election:
             TxnKind.RESIGN, now, LeaderRecord(record.term, "", self._new_token(), successor), expected=record
         )
 
-    # ------------------------------------------------------------ what became of it
+    # ------------------------------------------------------------ transaction outcomes
     def on_success(self, now: float, txn: ElectionTxn, revision: int, *, marked: bool = True) -> None:
-        """The transaction was carried out, at this revision of the key; ``marked``: a claim found the mark. Also when
-        one copy of a claim finds that another one was."""
+        """Handle a transaction that etcd applied, with ``revision`` as the revision of the key.
+
+        ``marked`` tells whether a claim found the mark. This is also called when a resent claim finds that an earlier
+        copy was applied.
+        """
         self._expire_term(now)
         self._last_response_at = now
         match txn.kind:
@@ -269,13 +296,11 @@ class Election:
                 pass
 
     def on_failure(self, now: float, txn: ElectionTxn, *, full: bool = False) -> None:
-        """No answer, or etcd could not; ``full``: it has no space."""
+        """Handle a transaction that failed or got no response. ``full`` means that etcd has reached its quota."""
         self.is_full = self.is_full or full
         if txn is self._claim and full:
             self._claim = None
-            self._no_claim_before = (
-                now + 2 * self.timing.election_max
-            )  # when there is room, the leader shall write first
+            self._no_claim_before = now + 2 * self.timing.election_max  # let the leader write first once space is freed
 
     def _become_leader(self, claim: ElectionTxn, revision: int, silent_since: float) -> None:
         self._claim, self._own_record, self._start_revision = None, claim.leader, revision

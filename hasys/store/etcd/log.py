@@ -1,4 +1,4 @@
-"""The log in etcd as one member follows it: read once, then watched."""
+"""Follow the log in etcd from one member: load it once, then watch it for changes."""
 
 from __future__ import annotations
 
@@ -17,24 +17,24 @@ from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.port import ApplyResult, StateMachine
 
 PAGE_KEYS = 64
-"""Keys of one answer while the log is read."""
+"""Number of keys per response while the log is loaded."""
 TXN_TIMEOUT_SECONDS = 10.0
-"""Seconds for what nobody waits for."""
+"""Timeout of background transactions."""
 
 
 @dataclass(frozen=True, slots=True)
 class LogCallbacks:
-    """Who is told what the log brings."""
+    """The callbacks through which :class:`EtcdLog` reports changes."""
 
     on_applied: Callable[[str, Sequence[ApplyResult]], None]
-    """The name of an entry, and the answers to its commands."""
+    """Called with the name of an applied entry and the results of its commands."""
     on_members: Callable[[pb.KeyValue], None]
     on_progress: Callable[[], None]
-    """After all that came together."""
+    """Called after each batch of changes."""
 
 
 class EtcdLog:
-    """Keeps the state machine and the leadership in step with etcd; :meth:`follow` does until it is cancelled."""
+    """Keeps the state machine and the election up to date with etcd while :meth:`follow` runs."""
 
     def __init__(
         self, etcd: EtcdClient, keys: KeyLayout, machine: StateMachine, election: Election, callbacks: LogCallbacks
@@ -42,16 +42,19 @@ class EtcdLog:
         self.keys = keys
         self.replay = LogReplayer(keys, machine)
         self.snapshot, self.snapshot_revision = NO_SNAPSHOT, 0
-        """Which snapshot counts, and since which revision of etcd."""
+        """The current snapshot, and the etcd revision at which it became current."""
         self.loaded = False
         self._etcd, self._election, self._callbacks = etcd, election, callbacks
         self._watch: asyncio.Task[None] | None = None
         self._lagging_since: float | None = None
-        """Since when etcd has told of a revision that the watch has not brought."""
+        """Since when a revision has been known from a response but not delivered by the watch."""
         self._lag_timeout = election.timing.heartbeat / 2
 
     async def txn(self, request: pb.TxnRequest, *, timeout: float, endpoint: str = "") -> pb.TxnResponse:
-        """As :meth:`EtcdClient.txn`. No answer is older than its question: if one is, etcd has lost what was written."""
+        """Run a transaction like :meth:`EtcdClient.txn`, and check that etcd has not lost data.
+
+        A response with a lower revision than was known before the request raises :class:`LogCorrupt`.
+        """
         known_revision = max(self.replay.revision, self._election.revision)
         response = await self._etcd.txn(request, timeout=timeout, endpoint=endpoint)
         if response.header.revision < known_revision:
@@ -61,7 +64,7 @@ class EtcdLog:
         return response
 
     async def follow(self) -> None:
-        """Load once, then watch; load again only when etcd has forgotten what comes next."""
+        """Load the log and watch it until cancelled. Load it again only if etcd has compacted the next revision."""
         loaded = False
         while True:
             endpoint = self._etcd.current_endpoint
@@ -74,7 +77,7 @@ class EtcdLog:
             except asyncio.CancelledError:
                 if is_task_cancelling():
                     raise
-                self._etcd.current_endpoint = self._etcd.next_endpoint()  # it lagged
+                self._etcd.current_endpoint = self._etcd.next_endpoint()  # the watch lagged
             except RevisionCompacted:
                 loaded = False
             except HasysError:
@@ -85,8 +88,11 @@ class EtcdLog:
                     self._watch.cancel()
 
     def check_watch_lag(self, now: float) -> None:
-        """A watch that does not bring what others know of is begun anew, elsewhere: soon at first, for a new leader has
-        to wait for it, then later and later, for etcd may be slow."""
+        """Restart the watch on another server if it does not deliver a revision that is known to exist.
+
+        The first restart comes early, because a new leader must wait for the watch. The timeout then doubles, because
+        etcd may just be slow.
+        """
         if self._election.revision <= self.replay.revision:
             self._lagging_since, self._lag_timeout = None, self._election.timing.heartbeat / 2
         elif self._lagging_since is None:
@@ -96,7 +102,7 @@ class EtcdLog:
             self._watch.cancel()
 
     async def load(self) -> None:
-        """All that there is, as of one revision. Raises ``HasysError``, ``RevisionCompacted``."""
+        """Load the snapshot and all entries as of one revision. Raises ``HasysError`` or ``RevisionCompacted``."""
         keys = self.keys
         head_keys = (keys.snapshot, keys.last, keys.leader, keys.members)
         response = await self.txn(pb.TxnRequest(success=[get(key) for key in head_keys]), timeout=TXN_TIMEOUT_SECONDS)
@@ -128,7 +134,7 @@ class EtcdLog:
         self._callbacks.on_progress()
 
     async def _read_prefix(self, prefix: bytes, revision: int) -> AsyncIterator[pb.KeyValue]:
-        """Every key below, as of that revision, in pages."""
+        """Yield every key with the prefix as of ``revision``, reading one page at a time."""
         key, end = prefix, prefix_end(prefix)
         while True:
             request = pb.RangeRequest(key=key, range_end=end, limit=PAGE_KEYS, revision=revision)

@@ -1,8 +1,8 @@
-"""The log as etcd keeps it, and its replay into the state machine. Pure.
+"""Replay the log that etcd holds into the state machine. The module does no I/O.
 
-Each entry, one command or several, is a key of its own, so that none is lost when etcd compacts its history. The same
-transaction writes the key ``last``: etcd counts how often, and that number is the entry's place in the log. So every
-member finds the same order, and notices when one is missing.
+Each entry holds one or more commands and has its own key, so that no entry is lost when etcd compacts its history. The
+transaction that writes an entry also writes the key ``last``. etcd counts those writes, and the count is the entry's
+position in the log. Every member therefore sees the same order and detects a missing entry.
 """
 
 from __future__ import annotations
@@ -17,35 +17,38 @@ from hasys.store.port import ApplyResult, StateMachine
 
 @dataclass(frozen=True, slots=True)
 class LoadedLog:
-    """What etcd held at one revision."""
+    """The contents of the log in etcd at one revision."""
 
     revision: int
     snapshot: SnapshotManifest
     state: bytes
     entry_count: int
-    """How many entries there ever were."""
+    """The number of entries that were ever written."""
     log: Sequence[pb.KeyValue]
-    """Entries and parts."""
+    """The keys of the entries and of their parts."""
 
 
 class LogReplayer:
-    """Applies commands in order; notes which keys the next snapshot makes needless."""
+    """Applies commands in order, and tracks the keys that the next snapshot makes obsolete."""
 
     def __init__(self, keys: KeyLayout, machine: StateMachine) -> None:
         self._keys, self._machine = keys, machine
         self.revision = 0
-        """Everything up to this revision of etcd is applied."""
+        """The etcd revision up to which all changes are applied."""
         self.applied_index = self.entry_count = 0
-        """Index of the last command, and the place of its entry in etcd's log."""
+        """The index of the last applied command, and the position of its entry in the log."""
         self.retained: list[tuple[int, bytes, int]] = []
-        """Revision, key and size of what is in the log since the last snapshot."""
+        """The revision, key and size of each entry and part since the last snapshot."""
         self.retained_bytes = 0
-        """Bytes of all that."""
+        """The total size of the retained values."""
         self._parts: dict[bytes, dict[bytes, bytes]] = {}
         self._pending_entry: pb.KeyValue | None = None
 
     def load(self, loaded: LoadedLog) -> Iterator[tuple[str, list[ApplyResult]]]:
-        """Go on from what etcd holds; yields the answers to what was not applied yet. Raises :class:`LogCorrupt`."""
+        """Catch up with the loaded log, and yield the name and results of each newly applied entry.
+
+        Raises :class:`LogCorrupt`.
+        """
         snapshot = loaded.snapshot
         applied_count = self.entry_count
         if loaded.revision < self.revision or loaded.entry_count < applied_count:
@@ -77,7 +80,10 @@ class LogReplayer:
         self.revision = loaded.revision
 
     def apply_event(self, kv: pb.KeyValue) -> tuple[str, list[ApplyResult]] | None:
-        """One event of the watch; the answers, when it completes an entry. Raises :class:`LogCorrupt`."""
+        """Process one watch event. If it completes an entry, return the entry's name and results.
+
+        Raises :class:`LogCorrupt`.
+        """
         if kv.mod_revision <= self.revision:
             return None
         keys = self._keys
@@ -104,7 +110,7 @@ class LogReplayer:
         return result
 
     def discard_through(self, revision: int) -> None:
-        """A snapshot has all up to this one."""
+        """Stop tracking the keys up to ``revision``, which a snapshot now covers."""
         self.retained = [item for item in self.retained if item[0] > revision]
         self.retained_bytes = sum(size for *_, size in self.retained)
 

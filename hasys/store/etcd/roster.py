@@ -1,6 +1,7 @@
-"""Who belongs to the cluster, by a key of etcd. Members of node.yaml count until that key is written.
+"""Track the cluster's membership in an etcd key. Until that key is written, the members in node.yaml apply.
 
-Nobody's vote depends on it, for etcd has the majority: any number of members will do, and one at a time joins or goes.
+No vote depends on the membership, because etcd provides the majority. Any number of members is valid, and members join
+or leave one at a time.
 """
 
 from __future__ import annotations
@@ -17,16 +18,17 @@ from hasys.store.raft.membership import Membership
 
 
 class EtcdMembership:
-    """The members with a store, as of a revision of the key."""
+    """The members that run a store, as of one revision of the membership key."""
 
     def __init__(self, name: str, seed: tuple[Member, ...]) -> None:
         self._name = name
         self.revision = 0
-        """Of the key; 0: nobody has changed the members yet."""
+        """The revision of the key, or 0 if the membership has never changed."""
         self.current = Membership(seed)
 
     @property
     def explicit_members(self) -> tuple[Member, ...] | None:
+        """The members that the key lists, or None while node.yaml still defines them."""
         return self.current.members if self.revision else None
 
     @property
@@ -34,7 +36,7 @@ class EtcdMembership:
         return self.current.get(self._name) is not None
 
     def update(self, revision: int, value: bytes) -> bool:
-        """The key as etcd tells it; False: that was known. Raises :class:`LogCorrupt`."""
+        """Record the key's value, and return False if the revision was already known. Raises :class:`LogCorrupt`."""
         if revision <= self.revision:
             return False
         try:
@@ -44,7 +46,10 @@ class EtcdMembership:
         return True
 
     def with_member(self, member: Member) -> Membership | None:
-        """New, or at other addresses; None: it is there already. Raises ``Refused``."""
+        """Return the membership with the member added or its addresses updated, or None if nothing would change.
+
+        Raises ``Refused``.
+        """
         existing = self.current.get(member.name)
         if existing == member:
             return None
@@ -54,7 +59,7 @@ class EtcdMembership:
         return self.current.with_addresses(member)
 
     def without(self, name: str, live: Collection[str]) -> Membership:
-        """Who is left. Raises ``Refused``."""
+        """Return the membership without the named member. Raises ``Refused``."""
         if self.current.get(name) is None:
             raise Refused(f"{name} is no member of the store")
         remaining = self.current.without(name)
@@ -63,6 +68,6 @@ class EtcdMembership:
         return remaining
 
     def require_leader(self, is_leader: bool) -> None:
-        """Raises ``Unavailable``: only the leader changes the members."""
+        """Raise ``Unavailable`` unless this member leads. Only the leader changes the membership."""
         if not is_leader:
             raise Unavailable(f"{self._name} does not lead")

@@ -1,4 +1,4 @@
-"""The snapshots by which a leader keeps the log in etcd short."""
+"""Write the snapshots with which the leader keeps the log in etcd short."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.port import StateMachine
 
 MAX_TXN_OPS = 100
-"""Operations of one transaction: etcd takes 128."""
+"""Number of operations per transaction. etcd accepts 128."""
 SNAPSHOT_ENTRIES = 5_000
 SNAPSHOT_BYTES = 16 * 1024 * 1024
-"""After so many entries or bytes there is another one; the bytes of the last one count, if those are more."""
+"""A snapshot is due after this many entries or bytes. The byte threshold is at least the size of the last snapshot."""
 
 
 def is_due(log: EtcdLog) -> bool:
@@ -27,8 +27,10 @@ def is_due(log: EtcdLog) -> bool:
 
 
 async def save(log: EtcdLog, machine: StateMachine, leader: LeaderRecord) -> None:
-    """Write the state, say that it counts, then delete what it replaces; each step only while that leader leads.
-    Raises ``HasysError``."""
+    """Write a snapshot, make it the current one, and delete the keys that it replaces.
+
+    Each step succeeds only while ``leader`` still owns the leader key. Raises ``HasysError``.
+    """
     replay, keys = log.replay, log.keys
 
     async def write(*ops: pb.RequestOp) -> None:

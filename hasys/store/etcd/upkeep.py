@@ -1,7 +1,7 @@
-"""What goes on for months and then ends, unless somebody cares: the client's certificate, and room in etcd.
+"""Warn about two problems that take months to appear: an expiring client certificate and an uncompacted etcd.
 
-etcd keeps every value that a key ever had until it is told to compact its history. A leader writes 2.5 times a second:
-without compaction even a large quota is full one day.
+etcd keeps every past value of a key until its history is compacted. The leader writes 2.5 times per second, so without
+compaction even a large quota is eventually exhausted.
 """
 
 from __future__ import annotations
@@ -20,30 +20,37 @@ from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.validity import read_validity
 
 CHECK_INTERVAL_SECONDS = 600.0
-"""Seconds between two looks."""
+"""Interval between two checks."""
 COMPACTION_CHECKS = 156
-"""So many looks ago history should be forgotten by now: after 26 hours, for a day is the longest that people keep."""
+"""Number of checks after which a revision should be compacted.
+
+That is 26 hours, because the longest usual retention is one day.
+"""
 CERT_WARNING_DAYS = 30
-"""Before its end a certificate is spoken of."""
+"""Number of days before a certificate expires at which the warning starts."""
 
 
 class MaintenanceMonitor:
-    """``get_revision``: the newest that is known; ``key``: one that is always there."""
+    """Periodically checks the client certificate and etcd's compaction.
+
+    ``get_revision`` returns the newest known revision. ``key`` is any key that always exists.
+    """
 
     def __init__(self, etcd: EtcdClient, key: bytes, certificate: Path, get_revision: Callable[[], int]) -> None:
         self._etcd, self._key, self._certificate, self._get_revision = etcd, key, certificate, get_revision
         self._revisions: deque[int] = deque(maxlen=COMPACTION_CHECKS)
         self.message = ""
-        """What to do, in one line; empty: nothing."""
+        """A one-line warning that says what to do, or "" if there is no problem."""
 
     async def run(self) -> None:
-        """Look now and then, until cancelled."""
+        """Run the checks periodically until cancelled."""
         while True:
-            with suppress(HasysError):  # it does not answer: others say so
+            with suppress(HasysError):  # an unresponsive etcd is reported elsewhere
                 self.message = self._check_certificate() or await self._check_compaction()
             await asyncio.sleep(CHECK_INTERVAL_SECONDS)
 
     def _check_certificate(self) -> str:
+        """Return a warning if the client certificate is unreadable or expires soon, or "" otherwise."""
         try:
             expires_at = read_validity(self._certificate).not_after
         except ConfigRefused as e:
@@ -54,7 +61,7 @@ class MaintenanceMonitor:
         return f"the certificate for etcd ends on {day}: put a new one and its key in place, nothing restarts"
 
     async def _check_compaction(self) -> str:
-        """Is there still what was written long ago?"""
+        """Return a warning if etcd still serves a revision that should have been compacted, or "" otherwise."""
         self._revisions.append(self._get_revision())
         if len(self._revisions) < COMPACTION_CHECKS:
             return ""

@@ -1,1 +1,1 @@
-"""The embedded consensus engine: PySyncObj's Raft core, with journal, transport and timers of our own around it."""
+"""The embedded consensus engine: PySyncObj's Raft core with this project's own journal, transport and timers."""

@@ -1,4 +1,4 @@
-"""Takes connections of other members: each shows its certificate within bounds of time and number."""
+"""Accept connections from other members, with limits on the number and duration of TLS handshakes."""
 
 from __future__ import annotations
 
@@ -16,24 +16,24 @@ log = logging.getLogger(__name__)
 
 HANDSHAKE_TIMEOUT_SECONDS = 5.0
 HELLO_TIMEOUT_SECONDS = 5.0
-"""Who showed a certificate greets within this time: connections that say nothing do not pile up."""
+"""Time within which an authenticated peer must send its ``Hello``, so that idle connections do not accumulate."""
 MAX_HANDSHAKES = 64
-"""Connections that have not shown a certificate yet; more are closed at once."""
+"""Maximum number of connections that have not presented a certificate yet. Further ones are closed at once."""
 REFUSAL_LOG_SECONDS = 1.0
-"""At most one line in the log in this time; the count is complete."""
+"""Minimum interval between log messages about refused connections. Every refusal is still counted."""
 BACKLOG = 64
 ACCEPT_RETRY_SECONDS = 1.0
-"""Seconds until the next try after the system had no room for a connection."""
+"""Delay before accepting again after the system ran out of file descriptors or memory."""
 IP_FREEBIND, IPV6_FREEBIND = 15, 78
-"""Linux: listen on an address before the interface has it."""
+"""Linux socket options that allow listening on an address before an interface has it."""
 
 
 class ListenError(HasysError):
-    """An own address or port is taken or unusable; the text names it."""
+    """A local address or port is in use or unusable. The message names it."""
 
 
 class ConnectionAcceptor:
-    """On every own address."""
+    """Listens on each local address, performs the TLS handshake, and hands each connection to a receiver."""
 
     def __init__(
         self,
@@ -41,24 +41,27 @@ class ConnectionAcceptor:
         new_receiver: Callable[[], Receiver],
         spawn: Callable[[Coroutine[object, object, None]], object],
     ) -> None:
-        """``new_receiver`` reads what comes over one connection; ``spawn`` runs a task for as long as the owner lives."""
+        """``new_receiver`` creates the protocol for one connection.
+
+        ``spawn`` starts a task that ends with its owner.
+        """
         self._tls = tls
         self._new_receiver = new_receiver
         self._spawn = spawn
         self._sockets: list[socket.socket] = []
         self._unclaimed: set[socket.socket] = set()
-        """Known to nobody else: their tasks may be cancelled before they begin."""
+        """Accepted sockets that no transport owns yet. Their tasks can be cancelled before they start."""
         self._connections: WeakSet[asyncio.Transport] = WeakSet()
         self._handshakes: Counter[str] = Counter()
         self._closed = False
         self._last_logged_at = float("-inf")
         self.member_addresses: Set[str] = frozenset()
-        """Addresses of members: strangers' connections do not keep theirs out."""
+        """The addresses of the members. Each has its own handshake limit, so that unknown hosts cannot lock it out."""
         self.refusals = 0
-        """Connections closed because they were not from a member, or sent no frames."""
+        """The number of connections that were closed because they were not from a member or sent no valid frames."""
 
     def listen(self, address: str, port: int) -> None:
-        """Raises :class:`ListenError`."""
+        """Start listening on the address. Raises :class:`ListenError`."""
         v6 = ":" in address
         sock = socket.socket(socket.AF_INET6 if v6 else socket.AF_INET, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         try:
@@ -88,13 +91,17 @@ class ConnectionAcceptor:
             asyncio.get_running_loop().add_reader(sock, self._accept, sock)
 
     def _accept(self, sock: socket.socket) -> None:
-        """By hand: ``asyncio.Server`` forgets, and never closes, what it accepts in the turn in which it is closed."""
+        """Accept pending connections.
+
+        ``asyncio.Server`` is not used, because it leaks the connections that it accepts in the loop iteration in which
+        it is closed.
+        """
         for _ in range(BACKLOG):
             try:
                 connection, address = sock.accept()
             except (BlockingIOError, ConnectionAbortedError):
                 return
-            except OSError as e:  # no descriptor or memory is left: the same call would fail at once again
+            except OSError as e:  # out of descriptors or memory: an immediate retry would fail too
                 log.error("no connection of another member can be accepted: %s", e.strerror)
                 asyncio.get_running_loop().remove_reader(sock)
                 asyncio.get_running_loop().call_later(ACCEPT_RETRY_SECONDS, self._start_accepting, sock)
@@ -102,7 +109,7 @@ class ConnectionAcceptor:
             self._on_accepted(connection, address[0])
 
     def _on_accepted(self, connection: socket.socket, source: str) -> None:
-        """A connection without TLS yet. Strangers share one bound."""
+        """Start the TLS handshake unless too many are in progress. All unknown hosts share one limit."""
         from_unknown = sum(count for address, count in self._handshakes.items() if address not in self.member_addresses)
         pending = self._handshakes[source] if source in self.member_addresses else from_unknown
         if pending >= MAX_HANDSHAKES:
@@ -116,13 +123,13 @@ class ConnectionAcceptor:
     async def _handshake(self, connection: socket.socket, source: str) -> None:
         loop = asyncio.get_running_loop()
         try:
-            self._unclaimed.discard(connection)  # its transport closes it from now on
+            self._unclaimed.discard(connection)  # the transport is now responsible for closing it
             transport, _ = await loop.connect_accepted_socket(asyncio.Protocol, connection)
             self._connections.add(transport)
             await self._start_tls(transport, source)
         finally:
             self._handshakes[source] -= 1
-            self._handshakes += Counter()  # forget sources without one
+            self._handshakes += Counter()  # drop sources whose count is zero
 
     async def _start_tls(self, transport: asyncio.Transport, source: str) -> None:
         receiver, loop = self._new_receiver(), asyncio.get_running_loop()
@@ -140,7 +147,7 @@ class ConnectionAcceptor:
             loop.call_later(HELLO_TIMEOUT_SECONDS, receiver.on_hello_timeout)
 
     def record_refusal(self, source: str, error: Exception) -> None:
-        """Count it, and say it now and then."""
+        """Count a refused connection, and log it subject to the rate limit."""
         self.refusals += 1
         now = asyncio.get_running_loop().time()
         if now - self._last_logged_at < REFUSAL_LOG_SECONDS:

@@ -1,16 +1,18 @@
-"""May this member vote? "Never started" is told from "lost its journal" by asking the others.
+"""Decide whether this member may vote, by asking the others whether the cluster has ever run.
 
-A member that votes has promised never to forget. One that comes without a journal may have forgotten, so:
-- if any other member has ever voted or taken entries, the cluster runs: this one becomes a new *incarnation*, which
-  copies the log but neither votes nor counts, until a leader that the others elected has committed its admission;
-- if every other voter says that it has never started either, it takes part in the first election of the cluster. All
-  of them must be there once: a majority is not enough, because the one that is missing might hold acknowledged writes
-  while these have merely lost theirs. Every later start needs a majority only.
+A member that votes has promised never to forget. A member that starts without a journal may have lost it, so:
 
-Why a committed admission is enough: the others committed it after the loss, so each of a majority has it in its log,
-and none of them votes any more for a candidate of a later term that could still use a vote of the earlier incarnation
-(such a candidate lacks the admission). The member votes only after it has applied its admission, that is with every
-entry committed before it.
+- If any other member has ever voted or accepted entries, the cluster is running. This member becomes a new
+  *incarnation*, which replicates the log but neither votes nor counts until a leader that the others elected has
+  committed its admission.
+- If every other voter reports that it has never started either, this member takes part in the cluster's first election.
+  Every voter must be present once. A majority is not enough, because the missing voter might hold acknowledged writes
+  that the others have lost. Every later start needs only a majority.
+
+A committed admission is sufficient for the following reason. The others committed it after the journal was lost, so a
+majority has it in their logs. None of them votes for a candidate of a later term that could still use a vote of the
+earlier incarnation, because such a candidate lacks the admission. The member itself votes only after it has applied its
+admission, and so has every entry that was committed before it.
 """
 
 from __future__ import annotations
@@ -22,30 +24,33 @@ from hasys.store.raft.state import RaftState
 from hasys.v1 import raft_pb2 as pb
 
 QUERY_INTERVAL_SECONDS = 0.1
-"""Seconds between questions of a member without a journal."""
+"""Interval between the queries of a member that has no journal."""
 WARN_AFTER_SECONDS = 2.0
-"""Seconds after which a member that waits for others before the first election says so."""
+"""Time after which a member reports that it is waiting for other voters before the first election."""
 
 
 class Admission:
-    """The member's own side (the leader's: changing). ``loss_reason``: why its journal was; ``on_admitted``: it may vote."""
+    """The joining member's side of admission. The leader's side is in :mod:`hasys.store.raft.changing`.
+
+    ``loss_reason`` says why the journal was lost, if it was. ``on_admitted`` is called when the member may vote.
+    """
 
     def __init__(self, state: RaftState, loss_reason: str, on_admitted: Callable[[], None]) -> None:
         self._state, self._loss_reason, self._on_admitted = state, loss_reason, on_admitted
         self._joining = bool(loss_reason)
-        """The cluster runs and this member waits for its admission."""
+        """Whether the cluster is running and this member is waiting for its admission."""
         self._unstarted_peers: set[str] = set()
         self.started_at = self.next_query_at = state.now
 
     def is_undecided(self) -> bool:
-        """Neither known that the cluster runs nor that it never did."""
+        """Return whether it is still unknown if the cluster has ever run."""
         return not self._state.is_voting and not self._joining
 
     def _has_started(self) -> bool:
         return self._state.term > 0 or self._state.journal.last_index > FIRST_INDEX or self._joining
 
     def query_peers(self) -> None:
-        """Ask the others, if it is time and nothing is known yet."""
+        """Query the other members if that is due, and become a voter once all voters report that they never started."""
         if not self.is_undecided():
             return
         if self._has_started():
@@ -58,13 +63,13 @@ class Admission:
             self.become_voter()
 
     def _pending_voters(self) -> tuple[str, ...]:
-        """The voters that have not said yet that they never started."""
+        """Return the voters that have not yet reported that they never started."""
         return tuple(
             voter for voter in self._state.voters if voter != self._state.name and voter not in self._unstarted_peers
         )
 
     def missing_voters(self, now: float) -> tuple[str, ...]:
-        """Who is missing for the first election of the cluster, when it has been waited for long enough to say so."""
+        """Return the voters that the first election is waiting for, once the wait is long enough to report."""
         return self._pending_voters() if self.is_undecided() and now >= self.started_at + WARN_AFTER_SECONDS else ()
 
     def on_greeting(self, peer: str, greeting: pb.Greeting) -> None:
@@ -79,11 +84,11 @@ class Admission:
             self.query_peers()
 
     def on_leader_contact(self) -> None:
-        """So the cluster runs."""
+        """Record that a leader exists, which proves that the cluster is running."""
         self._joining = self._joining or not self._state.is_voting
 
     def on_committed(self, payload: bytes) -> None:
-        """An admission: ours?"""
+        """Become a voter if the committed admission names this member's incarnation."""
         admission = pb.Admission.FromString(payload)
         is_own = admission.name == self._state.name and admission.incarnation == self._state.journal.incarnation
         if is_own and not self._state.is_voting:
@@ -95,7 +100,7 @@ class Admission:
         self._on_admitted()
 
     def non_voting_reason(self) -> str:
-        """Why this member does not vote, in one line; empty: it does."""
+        """Return in one line why this member does not vote, or "" if it does."""
         if self._state.is_voting:
             return ""
         if self._loss_reason:

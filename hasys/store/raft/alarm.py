@@ -1,4 +1,4 @@
-"""One timer of the event loop, for something that sets it anew at each turn."""
+"""A single event loop timer for code that recomputes its deadline in every iteration."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from math import inf
 
 
 class DeadlineTimer:
-    """It is moved only to an earlier time: when it comes too early, whoever it calls sets it again."""
+    """A timer that only moves to earlier times. If it fires too early, the callback is expected to set it again."""
 
     def __init__(self, callback: Callable[[], None]) -> None:
         self._callback = callback
         self._timer: asyncio.TimerHandle | None = None
 
     def set(self, deadline: float) -> None:
-        """Ring then, by the loop's clock; infinite: never."""
+        """Fire no later than ``deadline`` on the loop's clock. An infinite deadline sets no timer."""
         if self._timer is not None and not self._timer.cancelled() and self._timer.when() <= deadline:
             return
         self.cancel()

@@ -1,7 +1,8 @@
-"""Changes of the members, by the leader: one voter at a time, none that would lose the majority that lives.
+"""Membership changes on the leader: one voter at a time, and never a change that would lose the live majority.
 
-A new member is a learner first: it copies the log and does not count. Once it has caught up and its journal is admitted
-(see admission), the leader makes it a voter by a second entry. So adding a member costs no redundancy while it copies.
+A new member starts as a learner, which replicates the log but does not count. Once it has caught up and its journal is
+admitted (see :mod:`hasys.store.raft.admission`), the leader promotes it to a voter with a second entry. Adding a member
+therefore costs no redundancy while the member catches up.
 """
 
 from __future__ import annotations
@@ -18,13 +19,16 @@ from hasys.store.raft.state import RaftState
 from hasys.v1 import raft_pb2 as pb
 
 CAUGHT_UP_ENTRIES = 256
-"""A follower that lacks no more entries than these has caught up; under load it never has all."""
+"""A follower that lacks at most this many entries counts as caught up. Under load, it never has all entries."""
 ADMISSION_RETRY_SECONDS = 2.0
-"""Seconds after which an admission that did not work is proposed again."""
+"""Delay before an admission that has not taken effect is proposed again."""
 
 
 class MembershipChanger:
-    """Adding, admitting, promoting, removing. ``append`` gives the index of a new entry, or None: not now."""
+    """Adds, admits, promotes and removes members.
+
+    ``append`` appends an entry and returns its index, or None if no entry can be accepted now.
+    """
 
     def __init__(
         self,
@@ -37,13 +41,19 @@ class MembershipChanger:
         self._followers, self._heartbeats = followers, heartbeats
 
     def is_committed(self) -> bool:
-        """The newest change of the members is committed. It is in force before that, and may still be undone."""
+        """Return whether the latest membership change is committed.
+
+        Before that, it is in effect but can still be undone.
+        """
         return self._members.changed_at <= self._state.commit_index
 
-    # ------------------------------------------------------------ on request; refusals come before anything has changed
+    # ------------------------------------------------------------ requested changes (refused before anything changes)
     def add(self, member: Member) -> int:
-        """A new member, or other addresses. Returns the entry to wait for: the newest change, when there is nothing to
-        do. Raises ``Refused`` with the reason, ``Unavailable`` without authority."""
+        """Add a member or update its addresses, and return the index of the entry to wait for.
+
+        If there is nothing to change, that is the latest membership change. Raises ``Refused`` with the reason, or
+        ``Unavailable`` without a leadership proof.
+        """
         self._check_ready()
         members = self._members.current
         existing = members.get(member.name)
@@ -58,15 +68,18 @@ class MembershipChanger:
         return self._append_change(members.with_member(member))
 
     def remove(self, name: str) -> int:
-        """As :meth:`add` does."""
+        """Remove a member. The result and the errors are those of :meth:`add`."""
         desired = self.plan_removal(name)
         if name == self._state.name:
             raise Unavailable(f"{name} leads: it hands over first")
         return self._append_change(desired)
 
     def plan_removal(self, name: str) -> Membership:
-        """The members that are left. Raises what speaks against the removal, of the leader too: who hands over first,
-        and is refused by the next leader, has moved the leadership for nothing, and lost the answer with it."""
+        """Return the membership without the named member, or raise the error that prevents its removal.
+
+        The check also works for the leader itself. A leader that transferred the leadership first and was then refused
+        by its successor would have caused a needless election and lost the response.
+        """
         self._check_ready()
         if name not in self._members.current.names:
             raise Refused(f"{name} is no member of the store")
@@ -76,13 +89,17 @@ class MembershipChanger:
         return desired
 
     def _check_ready(self) -> None:
-        """Before an entry of the own term is committed, two leaders could each change the members of an old state."""
+        """Raise ``Unavailable`` unless a membership change is safe now.
+
+        Until an entry of the current term is committed, two leaders could each change the same old membership.
+        """
         if self._heartbeats.leadership_proof() is None:
             raise Unavailable(f"{self._state.name} does not lead with a majority")
         if not self.is_committed():
             raise Unavailable("another change of the members is not committed yet: one at a time")
 
     def _check_majority(self, desired: Membership, action: str) -> None:
+        """Raise ``Refused`` unless a majority of the voters in ``desired`` is alive."""
         if not desired.voters:
             raise Refused(f"cannot {action}: it is the only voter")
         alive = sorted(self._heartbeats.live_voters() & set(desired.voters))
@@ -101,9 +118,9 @@ class MembershipChanger:
             )
         return index
 
-    # ------------------------------------------------------------ by itself
+    # ------------------------------------------------------------ automatic changes
     def admit_followers(self) -> None:
-        """Propose the admission of followers that do not vote, once they have caught up."""
+        """Propose the admission of each non-voting follower that has caught up."""
         for peer, progress in self._followers.progress.items():
             if progress.voting or not progress.incarnation or not self._is_caught_up(progress):
                 continue
@@ -114,7 +131,7 @@ class MembershipChanger:
                 progress.admit_at = self._state.now + ADMISSION_RETRY_SECONDS
 
     def promote_learner(self) -> None:
-        """A learner that has caught up, and whose journal is admitted, becomes a voter."""
+        """Promote one learner to a voter if it has caught up and its journal is admitted."""
         if not self._members.current.learners or not self.is_committed() or self._heartbeats.leadership_proof() is None:
             return
         live = self._heartbeats.live_voters()

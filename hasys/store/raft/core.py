@@ -1,11 +1,11 @@
-"""One member of the Raft group, without any I/O.
+"""One member of the Raft group, as a state machine without any I/O.
 
-Whoever drives it (the engine, a simulation) calls an entry point with the present time, then sends what
-:meth:`RaftCore.take_outgoing` gives, runs the disk job that :meth:`RaftCore.take_job` gives, and comes back at
-:meth:`RaftCore.next_deadline` at the latest. Several inputs may be handed in before one :meth:`RaftCore.advance`.
+The driver (the engine or a simulation) calls an entry point with the current time. It then sends the messages from
+:meth:`RaftCore.take_outgoing`, runs the disk job from :meth:`RaftCore.take_job`, and calls again no later than
+:meth:`RaftCore.next_deadline`. Several inputs may be delivered before one call of :meth:`RaftCore.advance`.
 
-The core changes the role and hands each message to the part whose affair it is. The parts are objects that it holds;
-they share its :class:`RaftState`.
+The core changes the role and dispatches each message to the responsible component. The components share the core's
+:class:`RaftState`.
 """
 
 from __future__ import annotations
@@ -39,12 +39,12 @@ from hasys.v1 import raft_pb2 as pb
 
 
 class RaftCore(RaftState):
-    """After a :class:`SafetyViolation` or any other exception it must not be used any more."""
+    """The Raft protocol of one member. It must not be used after :class:`SafetyViolation` or any other exception."""
 
     def __init__(
         self, name: str, seed: Membership, *, timing: Timing, opened: OpenedJournal, machine: StateMachine, now: float
     ) -> None:
-        """``seed``: the members until the log says otherwise."""
+        """``seed`` is the membership that applies until the log defines one."""
         super().__init__(name, seed, timing, opened.journal, machine, now, self._apply)
         self._machine = machine
         self.elections = Elections(self)
@@ -60,16 +60,16 @@ class RaftCore(RaftState):
         self.compactor = LogCompactor(self.journal, self.members, machine)
         self._job_started_at: float | None = None
         self.get_report: Callable[[], pb.Sight] | None = None
-        """What to tell the leader of our ways to the others."""
+        """Returns the connectivity report that is sent to the leader with each heartbeat response."""
 
     def _on_admitted(self) -> None:
         self.elections.restart_timer()
-        if self.journal.last_index == FIRST_INDEX:  # the cluster begins
+        if self.journal.last_index == FIRST_INDEX:  # a new cluster cannot have been taken over
             self.competitors.record_no_takeover()
 
     # ------------------------------------------------------------ role
     def become_follower(self, term: int) -> None:
-        """Of nobody yet, in a term that is not behind our own."""
+        """Become a follower without a known leader. ``term`` must not be lower than the current term."""
         if self.is_leader:
             self.tracker.progress = {}
             self.heartbeats.reads.fail_all()
@@ -79,35 +79,37 @@ class RaftCore(RaftState):
         self.elections.postpone()
 
     def become_candidate(self, *, handed_over: bool = False) -> None:
-        """Of the next term."""
+        """Start an election for the next term."""
         self._forget_leader()
         self.raft.become_candidate()
         if self.elections.request_votes(handed_over=handed_over):
             self.become_leader()
 
     def become_leader(self) -> None:
-        """A majority has voted for us."""
+        """Take over as leader after a majority has voted for this member."""
         self.tracker.start_term(self.now)
         self.raft.become_leader()
         self.heartbeats.start_term(self.elections.silent_since)
         self.replication.uncommitted_bytes = 0
 
     def _forget_leader(self) -> None:
-        """Nobody is known to lead."""
+        """Record that no leader is known."""
         self.raft.leader = None
         self.follower.on_leader_lost()
         self.forwarder.on_leader_lost()
 
     def _update_time(self, now: float) -> None:
-        """Runs before anything else at each entry: a leader that no majority has answered for too long steps down, and
-        one that overslept must not act on what it believed."""
+        """Set the current time, and step down if no majority has responded for too long.
+
+        Every entry point calls this first, so that a leader whose process has stalled never acts on an outdated role.
+        """
         self.now = now
         if self.is_leader and self.tracker.time_since_quorum(now) > self.timing.leader_fallback:
             self.become_follower(self.term)
 
     # ------------------------------------------------------------ messages
     def receive(self, now: float, peer: str, message: pb.Message, network: int = 0) -> None:
-        """A message of another member, from the network with that number. Dropped: what a condition here refuses."""
+        """Handle a message from a peer that arrived on the given network. A message that matches no case is dropped."""
         self._update_time(now)
         elections, term = self.elections, message.term
         match message.WhichOneof("body"):
@@ -117,7 +119,7 @@ class RaftCore(RaftState):
             case "pre_vote" if self.is_voting:
                 elections.on_pre_vote(peer, term, message.pre_vote)
                 if self.is_leader and term < self.term:
-                    self.heartbeats.next_round_at = self.now  # it has missed the election: show it the leader
+                    self.heartbeats.next_round_at = self.now  # it missed the election: send a heartbeat
             case "pre_vote_answer":
                 self._on_pre_vote_answer(peer, message)
             case "vote_request" if self.is_voting and (
@@ -132,7 +134,7 @@ class RaftCore(RaftState):
                     self.competitors.record_no_takeover(message.vote.sole)
                 if elections.on_vote(peer, message.vote):
                     self.become_leader()
-            case "timeout_now" if peer == self.leader and term == self.term:  # it asks us to lead
+            case "timeout_now" if peer == self.leader and term == self.term:  # leadership transfer
                 if self.is_electable and not self.is_disk_stalled():
                     self.become_candidate(handed_over=True)
             # from the leader
@@ -157,7 +159,10 @@ class RaftCore(RaftState):
                     self.tracker.progress[peer].wants_commit = True
 
     def _accept_leader(self, peer: str, term: int) -> bool:
-        """Follow the sender, if it leads; one of the past is told which term it is."""
+        """Follow the sender of a leader's message, and return whether the message is current.
+
+        The leader of an earlier term is sent the current term instead.
+        """
         if term < self.term:
             self.send(peer, heartbeat_answer=pb.HeartbeatAnswer(round=0))
             return False
@@ -174,7 +179,7 @@ class RaftCore(RaftState):
         return True
 
     def _accept_response(self, peer: str, message: pb.Message) -> Progress | None:
-        """The sender of an answer to this leader in this term; None: the answer is of another time."""
+        """Return the progress of a response's sender, or None unless this member leads in the response's term."""
         if message.term > self.term:
             self.become_follower(message.term)
         if message.term != self.term or peer not in self.tracker.progress:
@@ -191,7 +196,7 @@ class RaftCore(RaftState):
             self.become_candidate()
 
     def _on_heartbeat(self, peer: str, heartbeat: pb.Heartbeat, network: int) -> None:
-        """It is answered at once, whatever the disk does."""
+        """Answer a heartbeat at once, without waiting for the disk."""
         self.elections.last_ack = self.now
         if heartbeat.sole:
             self.competitors.record_no_takeover()
@@ -206,7 +211,7 @@ class RaftCore(RaftState):
 
     # ------------------------------------------------------------ time
     def advance(self, now: float) -> None:
-        """Do everything that is due: timers, replication, commit, applying, acknowledgements, compaction."""
+        """Do everything that is due: timers, replication, commit, apply, acknowledgements and compaction."""
         self._update_time(now)
         self.admission.query_peers()
         if not self.is_leader and now >= self.elections.deadline:
@@ -230,12 +235,10 @@ class RaftCore(RaftState):
         self.transfer.advance(is_unfit=self._job_duration() > self.timing.ttl)
 
     def _on_election_timeout(self) -> None:
-        if (
-            not self.is_electable
-        ):  # a learner, or who was removed: it only ceases to name a leader that it does not hear
+        if not self.is_electable:  # a learner or removed member only forgets its silent leader
             self._forget_leader()
             return
-        if self.is_disk_stalled():  # our vote could not become durable: let the others do it
+        if self.is_disk_stalled():  # the vote could not be persisted: leave it to the others
             self.elections.deadline = self.now + self.timing.election_min
             return
         if self.raft.is_candidate:
@@ -246,7 +249,7 @@ class RaftCore(RaftState):
             self.become_candidate()
 
     def next_deadline(self) -> float:
-        """When :meth:`advance` is due at the latest."""
+        """Return the latest time at which :meth:`advance` must be called."""
         if self.compactor.is_running:
             return self.now
         if self.is_leader:
@@ -255,19 +258,19 @@ class RaftCore(RaftState):
             return self.admission.next_query_at
         return self.elections.deadline if self.is_electable or self.leader is not None else math.inf
 
-    # ------------------------------------------------------------ the log
+    # ------------------------------------------------------------ log
     def _append(self, command: bytes) -> int | None:
-        """The index of a new entry; None: it cannot be taken now."""
+        """Append an entry and return its index, or None if no entry can be accepted now."""
         return self.replication.append(command) if self.is_leader and self.transfer.deadline is None else None
 
     def can_propose(self) -> bool:
-        """Would :meth:`propose` do anything with a command now?"""
+        """Return whether :meth:`propose` would append or forward a command now."""
         if self.is_leader:
             return self.transfer.deadline is None and self.replication.has_capacity()
         return self.leader in self.tracker.connected
 
     def propose(self, now: float, command: bytes, on_done: ProposalCallback) -> None:
-        """Bring a command into the log. ``on_done`` is called once, maybe at once."""
+        """Append a command or forward it to the leader. ``on_done`` is called exactly once, possibly immediately."""
         self._update_time(now)
         if not self.is_leader and self.leader is not None and self.leader in self.tracker.connected:
             self.forwarder.forward(self.leader, command, on_done)
@@ -279,7 +282,7 @@ class RaftCore(RaftState):
             self.raft.call_when_applied(index, self.term, on_done)
 
     def _apply(self, command: bytes) -> ApplyResult:
-        """Called for each committed entry, in order."""
+        """Apply one committed entry. Entries arrive in log order."""
         applied = ApplyResult(self.applied_index + 1, b"")
         if command[:1] == ENTRY_COMMAND:
             applied = ApplyResult(applied.index, self._machine.apply(applied.index, command[1:]))
@@ -292,8 +295,12 @@ class RaftCore(RaftState):
         return applied
 
     def confirm_leadership(self, now: float, on_done: ConfirmCallback) -> None:
-        """Call ``done(True)`` when a majority has answered a round that was sent after this call, so that nobody else
-        led and wrote before it; ``done(False)`` when this member does not lead, or leads no longer."""
+        """Confirm the leadership for a linearizable read.
+
+        ``on_done(True)`` is called when a majority has answered a heartbeat round that was sent after this call, which
+        proves that no other leader wrote before the call. ``on_done(False)`` is called if this member does not lead or
+        stops leading.
+        """
         self._update_time(now)
         if self.leadership_proof() is None:
             on_done(False)
@@ -301,7 +308,7 @@ class RaftCore(RaftState):
             self.heartbeats.reads.add(on_done)
 
     def leadership_proof(self) -> LeadershipProof | None:
-        """Evidence for grants; see the port."""
+        """Return the proof that grants need, or None unless this member leads and has committed in its term."""
         return self.heartbeats.leadership_proof()
 
     # ------------------------------------------------------------ connections and disk
@@ -314,20 +321,21 @@ class RaftCore(RaftState):
         self.tracker.disconnect(peer)
 
     def on_peer_closed(self, now: float, peer: str) -> None:
-        """Every connection from that member was closed by its end: its process is gone."""
+        """Handle a peer that has closed all of its connections, which means that its process has exited."""
         self._update_time(now)
         if peer == self.leader and self.is_electable and not self.is_leader:
             self._forget_leader()
             self.elections.on_leader_closed()
 
     def take_job(self, now: float) -> WriteJob | None:
-        """A disk job to run, one at a time; then call :meth:`on_persisted`."""
+        """Return the next disk job, if any. Only one runs at a time; call :meth:`on_persisted` when it is done."""
         job = self.journal.take_job()
         if job is not None:
             self._job_started_at = now
         return job
 
     def on_persisted(self, now: float, job: WriteJob) -> None:
+        """Record that a disk job has finished, and release the messages that waited for it."""
         self._job_started_at = None
         self.journal.complete_job(job)
         self._update_time(now)
@@ -337,41 +345,49 @@ class RaftCore(RaftState):
         return self.now - self._job_started_at if self._job_started_at is not None else 0.0
 
     def is_disk_stalled(self) -> bool:
-        """A group commit takes longer than a leader may be silent."""
+        """Return whether the current group commit has taken longer than a leader may be silent."""
         return self._job_duration() > self.timing.leader_fallback
 
-    # ------------------------------------------------------------ members
+    # ------------------------------------------------------------ membership
     def add_member(self, now: float, member: Member) -> int:
-        """Take a member in as learner, or change a member's addresses; returns the entry to wait for. Raises
-        ``Refused`` with the reason, ``Unavailable`` without authority."""
+        """Add a member as a learner or update its addresses, and return the index of the entry to wait for.
+
+        Raises ``Refused`` with the reason, or ``Unavailable`` without a leadership proof.
+        """
         self._update_time(now)
         return self.changer.add(member)
 
     def remove_member(self, now: float, name: str) -> int:
-        """Let a member go; returns the entry to wait for. Raises as ``add_member`` does."""
+        """Remove a member and return the index of the entry to wait for.
+
+        Raises the same errors as :meth:`add_member`.
+        """
         self._update_time(now)
         return self.changer.remove(name)
 
     def check_removal(self, now: float, name: str) -> None:
-        """Raises what ``remove_member`` would, of the leader too."""
+        """Raise the error with which :meth:`remove_member` would be refused. This also works for the leader itself."""
         self._update_time(now)
         self.changer.plan_removal(name)
 
     def transfer_leadership(self, now: float, successor: str = "") -> None:
-        """Ask the best follower to lead, or the named one. Meanwhile, but not for long, no proposals are taken."""
+        """Ask ``successor``, or the best follower, to lead. Proposals are refused for a short time meanwhile."""
         self._update_time(now)
         self.transfer.begin(successor)
 
     def set_timing(self, timing: Timing) -> None:
         self.timing = timing
 
-    # ------------------------------------------------------------ what its owner asks
+    # ------------------------------------------------------------ queries
     def live_voters(self) -> frozenset[str]:
-        """Voters that count and have answered one of the last rounds; meaningful on a leader."""
+        """Return the voters that have answered one of the latest heartbeat rounds.
+
+        The result is empty on a follower.
+        """
         return self.heartbeats.live_voters() if self.is_leader else frozenset()
 
     def responsive_peers(self, now: float) -> frozenset[str] | None:
-        """Who has answered so lately that it counts for our authority; None when we do not lead."""
+        """Return the peers that responded recently enough to count for the leadership proof, or None on a follower."""
         if not self.is_leader:
             return None
         cutoff = now - self.timing.leader_fallback
@@ -382,11 +398,11 @@ class RaftCore(RaftState):
         )
 
     def follower_reports(self) -> dict[str, tuple[float, pb.Sight]]:
-        """What followers said last of their ways to the others, and when it came."""
+        """Return each follower's latest connectivity report with its arrival time."""
         return {peer: (p.report_at, p.report) for peer, p in self.tracker.progress.items() if p.report is not None}
 
     def non_voting_reason(self) -> str:
-        """One line, or empty when this member votes and nothing hinders it."""
+        """Return in one line what keeps this member from voting or following, or "" if nothing does."""
         if self.follower.error:
             return self.follower.error
         if self.is_voting and self.name not in self.voters:

@@ -1,6 +1,6 @@
-"""The few file operations that the journal needs, so that a simulated disk can stand in for the real one.
+"""The file operations that the journal needs, in one class so that a simulated disk can replace the real one.
 
-Each operation says what it promises after a power cut; the journal relies on nothing else.
+Each operation documents what it guarantees after a power failure, and the journal relies on nothing else.
 """
 
 from __future__ import annotations
@@ -15,11 +15,14 @@ from hasys.files import sync_directory
 
 LOCK_FILE = "lock"
 MIN_FREE_BYTES = 256 * 1024
-"""Bytes that must be free before a member promises to keep anything."""
+"""Free space that a member needs before it promises to persist anything."""
 
 
 class LogDirectory:
-    """Files with plain names; errors are :class:`OSError`. Appends to an open file; used by one thread at a time."""
+    """The directory that holds a member's log. Errors are :class:`OSError`.
+
+    Files are addressed by plain names and stay open between writes. Only one thread may use the object at a time.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -29,29 +32,34 @@ class LogDirectory:
             path.chmod(0o700)
 
     def read(self, name: str) -> bytes | None:
-        """The whole file, or None when there is none."""
+        """Return the whole file, or None if it does not exist."""
         try:
             return (self._path / name).read_bytes()
         except FileNotFoundError:
             return None
 
     def create(self, name: str, data: bytes) -> None:
-        """Write a new file, or the same name anew. Nothing is promised before :meth:`sync`."""
+        """Create or truncate a file and write ``data``. Nothing is durable before :meth:`sync`."""
         self._close_file(name)
         fd = os.open(self._path / name, os.O_CREAT | os.O_TRUNC | os.O_WRONLY | os.O_CLOEXEC, 0o600)
         self._fds[name] = fd
         _write_all(fd, data)
 
     def append(self, name: str, data: bytes) -> None:
-        """Write at the end. After a power cut any part of it, or garbage in its place, may be there."""
+        """Append to a file. After a power failure before :meth:`sync`, any part of the data, or garbage, may be
+        there.
+        """
         fd = self._fds.get(name)
         if fd is None:
             fd = self._fds[name] = os.open(self._path / name, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
         _write_all(fd, data)
 
     def overwrite(self, name: str, offset: int, data: bytes) -> None:
-        """Write over a part of the file that exists, inside one sector. Before :meth:`sync` a power cut leaves the old
-        bytes, the new ones, or garbage there, and everything else alone."""
+        """Overwrite part of an existing file, within one sector.
+
+        A power failure before :meth:`sync` leaves the old bytes, the new bytes or garbage in that range, and does not
+        affect the rest of the file.
+        """
         fd = self._fds.get(name)
         if fd is None:
             fd = self._fds[name] = os.open(self._path / name, os.O_WRONLY | os.O_CLOEXEC)
@@ -59,28 +67,28 @@ class LogDirectory:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     def sync(self, name: str) -> None:
-        """Return when the content of the file survives a power cut."""
+        """Make the contents of the file durable."""
         os.fdatasync(self._fds[name])
 
     def rename(self, old: str, new: str) -> None:
-        """Atomic; which of the two names exists after a power cut is open until :meth:`sync_directory`."""
+        """Rename a file atomically. Until :meth:`sync_directory`, either name may exist after a power failure."""
         os.replace(self._path / old, self._path / new)
         self._close_file(new)
         if old in self._fds:
             self._fds[new] = self._fds.pop(old)
 
     def remove(self, name: str) -> None:
-        """For good when this returns."""
+        """Remove a file durably."""
         self._close_file(name)
         (self._path / name).unlink()
         self.sync_directory()
 
     def sync_directory(self) -> None:
-        """Return when every rename and new name survives a power cut."""
+        """Make all renames and new file names durable."""
         sync_directory(self._path)
 
     def try_lock(self) -> bool:
-        """Claim the folder for this process, until :meth:`close`. False: another process has it."""
+        """Lock the directory for this process until :meth:`close`. Return False if another process holds the lock."""
         fd = os.open(self._path / LOCK_FILE, os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -91,7 +99,7 @@ class LogDirectory:
         return True
 
     def check_writable(self) -> None:
-        """Is there room, and can it be written? Raises :class:`OSError`: a full disk is known before it is needed."""
+        """Write a test file, so that a full or broken disk is detected at startup. Raises :class:`OSError`."""
         path = self._path / "probe"
         try:
             with path.open("wb") as file:
@@ -112,7 +120,7 @@ class LogDirectory:
 
 
 def replace_atomically(directory: LogDirectory, name: str, data: bytes) -> None:
-    """Put ``data`` in the place of a file, so that a crash leaves the old content or the new one, never a mixture."""
+    """Replace a file with ``data``, so that a crash leaves either the old or the new contents."""
     temporary = name + ".new"
     directory.create(temporary, data)
     directory.sync(temporary)

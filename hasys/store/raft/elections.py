@@ -1,9 +1,13 @@
-"""Elections: timeout slots, pre-vote, the vote with its ``silence``.
+"""Raft elections: timeout slots, pre-vote, and votes that report the voter's ``silence``.
 
-Who may have a vote decides PySyncObj. Added around it: a pre-vote, so that a member that was cut off does not disturb a
-living leader; slots instead of random timeouts, so that two candidates do not meet; refusal while a leader is heard
-(stability only); each voter counts once, however many networks its answer takes; and silence (design, "A new leader
-does not know earlier grants").
+PySyncObj decides whether a candidate gets the vote. This module adds:
+
+- a pre-vote, so that a member that was partitioned does not disrupt a live leader;
+- fixed slots instead of random timeouts, so that two candidates do not collide;
+- refusal to vote while a leader is alive, which serves stability only;
+- counting each voter once, however many networks carry its response;
+- the ``silence`` in each vote, from which a new leader learns when earlier grants expire (docs/architecture, "Why two
+  nodes never hold a group").
 """
 
 from __future__ import annotations
@@ -15,11 +19,11 @@ from hasys.v1 import raft_pb2 as pb
 
 NEVER = float("-inf")
 AFTER_CLOSE_SECONDS = 0.01
-"""Seconds between the leader's connection closing and a pre-vote: the others should have seen it close too."""
+"""Delay between the closing of the leader's connections and a pre-vote, so that the other members notice it too."""
 
 
 class Elections:
-    """Asks for votes and gives them; the change of role is the core's."""
+    """Requests and grants votes. The core performs the resulting role changes."""
 
     def __init__(self, state: RaftState) -> None:
         self._state = state
@@ -28,20 +32,23 @@ class Elections:
         self._pre_votes: set[str] = set()
         self._votes: set[str] = set()
         self.last_ack = state.now
-        """When this member last acknowledged a leader's round or, leading, sent one; at first: when it started."""
-        self.silent_since = state.now
-        """Who voted for us last has acknowledged no earlier leader since."""
-        self.is_low_priority: Callable[[], bool] = lambda: False
-        """Let the others come first: as a leader this one would not be heard where it matters."""
-        self.deadline = state.now + self._timeout(term=0)
-        """When this voter may ask for votes."""
+        """When this member last acknowledged a leader's heartbeat round or, as leader, sent one.
 
-    # ------------------------------------------------------------ time
+        Initially its start time.
+        """
+        self.silent_since = state.now
+        """The time after which none of the voters in this member's last election acknowledged an earlier leader."""
+        self.is_low_priority: Callable[[], bool] = lambda: False
+        """Returns whether other voters should stand first, because this member would be a poorly reachable leader."""
+        self.deadline = state.now + self._timeout(term=0)
+        """The time at which this voter may start an election."""
+
+    # ------------------------------------------------------------ timers
     def _slot_width(self) -> float:
         return (self._state.timing.election_max - self._state.timing.election_min) / max(1, len(self._state.voters))
 
     def _slot(self, term: int) -> int:
-        """Rotates with the term, so that one slow voter does not always come first."""
+        """Return this member's timeout slot. Slots rotate with the term, so that a slow voter is not always first."""
         voters = self._state.voters
         if self._state.name not in voters:
             return len(voters)
@@ -54,15 +61,15 @@ class Elections:
         self.deadline = self._state.now + self._timeout(self._state.term)
 
     def postpone(self) -> None:
-        """Leave the others a whole timeout from now on."""
+        """Give the other members at least one full election timeout from now."""
         self.deadline = max(self.deadline, self._state.now + self._timeout(self._state.term))
 
     def time_since_leader(self) -> float:
-        """Seconds since a leader was heard."""
+        """Return the seconds since the last message from a leader."""
         return self._state.now - self._leader_seen_at
 
     def has_live_leader(self) -> bool:
-        """A leader was heard so lately that no election is wanted."""
+        """Return whether this member leads or has heard from a leader so recently that no election is needed."""
         is_recent = self._state.leader is not None and self.time_since_leader() < self._state.timing.leader_fallback
         return self._state.is_leader or is_recent
 
@@ -72,14 +79,17 @@ class Elections:
         self.restart_timer()
 
     def on_leader_closed(self) -> None:
-        """The leader's process is gone."""
+        """Bring the election forward, because the leader's process has exited."""
         self._leader_seen_at = NEVER
         soon = self._state.now + AFTER_CLOSE_SECONDS + self._slot(self._state.term) * self._slot_width()
         self.deadline = min(self.deadline, soon)
 
     # ------------------------------------------------------------ pre-vote
     def start_pre_vote(self) -> bool:
-        """Would a majority vote for us? Nothing changes by asking. True: our own vote is a majority."""
+        """Ask whether a majority would vote for this member, which changes no term or vote.
+
+        Return True if its own vote is already a majority.
+        """
         self._attempt += 1
         self._pre_votes = {self._state.name}
         slots = min(self._attempt, 2 * len(self._state.voters))
@@ -89,16 +99,17 @@ class Elections:
         return self._would_win()
 
     def on_pre_vote(self, peer: str, term: int, request: pb.PreVote) -> None:
+        """Answer a pre-vote request."""
         journal, members = self._state.journal, self._state.members
         is_up_to_date = (request.last_term, request.last_index) >= (journal.last_term, journal.last_index)
         granted = not self.has_live_leader() and term >= self._state.term and is_up_to_date
         response = pb.PreVoteAnswer(attempt=request.attempt, granted=granted)
-        if request.last_index < members.changed_at:  # it does not know all members, maybe not even the leader
+        if request.last_index < members.changed_at:  # its membership is outdated and may lack the leader
             response.members.ParseFromString(members.current.encode())
         self._state.send(peer, all_networks=True, pre_vote_answer=response)
 
     def on_pre_vote_answer(self, peer: str, answer: pb.PreVoteAnswer, *, voting: bool) -> bool:
-        """True: a majority would vote for us, and no leader is heard."""
+        """Count a pre-vote. Return True if a majority would vote for this member and no leader is alive."""
         counts = voting and peer in self._state.voters and not self._state.is_leader
         if not answer.granted or answer.attempt != self._attempt or not counts:
             return False
@@ -111,7 +122,7 @@ class Elections:
 
     # ------------------------------------------------------------ vote
     def request_votes(self, *, handed_over: bool) -> bool:
-        """As a new candidate. True: our own vote is a majority."""
+        """Request votes as a new candidate. Return True if its own vote is already a majority."""
         self._pre_votes, self._votes = set(), {self._state.name}
         self.silent_since = self.last_ack
         self.restart_timer()
@@ -124,8 +135,11 @@ class Elections:
     def on_vote_request(
         self, peer: str, term: int, request: pb.VoteRequest, takeover_check_age: float | None = None
     ) -> bool:
-        """True: it has our vote. Silence is taken at once: what delays the vote only makes it count less. ``takeover_check_age``:
-        seconds since it was known that no other site has taken over."""
+        """Answer a vote request, and return whether the vote was granted.
+
+        ``Vote.silence`` is measured now, so any delay in sending the vote only makes it more conservative.
+        ``takeover_check_age`` is the time since this member last knew that no other site had taken over.
+        """
         granted = self._state.raft.try_vote(peer, term, request.last_index, request.last_term)
         if granted:
             self.restart_timer()
@@ -135,7 +149,7 @@ class Elections:
         return granted
 
     def on_vote(self, peer: str, vote: pb.Vote) -> bool:
-        """For us, in this term. True: a majority has voted for us."""
+        """Count a vote for this member in the current term. Return True once a majority has voted for it."""
         if peer not in self._state.voters or peer in self._votes:
             return False
         self._votes.add(peer)

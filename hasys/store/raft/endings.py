@@ -1,4 +1,4 @@
-"""Why a member cannot go on."""
+"""The exceptions with which the store process stops."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ from hasys.store.raft.membership import Membership
 
 
 class DiskFailed(HasysError):
-    """The journal's disk failed: this member must stop. The text names folder and error."""
+    """The journal's disk has failed, so this member must stop. The message names the directory and the error."""
 
 
 class TakeOverAsSite(HasysError):
-    """The history of this member's log has ended with the word that it begins the next one."""
+    """The log's cluster generation has ended with an entry that names this member as the successor."""
 
 
 _NO_MEMBERS = Membership(())
 
 
 class YieldToSite(HasysError):
-    """Another site has taken over, and this one serves nothing: its log is to be set aside."""
+    """Another site has taken over and this site serves nothing, so this member must archive its log."""
 
     def __init__(self, successor: str, members: Membership = _NO_MEMBERS) -> None:
         super().__init__(f"{successor} has taken over: this member sets its log aside, and copies that one")

@@ -1,7 +1,7 @@
-"""The engine: one core, its disk thread, its connections and its timers, in the event loop that calls it.
+"""The Raft engine, which drives one core with a disk thread, connections and timers in the caller's event loop.
 
-Everything that happens in one turn of the loop (messages, proposals, a finished disk job) is handled by one advance of
-the core at the end of that turn: one append, one message per follower, one disk job for all of it.
+All events of one loop iteration (messages, proposals, a finished disk job) are handled by a single advance of the core
+at the end of the iteration. They share one append, one message per follower and one disk job.
 """
 
 from __future__ import annotations
@@ -39,7 +39,10 @@ log = logging.getLogger(__name__)
 
 
 class RaftEngine:
-    """See ``hasys.store.port.ConsensusEngine``. Use within one event loop; :meth:`run` serves until it is cancelled."""
+    """An implementation of ``hasys.store.port.ReconfigurableEngine`` with embedded Raft.
+
+    Use it in one event loop only. :meth:`run` serves until it is cancelled.
+    """
 
     def __init__(
         self,
@@ -50,7 +53,7 @@ class RaftEngine:
         data_dir: Path,
         prepare: Callable[[LogDirectory], StartupInfo] = lambda directory: StartupInfo(),
     ) -> None:
-        """``prepare``: runs before the journal is read."""
+        """``prepare`` runs on the locked data directory before the journal is read."""
         if not config.me.has_store:
             raise Refused(f"{config.name} keeps no log: it is an observer at home")
         self._config = config
@@ -64,12 +67,12 @@ class RaftEngine:
         self._disk_thread = concurrent.futures.ThreadPoolExecutor(1, thread_name_prefix="journal")
         self._proposals = ProposalQueue(self._schedule_advance)
         self.on_write_latency: Callable[[float], None] = lambda seconds: None
-        """Is told how long each write took."""
+        """Called with the duration of each write in seconds."""
         self.get_path_faults: Callable[[], Mapping[str, Sequence[str]]] = dict
-        """Member -> where else it is not reached, besides what consensus notices."""
+        """Returns, for each member, the network faults that were detected outside the engine."""
         self._advance_scheduled = False
         self._cached_proof: tuple[LeadershipProof | None, ...] = ()
-        """As of the last event; empty: to be worked out."""
+        """The leadership proof as of the last event. An empty tuple means that it must be recomputed."""
         self._timer = DeadlineTimer(self._advance)
         self._failure: asyncio.Future[None] | None = None
         self._on_change: Listeners[[]] = Listeners()
@@ -81,14 +84,18 @@ class RaftEngine:
         self._members: Membership | None = None
         self._on_members: Listeners[[]] = Listeners()
         self.get_report: Callable[[], bytes] = lambda: b""
-        """What other parts of this process say to the leader, with each answer."""
+        """Returns the report that other components of this process send to the leader with each heartbeat response."""
         self.is_low_priority: Callable[[], bool] = lambda: False
         self.has_successor: Callable[[], bool] = lambda: False
-        """Shall others lead rather than this member?"""
+        """Two predicates that the owner sets.
 
-    # ------------------------------------------------------------ the port
+        ``is_low_priority`` returns whether other members should lead in preference to this one. ``has_successor``
+        returns whether the log names a successor at another site.
+        """
+
+    # ------------------------------------------------------------ engine interface
     async def run(self) -> None:
-        """Serve until cancelled. Ends with :class:`DiskFailed`, or any other exception, when it cannot go on."""
+        """Serve until cancelled. Raises :class:`DiskFailed`, or any other exception, if the engine cannot continue."""
         loop = asyncio.get_running_loop()
         self._failure = loop.create_future()
         directory: LogDirectory | None = None
@@ -131,7 +138,7 @@ class RaftEngine:
             raise Unavailable("this member does not lead any more")
 
     def leadership_proof(self) -> LeadershipProof | None:
-        """Worked out once between two events that reach the core: every call to the API asks for it several times."""
+        """Return the leadership proof. It is cached between events, because every API call needs it several times."""
         if not self._cached_proof:
             self._cached_proof = (self._core.leadership_proof() if self._core is not None else None,)
         return self._cached_proof[0]
@@ -144,7 +151,7 @@ class RaftEngine:
         return build_status(core, transport, self.get_path_faults(), asyncio.get_running_loop().time())
 
     def awaited_remote_members(self) -> tuple[str, ...]:
-        """The same of ``EngineStatus``, without the rest."""
+        """Return ``EngineStatus.awaited_remote`` without building the whole status."""
         return self._core.competitors.awaited_members() if self._core is not None and self._core.is_leader else ()
 
     def on_change(self, callback: Callable[[], None]) -> None:
@@ -154,7 +161,7 @@ class RaftEngine:
         self._on_applied.add(callback)
 
     async def transfer_leadership(self, successor: str = "") -> None:
-        """Ask a caught-up member, or the named one, to lead, and wait until one does, a few elections' time at most."""
+        """Ask ``successor``, or any caught-up member, to lead, and wait for that for at most two election timeouts."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + 2 * self._timing.election_max
         while self._core is not None and self._core.is_leader and loop.time() < deadline:
@@ -164,26 +171,29 @@ class RaftEngine:
                 async with asyncio.timeout(self._timing.election_min):
                     await wait_for_call(self._on_change)
 
-    # ------------------------------------------------------------ beyond the port
+    # ------------------------------------------------------------ methods outside the engine interface
     def set_timing(self, timing: Timing) -> None:
-        """Use other durations from now on; the caller sees to the order of changes (design, "Timings")."""
+        """Switch to new timings. The caller is responsible for applying timing changes in a safe order."""
         self._timing = timing
         if self._core is not None:
             self._core.set_timing(timing)
             self._schedule_advance()
 
     async def wait_durable(self) -> None:
-        """Until all that this member has applied is on its disk: what a copy gets late is applied before that."""
+        """Wait until every applied entry is on this member's disk.
+
+        A lagging member can apply committed entries before it has written them.
+        """
         while (core := self._core) is None or core.journal.durable_index < core.applied_index:
             await wait_for_call(self._on_written, self._on_change, self._on_applied)
 
-    # ------------------------------------------------------------ members
+    # ------------------------------------------------------------ membership
     def members(self) -> tuple[Member, ...] | None:
         explicit = self._core.explicit_membership if self._core is not None else None
         return explicit.members if explicit is not None else None
 
     def learners(self) -> frozenset[str]:
-        """See ``hasys.store.port.ReconfigurableEngine``; so the rest of this section."""
+        """Return the members that are still catching up on the log and do not vote yet."""
         return self._core.membership.learners if self._core is not None else frozenset()
 
     def on_members_change(self, callback: Callable[[], None]) -> None:
@@ -208,6 +218,7 @@ class RaftEngine:
         return self._call_core(lambda core: core.competitors.end_generation())
 
     def _call_core(self, action: Callable[[RaftCore], _Result]) -> _Result:
+        """Bring the core up to date, call ``action`` on it, and schedule an advance for the effects."""
         core = self._require_core()
         core.advance(asyncio.get_running_loop().time())
         self._schedule_advance()
@@ -222,6 +233,10 @@ class RaftEngine:
         return self._core
 
     async def _change_membership(self, change: Callable[[RaftCore, float], int], timeout: float) -> None:
+        """Make a membership change and wait until it is applied.
+
+        Raises ``Unknown`` on a timeout or a change of leader.
+        """
         core, loop = self._require_core(), asyncio.get_running_loop()
         term, index = core.term, change(core, loop.time())
         self._schedule_advance()
@@ -236,12 +251,12 @@ class RaftEngine:
 
     @property
     def refusals(self) -> int:
-        """Connections refused on the consensus port."""
+        """The number of connections that were refused on the consensus port."""
         return self._transport.refusals if self._transport is not None else 0
 
     # ------------------------------------------------------------ serving
     def _lock_data_dir(self) -> LogDirectory:
-        """Two processes on one journal would each believe in it."""
+        """Open and lock the data directory. Two processes on one journal would each assume that they own it."""
         directory = LogDirectory(self._data_dir)
         if not directory.try_lock():
             raise Refused(f"{self._data_dir} is in use by another store process")
@@ -269,7 +284,7 @@ class RaftEngine:
         )
         if (age := await loop.run_in_executor(self._disk_thread, self._takeover_check.read_age)) is not None:
             core.competitors.record_no_takeover(age)
-        core.set_timing(self._timing)  # a restored snapshot may have brought another one
+        core.set_timing(self._timing)  # a restored snapshot may have changed the timing
         transport = Transport(
             self._config,
             contexts,
@@ -305,12 +320,12 @@ class RaftEngine:
             await transport.stop()
 
     def _on_other_generation(self, peer: str, hello: pb.Hello) -> None:
-        """That member's log is another one: one of the two may have to make room."""
+        """Handle a peer whose log belongs to another cluster generation, and stop if this member must yield."""
         if self._core is not None and self._core.competitors.on_other_generation(peer, hello):
             self._fail(YieldToSite(peer, self._core.membership))
 
     def _deliver(self, step: Callable[[float], None]) -> None:
-        """Hand one event to the core; any exception ends the engine."""
+        """Deliver one event to the core. Any exception stops the engine."""
         if self._failure is None or self._failure.done():
             return
         try:
@@ -324,14 +339,14 @@ class RaftEngine:
             self._failure.set_exception(error)
 
     def _schedule_advance(self) -> None:
-        """The core was given something: advance it at the end of this turn."""
+        """Advance the core at the end of this loop iteration, because it has received input."""
         self._cached_proof = ()
         if not self._advance_scheduled and self._core is not None:
             self._advance_scheduled = True
             asyncio.get_running_loop().call_soon(self._advance)
 
     def _advance(self) -> None:
-        """The end of a turn: let the core do what is due, then send, write and sleep as it says."""
+        """Let the core do what is due, then send its messages, start its disk job and set its timer."""
         self._advance_scheduled = False
         core, transport, failure = self._core, self._transport, self._failure
         if core is None or transport is None or failure is None or failure.done():
@@ -351,7 +366,7 @@ class RaftEngine:
             self._fail(e)
 
     def _sync_peers(self, core: RaftCore, transport: Transport) -> None:
-        """Dial and hear whom the log names."""
+        """Update the transport's peers if the membership in the log has changed."""
         members = core.members_to_contact()
         if members == self._members:
             return
@@ -377,6 +392,7 @@ class RaftEngine:
             self._on_written()
 
     def _notify_changes(self, core: RaftCore) -> None:
+        """Notify the listeners of changes in the core, and stop the engine if its cluster generation has ended."""
         if core.competitors.can_exit():
             self._fail(YieldToSite(core.competitors.competitor() or "another site", core.membership))
         if (missing := core.admission.missing_voters(asyncio.get_running_loop().time())) != self._missing_voters:

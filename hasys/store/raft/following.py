@@ -1,5 +1,7 @@
-"""What a follower does: it takes entries and snapshots of the leader, acknowledges what is on disk, and passes
-proposals on, which are sent again until they are answered, and taken once.
+"""The follower's side of Raft replication, and the forwarding of proposals to the leader.
+
+A follower accepts the leader's entries and snapshots and acknowledges what is on its disk. A forwarded proposal is
+resent until it is answered, and the leader appends it only once.
 """
 
 from __future__ import annotations
@@ -18,28 +20,31 @@ from hasys.v1 import raft_pb2 as pb
 MAX_SNAPSHOT_BYTES = 512 * 1024 * 1024
 RECENT_RESULTS = 1024
 MAX_SEEN_PROPOSALS = 16_384
-"""Proposals of followers that are remembered, in case they are repeated."""
+"""Number of forwarded proposals that the leader remembers in order to detect duplicates."""
 
 
 class Follower:
-    """What is known of our log in relation to that of the present leader."""
+    """Accepts the current leader's entries and snapshots, and tracks how far the local log matches the leader's."""
 
     def __init__(self, state: RaftState) -> None:
         self._state = state
         self.matched_index = 0
-        """Up to here our log is known to equal that of the present leader."""
+        """The index up to which the local log is known to match the current leader's log."""
         self._matched_term = 0
-        """The term of that leader. Its loss undoes nothing of this: it believes what we have acknowledged, and does not
-        ask again when we hear it again."""
+        """The term of that leader.
+
+        Losing contact with the leader does not reset the match. The leader relies on earlier acknowledgements and does
+        not probe again when contact returns.
+        """
         self._ack_due = False
         self._ack_network: int | None = None
         self._last_request = 0
-        """Newest request of the present leader that our log matched."""
+        """The number of the current leader's newest request that matched the local log."""
         self._acked_index = 0
         self._incoming_snapshot: tuple[tuple[int, int], bytearray] | None = None
-        """Index and size of the snapshot that arrives in chunks, and what has come of it."""
+        """The index and size of the snapshot that is being received, and the bytes received so far."""
         self.error = ""
-        """Why the leader's snapshot or entries were not taken."""
+        """Why the leader's last entries or snapshot could not be accepted, or ""."""
 
     def on_leader_contact(self, term: int) -> None:
         if term != self._matched_term:
@@ -51,7 +56,7 @@ class Follower:
         self._incoming_snapshot = None
 
     def advance_commit(self, index: int) -> None:
-        """The leader has committed so much: so have we, as far as our log is known to be equal."""
+        """Adopt the leader's commit index, as far as the local log is known to match."""
         self._state.raft.commit_index = max(self._state.commit_index, min(index, self.matched_index))
 
     # ------------------------------------------------------------ entries
@@ -73,11 +78,14 @@ class Follower:
         self.advance_commit(request.commit)
 
     def durable_match(self) -> int:
-        """Up to here our log equals the leader's and is on disk."""
+        """Return the index up to which the local log matches the leader's and is on disk."""
         return min(self.matched_index, self._state.journal.durable_index)
 
     def acknowledge(self) -> None:
-        """Tell the leader what is on disk, once everything it sent is, or as far as it is."""
+        """Acknowledge the durable entries to the leader.
+
+        This happens once all received entries are on disk, or earlier if there is progress and no disk job is running.
+        """
         if not self._ack_due or self._state.leader is None or self._state.is_leader:
             return
         match = self.durable_match()
@@ -99,7 +107,7 @@ class Follower:
             self._incoming_snapshot = (chunk.index, chunk.total), bytearray()
         received = self._incoming_snapshot[1]
         if chunk.offset == len(received) and chunk.offset + len(chunk.data) <= chunk.total:
-            received += chunk.data  # one that is not the next is dropped; the answer says where to go on
+            received += chunk.data  # other chunks are dropped; the response says where to resume
         response = pb.SnapshotAnswer(index=chunk.index, received=len(received))
         self._state.send(peer, network=network, bulk=True, snapshot_answer=response)
         if len(received) == chunk.total:
@@ -109,7 +117,7 @@ class Follower:
     def _install(self, snapshot: SnapshotFile) -> None:
         try:
             self._state.log.install(snapshot)
-        except ValueError as e:  # nothing has changed; the leader, or the next one, sends it again
+        except ValueError as e:  # nothing has changed; a leader sends it again
             self.error = f"cannot read the leader's snapshot: {e}"
             return
         self.error = ""
@@ -128,24 +136,24 @@ class _ForwardedProposal:
 
 
 class ProposalForwarder:
-    """Both sides: the follower's and the leader's."""
+    """Forwards proposals on a follower, and accepts forwarded proposals on the leader."""
 
     def __init__(self, state: RaftState) -> None:
         self._state = state
         self._in_flight: dict[int, _ForwardedProposal] = {}
-        self._last_request = 1 << 60 | secrets.randbits(60)  # not the numbers of an earlier process, or boot
+        self._last_request = 1 << 60 | secrets.randbits(60)  # distinct from the IDs of earlier processes
         self.recent: deque[tuple[ApplyResult, int]] = deque(maxlen=RECENT_RESULTS)
-        """Applied entries with their terms: a proposal's place in the log may become known later."""
+        """Recent results with their terms, because a proposal's index may become known only after it was applied."""
         self._seen: OrderedDict[tuple[str, int], tuple[int | None, int]] = OrderedDict()
 
-    # ------------------------------------------------------------ following
+    # ------------------------------------------------------------ follower side
     def forward(self, leader: str, command: bytes, on_done: ProposalCallback) -> None:
         self._last_request += 1
         self._in_flight[self._last_request] = _ForwardedProposal(command, on_done, self._state.now)
         self._state.send(leader, bulk=True, proposal=pb.Proposal(request=self._last_request, command=command))
 
     def resend_overdue(self, leader: str) -> None:
-        """What has no answer went, or came back, over a network that is silent. The leader knows repetitions."""
+        """Resend unanswered proposals on every network, since one may have failed. The leader detects duplicates."""
         for request, forwarded in self._in_flight.items():
             if self._state.now - forwarded.sent_at > self._state.timing.leader_fallback:
                 forwarded.sent_at = self._state.now
@@ -153,12 +161,13 @@ class ProposalForwarder:
                 self._state.send(leader, all_networks=True, bulk=True, proposal=proposal)
 
     def on_leader_lost(self) -> None:
-        """Who had it may have taken what is open, or not."""
+        """Fail all unanswered proposals with an unknown outcome, since the leader may have appended them."""
         waiting, self._in_flight = self._in_flight, {}
         for forwarded in waiting.values():
             forwarded.on_done(ProposalFailure.UNKNOWN)
 
     def on_answer(self, answer: pb.ProposalAnswer) -> None:
+        """Handle the leader's response, and complete the proposal now or when its entry is applied."""
         forwarded = self._in_flight.pop(answer.request, None)
         if forwarded is None:
             return
@@ -171,9 +180,12 @@ class ProposalForwarder:
             applied, term = matches[-1] if matches else (ProposalFailure.UNKNOWN, answer.term)
             forwarded.on_done(applied if term == answer.term else ProposalFailure.NOT_ACCEPTED)
 
-    # ------------------------------------------------------------ leading
+    # ------------------------------------------------------------ leader side
     def on_proposal(self, peer: str, proposal: pb.Proposal, append: Callable[[bytes], int | None]) -> bool:
-        """A follower's. It may come more than once: it gets the first answer again. True: yes."""
+        """Append a follower's proposal, and return whether it was accepted.
+
+        A duplicate gets the first response again.
+        """
         key = (peer, proposal.request)
         if key not in self._seen:
             self._seen[key] = (append(ENTRY_COMMAND + proposal.command), self._state.term)

@@ -1,11 +1,13 @@
-"""Bytes of the journal file and of the snapshot file: what is written, and what can be trusted when it is read back.
+"""The on-disk formats of the journal, the snapshot and the sync markers, and their validation on reading.
 
-Journal: a header with a random salt, then batches. One batch is one group commit, and the next is written only after
-the sync of the one before. So after a power cut at most the last batch can be damaged: a damaged batch with a whole one
-behind it is corruption, not a torn tail. The salt, in every checksum, keeps a client's bytes from looking like a batch.
+The journal is a header with a random salt, followed by batches. A batch is one group commit, and is written only after
+the previous batch was synced. A power failure can therefore damage only the last batch: a damaged batch that is
+followed by an intact one is corruption, not a torn tail. Every checksum includes the salt, so that a client's data
+cannot pass for a batch.
 
-Marks: a small file of slots beside the journal. Each names a journal by its salt, and the serial number of its newest
-batch that was announced as durable; so a journal that lacks announced batches at its end is told from a torn tail.
+The sync markers are slots in a small file next to the journal. Each identifies a journal by its salt and holds the
+serial number of the newest batch that was reported as durable. This distinguishes a journal that has lost durable
+batches at its end from a torn tail.
 """
 
 from __future__ import annotations
@@ -19,21 +21,21 @@ JOURNAL_MAGIC = b"hasysjr1"
 SNAPSHOT_MAGIC = b"hasyssn1"
 SALT_SIZE = 8
 _HEADER = struct.Struct(">8s8sI")  # magic, salt, checksum of both
-_BATCH = struct.Struct(">IIQ")  # length of the payload, checksum, serial number
+_BATCH = struct.Struct(">IIQ")  # payload length, checksum, serial number
 _MARKER = struct.Struct(">8sQI")  # salt, serial number, checksum of both
 MARKER_SLOT_BYTES = 512
-"""Bytes from slot to slot: a write of one, torn by a power cut, leaves the others alone."""
+"""Distance between slots. Each has its own sector, so that a torn write of one leaves the others intact."""
 MARKER_SLOTS = 4
-_SNAPSHOT = struct.Struct(">8sIQQQ")  # magic, checksum of all that follows, index, term, length
+_SNAPSHOT = struct.Struct(">8sIQQQ")  # magic, checksum of the rest, index, term, length
 
 
 class CorruptData(Exception):
-    """Data that was once synced cannot be read back: this member has lost part of its memory."""
+    """Data that was once synced cannot be read back, so this member has lost part of its persistent state."""
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotFile:
-    """The state machine after entry ``index``."""
+    """A snapshot of the state machine after entry ``index``."""
 
     index: int
     term: int
@@ -46,7 +48,7 @@ def new_salt() -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class SyncMarker:
-    """The journal with that salt had ``serial`` batches when they were last announced as durable."""
+    """Records that the journal with this salt had ``serial`` batches when it was last reported as durable."""
 
     slot: int
     salt: bytes
@@ -54,18 +56,21 @@ class SyncMarker:
 
 
 def encode_marker(salt: bytes, serial: int) -> bytes:
-    """One slot of the file of marks."""
+    """Return the bytes of one slot of the marker file."""
     fields = salt + struct.pack(">Q", serial)
     return _MARKER.pack(salt, serial, zlib.crc32(fields))
 
 
 def new_marker_file(salt: bytes) -> bytes:
-    """A file of marks whose slot 0 says that nothing of the journal with that salt was announced yet."""
+    """Return a marker file whose slot 0 says that no batch of the journal with this salt is durable yet."""
     return encode_marker(salt, 0).ljust(MARKER_SLOTS * MARKER_SLOT_BYTES, b"\0")
 
 
 def decode_markers(data: bytes) -> list[SyncMarker]:
-    """The slots that can be read. One that was being written at a power cut cannot; another then names the journal."""
+    """Return the intact slots.
+
+    A slot that was being written during a power failure is left out; another slot then identifies the journal.
+    """
     markers: list[SyncMarker] = []
     for slot in range(min(MARKER_SLOTS, len(data) // MARKER_SLOT_BYTES)):
         salt, serial, checksum = _MARKER.unpack_from(data, slot * MARKER_SLOT_BYTES)
@@ -75,7 +80,7 @@ def decode_markers(data: bytes) -> list[SyncMarker]:
 
 
 def salt_of(data: bytes) -> bytes:
-    """The salt in the header of a journal."""
+    """Return the salt from a journal's header."""
     return data[len(JOURNAL_MAGIC) : len(JOURNAL_MAGIC) + SALT_SIZE]
 
 
@@ -84,12 +89,12 @@ def encode_header(salt: bytes) -> bytes:
 
 
 def encode_batch(salt: bytes, serial: int, payload: bytes) -> bytes:
-    """One group commit as bytes of the file."""
+    """Return the bytes of one group commit."""
     return _BATCH.pack(len(payload), _checksum(salt, serial, payload), serial) + payload
 
 
 def decode_journal(data: bytes) -> list[bytes]:
-    """The payloads of every whole batch; a torn tail is left out. Raises :class:`CorruptData`."""
+    """Return the payload of every intact batch, ignoring a torn tail. Raises :class:`CorruptData`."""
     if len(data) < _HEADER.size:
         raise CorruptData("the journal has no header")
     magic, salt, checksum = _HEADER.unpack_from(data)
@@ -110,6 +115,7 @@ def decode_journal(data: bytes) -> list[bytes]:
 
 
 def _read_batch(data: bytes, offset: int, salt: bytes, serial: int) -> bytes | None:
+    """Return the payload of the batch at ``offset``, or None if the batch is incomplete or damaged."""
     if offset + _BATCH.size > len(data):
         return None
     length, checksum, stored_serial = _BATCH.unpack_from(data, offset)
@@ -121,7 +127,10 @@ def _read_batch(data: bytes, offset: int, salt: bytes, serial: int) -> bytes | N
 
 
 def _check_torn_tail(data: bytes, damaged_at: int, salt: bytes, serial: int) -> None:
-    """Look for the next batch behind the damage. Its serial number is known, so few places need a checksum."""
+    """Raise :class:`CorruptData` if an intact batch follows the damaged one.
+
+    The next batch's serial number is known, so only a few positions need a checksum.
+    """
     next_serial = struct.pack(">Q", serial + 1)
     offset = data.find(next_serial, damaged_at + 1)
     while offset != -1:
@@ -142,7 +151,7 @@ def encode_snapshot(snapshot: SnapshotFile) -> bytes:
 
 
 def decode_snapshot(data: bytes) -> SnapshotFile:
-    """Raises :class:`CorruptData`: a snapshot is replaced atomically, so damage is never a torn write."""
+    """Parse a snapshot file. Raises :class:`CorruptData`: the file is replaced atomically, so it is never torn."""
     if len(data) < _SNAPSHOT.size:
         raise CorruptData("the snapshot is too short")
     magic, checksum, index, term, length = _SNAPSHOT.unpack_from(data)

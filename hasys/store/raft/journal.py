@@ -1,16 +1,17 @@
-"""The durable log of one member: entries, term and vote, standing; group commit, truncation, compaction.
+"""A member's durable Raft log: entries, term, vote and voting status, with group commit and compaction.
 
-Everything is recorded in memory at once and becomes durable later, in the same order: each record has a sequence
-number, and what may only leave the process after a record waits until ``durable`` has reached that number. At most one
-disk job is under way; it carries everything recorded since the job before (group commit). The job runs wherever the
-owner likes (a worker thread, a simulator), the journal itself is used by one thread.
+Every record takes effect in memory at once and becomes durable later, in the same order. Each record has a sequence
+number, and a message that depends on a record waits until ``durable_seq`` reaches that number. At most one disk job
+runs at a time, and it carries all records since the previous job (group commit). The owner may run the job anywhere,
+such as in a worker thread or a simulator. The journal itself is used by one thread.
 
-A record is never changed in place: truncation is a record, compaction replaces the whole file atomically. So after a
-power cut the file holds a prefix of what was recorded, at least as long as what was announced as durable.
+A record is never changed in place: truncation is itself a record, and compaction replaces the whole file atomically.
+After a power failure, the file therefore holds a prefix of the records that includes all that were reported as durable.
 
-A file of marks says how much was announced. It is written before the announcement and synced only with each new
-journal file: after a crash of the process it is exact, after a power cut it may be older (the kernel writes it within
-half a minute). So a journal that was cut short, restored from a copy or replaced is not taken for a torn tail.
+A file of sync markers records how much was reported as durable. A marker is written before the report, but is synced
+only with each new journal file. It is exact after a process crash, and may be older after a power failure (the kernel
+writes it within half a minute). A journal that was cut short, restored from a copy or replaced is therefore not
+mistaken for one with a torn tail.
 """
 
 from __future__ import annotations
@@ -31,29 +32,32 @@ JOURNAL_FILE = "journal"
 SNAPSHOT_FILE = "snapshot"
 MARKERS_FILE = "marks"
 FIRST_INDEX = 1
-"""Every log begins with the same entry 1 of term 0, which nobody proposed."""
+"""The index of the placeholder entry of term 0 with which every log begins."""
 
 LogItem = tuple[bytes, int, int]
-"""(command, index, term), the shape in which PySyncObj keeps its log."""
+"""An entry as (command, index, term), the form in which PySyncObj keeps its log."""
 
 
 @dataclass(frozen=True, slots=True)
 class WriteJob:
-    """What one group commit writes."""
+    """The disk writes of one group commit."""
 
     seq: int
-    """Records up to this number are durable once the job is done."""
+    """The sequence number up to which records are durable once the job is done."""
     run: Callable[[], None]
-    """Blocking. Raises OSError; the journal must then not be used any more: what a failed sync left is unknown."""
+    """Performs the writes, blocking.
+
+    After an ``OSError`` the file's state is unknown, and the journal must not be used.
+    """
 
 
 class Journal:
-    """See the module. Create it with :func:`open_journal`."""
+    """The in-memory state of the durable log, and the source of its disk jobs. Create it with :func:`open_journal`."""
 
     def __init__(self, directory: LogDirectory, incarnation: int, voting: bool) -> None:
         self._directory = directory
         self.items: list[LogItem] = [(b"", FIRST_INDEX, 0)]
-        """From the base entry on, whose command is in the snapshot."""
+        """The entries, starting with the base entry, whose command is covered by the snapshot."""
         self.term = 0
         self.voted_for = ""
         self.incarnation = incarnation
@@ -62,17 +66,17 @@ class Journal:
         self.seq = 0
         self.durable_seq = 0
         self.durable_index = FIRST_INDEX
-        """Entries up to this index, as they are now, are durable."""
+        """The index up to which the entries, in their current form, are durable."""
         self.ballot_seq = 0
-        """Number of the latest record of term or vote."""
+        """The sequence number of the latest record of the term, vote or voting status."""
         self.bytes_written = 0
-        """Bytes of log since the file was last replaced."""
+        """The bytes of commands that were appended since the file was last replaced."""
         self._salt = frames.new_salt()
         self._serial = 0
         self._marker_pair: int | None = None
-        """Which pair of slots has the marks of the present journal file; None: there are no marks yet."""
+        """The pair of marker slots that belongs to the current journal file, or None if there are no markers yet."""
         self._pending: list[pb.Record] = []
-        self._unsynced: deque[tuple[int, int]] = deque()  # (sequence number, last index it made)
+        self._unsynced: deque[tuple[int, int]] = deque()  # (sequence number, last index at that point)
         self._rewrite_due = True
         self._snapshot_due = False
         self._job: WriteJob | None = None
@@ -80,7 +84,7 @@ class Journal:
     # ------------------------------------------------------------ reading
     @property
     def first_index(self) -> int:
-        """Index of the base: the oldest entry whose term is known."""
+        """The index of the base entry, the oldest entry whose term is known."""
         return self.items[0][1]
 
     @property
@@ -92,13 +96,16 @@ class Journal:
         return self.items[-1][2]
 
     def term_at(self, index: int) -> int:
-        """Raises IndexError outside of [first, last]."""
+        """Return the term of an entry. Raises ``IndexError`` outside of ``first_index`` to ``last_index``."""
         if not self.first_index <= index <= self.last_index:
             raise IndexError(index)
         return self.items[index - self.first_index][2]
 
     def entries_from(self, start: int, max_bytes: int) -> list[LogItem]:
-        """Entries from ``start`` (after the base) on: at least one if there is one, about ``max_bytes`` at most."""
+        """Return about ``max_bytes`` of entries from ``start`` on, and at least one entry if any exists.
+
+        ``start`` must be after the base entry.
+        """
         entries: list[LogItem] = []
         size = 0
         for position in range(start - self.first_index, len(self.items)):
@@ -111,7 +118,7 @@ class Journal:
 
     @property
     def is_writing(self) -> bool:
-        """A job is under way."""
+        """Whether a disk job is in progress."""
         return self._job is not None
 
     # ------------------------------------------------------------ recording
@@ -133,6 +140,7 @@ class Journal:
         self._unsynced = deque((seq, min(last, index - 1)) for seq, last in self._unsynced)
 
     def set_ballot(self, term: int, voted_for: str) -> None:
+        """Record the current term and the vote that was cast in it."""
         if (term, voted_for) == (self.term, self.voted_for):
             return
         if term < self.term:
@@ -147,7 +155,7 @@ class Journal:
         self.ballot_seq = self.seq
 
     def compact(self, snapshot: SnapshotFile, keep: int) -> None:
-        """Store a snapshot of our own; entries up to ``keep`` entries before it are dropped."""
+        """Store a local snapshot, and drop the entries that precede it by more than ``keep``."""
         self.snapshot = snapshot
         base = max(self.first_index, snapshot.index - keep)
         term = self.term_at(base)
@@ -155,7 +163,7 @@ class Journal:
         self._request_rewrite()
 
     def install(self, snapshot: SnapshotFile) -> None:
-        """Store a leader's snapshot. Entries behind it stay only if the log agrees with it."""
+        """Store a snapshot from the leader. Later entries are kept only if the log agrees with the snapshot."""
         self.snapshot = snapshot
         agrees = self.first_index <= snapshot.index <= self.last_index and self.term_at(snapshot.index) == snapshot.term
         tail = self.items[snapshot.index + 1 - self.first_index :] if agrees else []
@@ -177,7 +185,7 @@ class Journal:
 
     # ------------------------------------------------------------ disk
     def take_job(self) -> WriteJob | None:
-        """The next group commit; None while one is under way or when there is nothing to write."""
+        """Return the next group commit, or None while one is in progress or if there is nothing to write."""
         if self._job is not None or (not self._pending and not self._rewrite_due):
             return None
         if self._rewrite_due:
@@ -191,6 +199,7 @@ class Journal:
         return self._job
 
     def _build_rewrite_job(self) -> WriteJob:
+        """Return a job that replaces the journal file, using the other pair of marker slots."""
         _, index, term = self.items[0]
         records = [
             pb.Record(base=pb.Base(index=index, term=term)),
@@ -213,21 +222,29 @@ class Journal:
         )
 
     def _current_marker(self) -> SyncMarker:
-        """The first slot of a pair stays as it was synced, whatever a power cut makes of the second."""
+        """Return the marker for the latest batch.
+
+        It goes to the second slot of the pair. The first slot stays as it was synced, whatever a power failure does to
+        the second.
+        """
         assert self._marker_pair is not None
         return SyncMarker(2 * self._marker_pair + 1, self._salt, self._serial)
 
     def mark_recovered(self) -> None:
-        """The journal was read back. What an earlier process wrote may still be in the kernel's memory alone: nothing
-        of it may be relied on, nor said to anybody, before the first job has written it anew."""
+        """Treat everything that was read back as not yet durable.
+
+        What an earlier process wrote may exist only in the page cache. None of it may be relied on or sent to a peer
+        until the first job has written it again.
+        """
         self.seq = self.ballot_seq = 1
         self._unsynced.append((1, self.last_index))
 
     def set_marker_slot(self, slot: int) -> None:
-        """The present file has its marks there."""
+        """Record which pair of slots holds the markers of the current file."""
         self._marker_pair = slot // 2
 
     def complete_job(self, job: WriteJob) -> None:
+        """Advance the durable position after a disk job has finished."""
         if job is not self._job:
             raise AssertionError("done: another job is under way")
         self._job = None
@@ -244,6 +261,8 @@ def _write_marker(directory: LogDirectory, marker: SyncMarker) -> None:
 
 @dataclass(frozen=True, slots=True)
 class _AppendBatch:
+    """The disk job that appends one batch to the journal file."""
+
     directory: LogDirectory
     data: bytes
     marker: SyncMarker
@@ -256,22 +275,24 @@ class _AppendBatch:
 
 @dataclass(frozen=True, slots=True)
 class _RewriteJournal:
+    """The disk job that replaces the journal file, and the snapshot if it has changed."""
+
     disk: LogDirectory
     data: bytes
     snapshot: SnapshotFile | None
     marker_before: SyncMarker
-    """Names the new file before it exists: a journal that no mark names is not ours."""
+    """Identifies the new file before it exists, because a journal that no marker identifies is rejected."""
     marker_after: SyncMarker
     is_first: bool
 
     def __call__(self) -> None:
-        """The snapshot first: a journal whose base has no snapshot would have lost its entries."""
+        """Write the snapshot first, because a journal whose base has no snapshot would have lost its entries."""
         if self.snapshot is not None:
             replace_atomically(self.disk, SNAPSHOT_FILE, frames.encode_snapshot(self.snapshot))
         if self.is_first:
             replace_atomically(self.disk, MARKERS_FILE, frames.new_marker_file(self.marker_before.salt))
         else:
-            self.disk.sync_directory()  # else a power cut may bring back a journal whose mark is about to be overwritten
+            self.disk.sync_directory()  # or a power failure could restore a journal without its marker
             _write_marker(self.disk, self.marker_before)
             self.disk.sync(MARKERS_FILE)
         replace_atomically(self.disk, JOURNAL_FILE, self.data)
@@ -281,18 +302,20 @@ class _RewriteJournal:
 # ---------------------------------------------------------------- opening
 @dataclass(frozen=True, slots=True)
 class OpenedJournal:
+    """The result of :func:`open_journal`."""
+
     journal: Journal
     existed: bool
-    """There was a journal: this member has been part of the cluster before."""
+    """Whether a journal was found, which means that this member has been part of the cluster before."""
     loss_reason: str
-    """Why an earlier journal could not be used (it was set aside); empty otherwise."""
+    """Why an earlier journal could not be used and was quarantined, or ""."""
 
 
 def open_journal(directory: LogDirectory) -> OpenedJournal:
-    """Read back what is there. Blocking; raises OSError.
+    """Read the journal from disk, or create an empty one. This blocks, and raises ``OSError``.
 
-    A journal that was damaged is set aside, and the member starts as a new incarnation that does not vote: it may
-    have acknowledged what it no longer knows.
+    A damaged journal is quarantined, and the member starts as a new incarnation that does not vote, because it may have
+    acknowledged entries that it no longer has.
     """
     try:
         journal = load_journal(directory)
@@ -307,7 +330,7 @@ def open_journal(directory: LogDirectory) -> OpenedJournal:
 
 
 def load_journal(directory: LogDirectory) -> Journal | None:
-    """None: there never was one. Raises :class:`CorruptData`, and changes nothing."""
+    """Read the journal without changing any file. Return None if there never was one. Raises :class:`CorruptData`."""
     data = directory.read(JOURNAL_FILE)
     raw_snapshot = directory.read(SNAPSHOT_FILE)
     markers = frames.decode_markers(directory.read(MARKERS_FILE) or b"")
@@ -324,7 +347,10 @@ def _new_journal(directory: LogDirectory) -> Journal:
 
 
 def _check_never_written(has_snapshot: bool, markers: list[SyncMarker]) -> None:
-    """A power cut at the very first start may leave marks alone, but none that anything was announced."""
+    """Raise :class:`CorruptData` if other files show that the missing journal once existed.
+
+    A power failure during the very first start can leave only the marker file, but no marker with a durable batch.
+    """
     if has_snapshot:
         raise CorruptData("there is a snapshot but no journal")
     if any(marker.serial for marker in markers):
@@ -354,7 +380,7 @@ def _rebuild(directory: LogDirectory, data: bytes, snapshot: SnapshotFile | None
 
 
 def _check_length(journal: Journal, batches: int, markers: list[SyncMarker]) -> None:
-    """Nothing that was announced may be missing at the end."""
+    """Raise :class:`CorruptData` if batches that were reported as durable are missing at the end of the journal."""
     if not markers:
         raise CorruptData("the journal is not the one that was written here last")
     newest = max(markers, key=lambda marker: marker.serial)
@@ -391,7 +417,9 @@ def _replay(journal: Journal, record: pb.Record) -> None:
 
 
 def _attach_snapshot(journal: Journal, snapshot: SnapshotFile) -> None:
-    """Snapshot and journal are replaced one after the other: the snapshot may be newer than the journal's base."""
+    """Attach the snapshot. It may be newer than the journal's base, since the two files are replaced one after the
+    other.
+    """
     if snapshot.index < journal.first_index:
         raise CorruptData(f"the snapshot ends at {snapshot.index}, the journal begins after {journal.first_index}")
     journal.snapshot = snapshot

@@ -1,5 +1,6 @@
-"""What a leader does: heartbeats, which prove that a majority still follows, never wait for a disk, and confirm reads;
-replication of the log, and its commit; leadership transfer.
+"""The leader's side of Raft: heartbeats, log replication and commit, and leadership transfer.
+
+Heartbeats prove that a majority still follows the leader, and confirm linearizable reads. They never wait for a disk.
 """
 
 from __future__ import annotations
@@ -16,17 +17,23 @@ from hasys.v1 import raft_pb2 as pb
 
 MAX_TRACKED_ROUNDS = 256
 ALL_NETWORKS_SECONDS = 1.3
-"""Seconds at most between two rounds that go over every network, so that a silent network is noticed before it is
-needed. Less than ``SILENT`` of the transport: what is answered on a network makes its path suspect until the next."""
+"""Maximum interval between two rounds that use every network, so that a failed network is noticed before it is needed.
+
+It must be less than the transport's ``PATH_TIMEOUT_SECONDS``: a follower that responds on a network regards that path
+as suspect until the next message arrives there.
+"""
 
 ConfirmCallback = Callable[[bool], None]
-"""Called once: did a majority confirm the leadership after it was asked?"""
+"""Called once, with whether a majority confirmed the leadership after the request."""
 MAX_UNCOMMITTED_BYTES = 32 * 1024 * 1024
-"""More is refused: memory is bounded when a majority's disks do not keep up."""
+"""Further entries are refused, which bounds the memory use when the disks of a majority cannot keep up."""
 
 
 class ReadQueue:
-    """Reads that wait for a round which leaves after they came, so that nobody else led and wrote before them."""
+    """Reads that wait for a heartbeat round that is sent after their arrival.
+
+    That round proves that no other leader wrote before the read.
+    """
 
     def __init__(self) -> None:
         self._unassigned: list[ConfirmCallback] = []
@@ -36,20 +43,24 @@ class ReadQueue:
         self._unassigned.append(on_done)
 
     def on_round_sent(self, round_number: int) -> bool:
-        """A round leaves: it serves every read that came before. Does any wait?"""
+        """Assign all new reads to the round that is being sent. Return whether any read is waiting."""
         self._assigned.extend((round_number, on_done) for on_done in self._unassigned)
         self._unassigned.clear()
         return bool(self._assigned)
 
     def on_round_acked(self, round_number: int) -> bool:
-        """A majority has answered that round. True: the others need another one now. One is under way for reads at a
-        time; when it is lost, the next regular one serves."""
+        """Complete the reads up to a round that a majority has answered.
+
+        Return whether the rest need a new round now.
+
+        Only one round is in flight for reads at a time. If it is lost, the next regular round completes them.
+        """
         while self._assigned and self._assigned[0][0] <= round_number:
             self._assigned.popleft()[1](True)
         return bool(self._unassigned) and not self._assigned
 
     def fail_all(self) -> None:
-        """This member leads no longer."""
+        """Fail all waiting reads, because this member no longer leads."""
         waiting = [*(on_done for _, on_done in self._assigned), *self._unassigned]
         self._assigned.clear()
         self._unassigned.clear()
@@ -58,7 +69,10 @@ class ReadQueue:
 
 
 class Heartbeats:
-    """Rounds are numbered within a term."""
+    """Sends the leader's heartbeats and derives its leadership proof from the responses.
+
+    Heartbeat rounds are numbered within a term.
+    """
 
     def __init__(self, state: RaftState, tracker: ProgressTracker) -> None:
         self._state, self._tracker = state, tracker
@@ -66,20 +80,23 @@ class Heartbeats:
         self.round = 0
         self._sent_at: OrderedDict[int, float] = OrderedDict()
         self.next_round_at = self._all_networks_at = 0.0
-        """When the next round is due."""
+        """When the next round is due, and when the next round on all networks is due."""
         self.term_start_index = 0
-        """Index of the first entry of our term."""
+        """The index of the first entry of this leader's term."""
         self._silent_since = 0.0
 
     def start_term(self, silent_since: float) -> None:
-        """A new term has begun. No leader of an earlier one has been acknowledged by our voters since then."""
+        """Start a new term. None of this leader's voters has acknowledged an earlier leader since ``silent_since``."""
         self.term_start_index, self._silent_since = self._state.journal.last_index, silent_since
         self.round = 0
         self._sent_at.clear()
         self.next_round_at = self._all_networks_at = self._state.now
 
     def send(self, *, no_takeover: bool = False) -> bool:
-        """Send a round, if one is due. ``no_takeover``: it is known that no other site has taken over."""
+        """Send a round if one is due, and return whether it was sent.
+
+        ``no_takeover`` tells the followers that no other site has taken over.
+        """
         now = self._state.now
         if now < self.next_round_at:
             return False
@@ -104,8 +121,12 @@ class Heartbeats:
         return True
 
     def _choose_responders(self, *, reads_waiting: bool) -> set[str]:
-        """Who is to answer the round that leaves now. At rest as many as make a majority, by turns: more prove no more.
-        Every voter while one owes an answer, so that a lost one costs no more than a round, or while a read waits."""
+        """Return the followers that must answer the round that is being sent.
+
+        An idle leader asks just enough voters for a majority, in rotation, because more responses prove nothing more.
+        It asks all voters while a read is waiting, and while any voter owes a response, so that a lost response costs
+        only one round.
+        """
         voters = self._tracker.voters()
         responders = {peer for peer, p in self._tracker.progress.items() if p.inflight or p.transfer or p.owes_response}
         if reads_waiting or any(p.owes_response or not p.voting for p in voters.values()):
@@ -125,18 +146,20 @@ class Heartbeats:
             progress.on_ack(answer.match)
         if network != progress.network:
             progress.network = network
-            if progress.has_lost_request(
-                now, self._state.timing.heartbeat
-            ):  # it went with the network that has fallen silent
+            if progress.has_lost_request(now, self._state.timing.heartbeat):  # it was sent on the network that failed
                 progress.restart(self._tracker.last_request)
 
     def confirm_reads(self) -> None:
+        """Complete the reads that a majority has confirmed, and bring the next round forward if more are waiting."""
         answered = self._tracker.quorum_value(self.round, (p.answered_round for p in self._tracker.admitted_voters()))
         if self.reads.on_round_acked(answered or 0):
             self.next_round_at = self._state.now
 
     def leadership_proof(self) -> LeadershipProof | None:
-        """Evidence for grants: the newest round that a majority has answered; see the port."""
+        """Return the proof that grants need, based on the newest round that a majority has answered.
+
+        Return None unless this member leads and has applied an entry of its own term.
+        """
         state = self._state
         if not state.is_leader or state.applied_index < self.term_start_index:
             return None
@@ -145,30 +168,30 @@ class Heartbeats:
         return LeadershipProof(state.term, state.applied_index, t_q, self._silent_since) if t_q is not None else None
 
     def is_live(self, progress: Progress) -> bool:
-        """A voter that counts and has answered one of the last rounds."""
+        """Return whether the follower is admitted and connected and has answered one of the latest rounds."""
         return progress.voting and progress.connected and progress.answered_round >= self.round - 2
 
     def live_voters(self) -> frozenset[str]:
-        """Voters that answer, and ourselves."""
+        """Return this member and the voters that are answering."""
         live = {peer for peer, progress in self._tracker.progress.items() if self.is_live(progress)}
         return frozenset(live | {self._state.name})
 
 
 class LogReplicator:
-    """Brings every follower's log up to ours."""
+    """Appends and commits entries, and brings every follower's log up to date with the leader's."""
 
     def __init__(self, state: RaftState, tracker: ProgressTracker) -> None:
         self._state, self._journal, self._tracker = state, state.journal, tracker
         self.uncommitted_bytes = 0
-        """Bytes of this term's entries that no majority has yet."""
+        """The size of this term's entries that are not on a majority yet."""
 
-    # ------------------------------------------------------------ our log
+    # ------------------------------------------------------------ local log
     def has_capacity(self, size: int = 1) -> bool:
-        """May so many more bytes wait for a majority?"""
+        """Return whether ``size`` more bytes may wait for a majority."""
         return self.uncommitted_bytes + size <= MAX_UNCOMMITTED_BYTES
 
     def append(self, command: bytes) -> int | None:
-        """The index of the new entry; None when it cannot be taken now."""
+        """Append an entry and return its index, or None if too much is uncommitted."""
         if not self.has_capacity(len(command)):
             return None
         self.uncommitted_bytes += len(command)
@@ -178,7 +201,10 @@ class LogReplicator:
         return index
 
     def advance_commit(self) -> None:
-        """Only an entry of the own term is committed by counting; it takes the earlier ones along."""
+        """Advance the commit index to the highest entry that is durable on a majority.
+
+        Only an entry of the current term is committed by counting replicas. It commits the earlier entries with it.
+        """
         journal, committed = self._journal, self._state.commit_index
         durable = self._tracker.quorum_value(
             journal.durable_index, (p.match_index for p in self._tracker.admitted_voters())
@@ -189,9 +215,9 @@ class LogReplicator:
             self.uncommitted_bytes = max(0, self.uncommitted_bytes - sum(len(command) for command, _, _ in new_entries))
             self._state.raft.commit_index = index
 
-    # ------------------------------------------------------------ theirs
+    # ------------------------------------------------------------ followers' logs
     def send(self) -> None:
-        """Whatever a follower may get now."""
+        """Send each follower the entries, snapshot chunk or commit index that it can receive now."""
         for peer, progress in self._tracker.progress.items():
             if progress.has_lost_request(self._state.now, self._state.timing.leader_fallback):
                 progress.restart(self._tracker.last_request)
@@ -214,7 +240,7 @@ class LogReplicator:
         self._send_append(peer, progress, prev, [pb.Entry(term=term, command=command) for command, _, term in items])
 
     def _send_commit(self, peer: str, progress: Progress) -> None:
-        """An empty request, outside of the window: only the commit index matters, and losing it costs one heartbeat."""
+        """Send an empty append outside the window. Only its commit index matters, and losing it costs one heartbeat."""
         progress.wants_commit = False
         self._send_append(
             peer, progress, min(max(progress.match_index, self._journal.first_index), self._journal.last_index), []
@@ -263,15 +289,17 @@ class LogReplicator:
 
 
 class LeadershipTransfer:
-    """While one is pending no entries are taken: until somebody else leads, or until that takes too long."""
+    """A leadership transfer. While one is pending, no entries are accepted, until another member leads or it times
+    out.
+    """
 
     def __init__(self, state: RaftState, tracker: ProgressTracker, heartbeats: Heartbeats) -> None:
         self._state, self._tracker, self._heartbeats = state, tracker, heartbeats
         self.deadline: float | None = None
-        """None: no transfer is pending."""
+        """When the pending transfer times out, or None if there is none."""
         self._requested_at = NEVER
         self._successor = ""
-        """Who shall lead after this one; empty: the best."""
+        """The member that should lead next, or "" for the best follower."""
 
     def begin(self, successor: str = "") -> None:
         if self.deadline is None and self._tracker.progress:
@@ -279,7 +307,10 @@ class LeadershipTransfer:
             self._requested_at, self._successor = NEVER, successor
 
     def advance(self, *, is_unfit: bool) -> None:
-        """Ask a follower that is ready; one at a time: two would split the votes. ``is_unfit``: anybody leads better."""
+        """Ask one follower that is ready to start an election. Asking two would split the votes.
+
+        ``is_unfit`` means that any other member would be a better leader, and starts a transfer if none is pending.
+        """
         if is_unfit and self._tracker.progress:
             self.deadline = self.deadline or self._state.now + self._state.timing.election_max
             self._successor = ""

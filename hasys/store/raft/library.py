@@ -1,9 +1,11 @@
-"""What PySyncObj 0.3.17 does for a member: it holds role, term, vote and leader, grants votes, begins a term with an
-empty entry, and applies what is committed. Nothing else knows the library.
+"""The adapter for PySyncObj 0.3.17, and the only module that uses that library.
 
-Importing this module disarms it for the whole process: its pickle names refuse, so that no byte from a network or a
-file can reach an unpickler. And it gives back ``socket.inet_ntop``, which the library replaces by one that works on
-Windows alone.
+The library holds the role, term, vote and leader, grants votes, starts a term with an empty entry, and applies
+committed entries.
+
+Importing this module disables the library's use of pickle for the whole process, so that no byte from a network or a
+file can reach an unpickler. It also restores ``socket.inet_ntop``, which the library replaces with a version that works
+only on Windows.
 """
 
 from __future__ import annotations
@@ -22,18 +24,18 @@ from hasys.store.raft.log import ProposalCallback, ProposalFailure
 
 @contextmanager
 def _block_import(module: str) -> Iterator[None]:
-    """An import of that module fails, unless somebody has imported it already."""
+    """Make imports of the module fail, unless it is already imported."""
     if module in sys.modules:
         yield
         return
-    sys.modules[module] = None  # type: ignore[assignment]  # this is how to say so
+    sys.modules[module] = None  # type: ignore[assignment]  # None blocks the import
     try:
         yield
     finally:
         del sys.modules[module]
 
 
-with _block_import("cryptography"):  # optional there, for passwords that our transport does not use: 9 MB of memory
+with _block_import("cryptography"):  # only for passwords, which are unused here; saves 9 MB of memory
     import pysyncobj.serializer
     import pysyncobj.syncobj
     import pysyncobj.tcp_connection
@@ -44,7 +46,7 @@ with _block_import("cryptography"):  # optional there, for passwords that our tr
 
 
 class _NoPickle:
-    """Stands where the library imports pickle."""
+    """Replaces the library's ``pickle`` module and refuses every use of it."""
 
     def __getattr__(self, name: str) -> NoReturn:
         raise RuntimeError(f"pickle.{name} is not used here")
@@ -56,10 +58,13 @@ socket.inet_ntop = _socket.inet_ntop
 
 
 class PySyncObjAdapter:
-    """A ``SyncObj`` without thread, files, sockets, other nodes. Its private names are used, so it is pinned."""
+    """A ``SyncObj`` without threads, files, sockets or peers. Its private names are used, so its version is pinned."""
 
     def __init__(self, name: str, journal: Journal, applied_index: int, apply: Callable[[bytes], ApplyResult]) -> None:
-        """``applied_index``: the entry that the state machine has reached; ``apply`` is called with each later one."""
+        """``applied_index`` is the last entry that the state machine has applied.
+
+        ``apply`` is called for each later one.
+        """
         configuration = SyncObjConf(
             autoTick=False,
             dynamicMembershipChange=False,
@@ -114,24 +119,27 @@ class PySyncObjAdapter:
 
     # ------------------------------------------------------------ role
     def become_follower(self, term: int) -> None:
-        """A follower, of nobody yet, in a term that is not behind the present one."""
+        """Become a follower without a known leader. ``term`` must not be lower than the current term."""
         if term > self.term:
             self._raft._SyncObj__setCurrentTerm(term, None)
         self._raft._SyncObj__setState(ROLE.FOLLOWER)
         self.leader = None
 
     def become_candidate(self) -> None:
-        """A candidate of the next term, with its own vote."""
+        """Become a candidate in the next term, and vote for this member."""
         self.leader = None
         self._raft._SyncObj__setState(ROLE.CANDIDATE)
         self._raft._SyncObj__setCurrentTerm(self.term + 1, self._name)
 
     def become_leader(self) -> None:
-        """The leader of this term, which begins with an empty entry."""
+        """Become the leader of the current term, and append the empty entry that starts it."""
         self._raft._SyncObj__onBecomeLeader()
 
     def try_vote(self, candidate: str, term: int, last_index: int, last_term: int) -> bool:
-        """Vote for that candidate, if our log is not ahead and nobody else has the vote of this term."""
+        """Vote for the candidate unless the local log is ahead or the term's vote went to another.
+
+        Return the result.
+        """
         request = {"type": "request_vote", "term": term, "last_log_index": last_index, "last_log_term": last_term}
         self._votes.granted = False
         self._raft._SyncObj__onMessageReceived(Node(candidate), request)
@@ -139,22 +147,25 @@ class PySyncObjAdapter:
 
     # ------------------------------------------------------------ applying
     def apply_committed(self) -> None:
-        """Apply what is committed, in order, and answer who waits for it."""
+        """Apply the committed entries in order, and complete the proposals that wait for them."""
         self._raft._SyncObj__applyLogEntries()
 
     def call_when_applied(self, index: int, term: int, on_done: ProposalCallback) -> None:
-        """Answer a proposal when its place in the log is applied."""
+        """Call ``on_done`` with the proposal's outcome when the entry at ``index`` is applied."""
 
         def on_applied(result: ApplyResult | None, error: int) -> None:
             if result is not None and error == FAIL_REASON.SUCCESS:
                 on_done(result)
-            else:  # another entry took its place: ours can never be committed
+            else:  # if discarded, another entry took its place for good
                 on_done(ProposalFailure.NOT_ACCEPTED if error == FAIL_REASON.DISCARDED else ProposalFailure.UNKNOWN)
 
         self._raft._SyncObj__commandsWaitingCommit[index].append((term, on_applied))
 
     def on_snapshot_restored(self, index: int) -> None:
-        """The state machine is that of a snapshot after this entry."""
+        """Record that the state machine was restored from a snapshot after entry ``index``.
+
+        Proposals up to that index fail with an unknown outcome.
+        """
         self._raft._SyncObj__raftCommitIndex = self._raft._SyncObj__raftLastApplied = index
         waiting = self._raft._SyncObj__commandsWaitingCommit
         for passed in [i for i in waiting if i <= index]:
@@ -163,7 +174,7 @@ class PySyncObjAdapter:
 
 
 class _VoteTransport(Transport):  # type: ignore[misc]  # the library is untyped
-    """Stands where the library sends messages: without other nodes it sends granted votes alone."""
+    """Replaces the library's transport. Without peers, the only message that the library sends is a granted vote."""
 
     granted = False
 
@@ -177,7 +188,7 @@ class _VoteTransport(Transport):  # type: ignore[misc]  # the library is untyped
 
 
 class _JournalAdapter:
-    """Our journal under the names that the library calls."""
+    """Presents the journal under the method names that the library calls."""
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
@@ -188,5 +199,5 @@ class _JournalAdapter:
     def add(self, command: bytes, idx: int, term: int) -> None:
         self._journal.append(command, idx, term)
 
-    def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:  # noqa: N802, N803  # their name
+    def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:  # noqa: N802, N803  # the library's name
         self._journal.set_ballot(term, votedForNodeId or "")

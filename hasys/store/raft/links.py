@@ -1,7 +1,7 @@
-"""Frames on one TLS connection. A frame is a length (4 bytes, big endian) and a protobuf message.
+"""Framed messages on one TLS connection. A frame is a 4-byte big-endian length followed by a protobuf message.
 
-The length is looked at before the body is read. Connections carry messages one way only, from who dialled to who
-accepted: each member dials every other one on every network.
+The length is checked before the body is read. A connection carries messages in one direction only, from the member that
+dialed to the member that accepted. Each member dials every other member on every network.
 """
 
 from __future__ import annotations
@@ -29,40 +29,40 @@ from hasys.validity import is_clock_behind, wrong_clock_message
 log = logging.getLogger(__name__)
 
 MAX_FRAME_BYTES = 8 * 1024 * 1024
-"""Longer frames are refused unread."""
+"""Longer frames are refused without being read."""
 WRITE_LOW_BYTES, WRITE_HIGH_BYTES = 32 * 1024, 128 * 1024
-"""Bytes waiting in the process at which bulk may go on, and must wait: what an urgent message can stand behind."""
+"""Write buffer sizes at which bulk messages resume and pause. They bound what an urgent message can queue behind."""
 MAX_BULK_QUEUE_BYTES = 16 * 1024 * 1024
-"""Bulk bytes waiting on one connection; more is dropped (the core repeats what matters)."""
+"""Limit of the bulk messages queued on one connection. Further ones are dropped; the core resends what matters."""
 MAX_URGENT_BACKLOG_BYTES = 1024 * 1024
-"""With that much waiting on a connection urgent messages are dropped too: it is dead or hopelessly late."""
+"""With this much in the write buffer, urgent messages are dropped too: the connection is dead or far behind."""
 USER_TIMEOUT_MS = 3000
-"""Unacknowledged for so long, by data or by the kernel's keep-alive probes: the connection ends."""
+"""A connection is closed when data or TCP keep-alive probes stay unacknowledged for this long."""
 KEEPALIVE_SECONDS = 1
-"""Seconds between the probes."""
+"""Interval between TCP keep-alive probes."""
 MAX_UNSENT_BYTES = 64 * 1024
 TCP_NOTSENT_LOWAT = 25
-"""Linux; a Python that was built with older headers does not name it."""
+"""A Linux socket option that Python lacks if it was built with older headers."""
 PROTOCOL_VERSION = 1
 _RETRANSMITS_OFFSET = 2
-"""Place of ``tcpi_retransmits`` in ``struct tcp_info`` (linux/tcp.h): timeouts since the last acknowledgement."""
+"""Offset of ``tcpi_retransmits``, the timeouts since the last acknowledgement, in ``struct tcp_info`` (linux/tcp.h)."""
 _VALIDITY_ERRORS = {9: "begins later", 10: "has ended"}
-"""X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED, X509_STORE_CTX_get_error(3)."""
+"""X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED; see X509_STORE_CTX_get_error(3)."""
 _EXPIRED_ALERT = "SSLV3_ALERT_CERTIFICATE_EXPIRED"
 _LENGTH = struct.Struct(">I")
 _M = TypeVar("_M", pb.Hello, pb.Message, pb.Refusal)
 MAX_REFUSAL_BYTES = 1024
-"""Bytes."""
+"""Maximum size of a ``Refusal`` frame."""
 REFUSAL_LINGER_SECONDS = 1.0
-"""Seconds until a connection is closed whose dialler was told that it is no member, should it not close by itself."""
+"""Time that a peer has to close the connection itself after it was told that it is not a member."""
 
 
 class PeerRejected(Exception):
-    """What arrived is not from a member of this cluster, or is no frame."""
+    """The peer is not a member of this cluster, or has sent something that is not a valid frame."""
 
 
 class NotAMember(PeerRejected):
-    """The members that the log names do not include the one that dials."""
+    """The membership in the log does not include the member that dialed."""
 
 
 def encode_frame(message: pb.Message | pb.Hello | pb.Refusal) -> bytes:
@@ -71,14 +71,17 @@ def encode_frame(message: pb.Message | pb.Hello | pb.Refusal) -> bytes:
 
 
 class FrameReader:
-    """Cuts a stream of bytes into frame bodies. Keeps at most one frame's bytes beyond what was handed in."""
+    """Splits a byte stream into frame bodies. It buffers at most one frame beyond the data that it was given."""
 
     def __init__(self, limit: int = MAX_FRAME_BYTES) -> None:
         self._buffer = bytearray()
         self._limit = limit
 
     def feed(self, data: bytes) -> list[bytes]:
-        """The bodies that are complete now. Raises :class:`PeerRejected` for a frame over the limit."""
+        """Add data and return the bodies of all complete frames.
+
+        Raises :class:`PeerRejected` for an oversized frame.
+        """
         buffer = self._buffer
         buffer += data
         bodies: list[bytes] = []
@@ -99,17 +102,17 @@ class FrameReader:
 
 @dataclass(slots=True)
 class TlsContexts:
-    """Both ends of mutual TLS. Loading reads files; a renewed certificate is used from the next connection on."""
+    """The server and client contexts for mutual TLS. A renewed certificate is used from the next connection on."""
 
     server: ssl.SSLContext
     client: ssl.SSLContext
     config: NodeConfig
     loaded_signature: tuple[object, ...] = ()
-    """What the files looked like when they were read last."""
+    """The signature of the files when they were last read."""
 
     @classmethod
     def load(cls, config: NodeConfig) -> TlsContexts:
-        """Raises ConfigRefused naming the files."""
+        """Read the certificate files. Raises ``ConfigRefused``, which names the files."""
         files = (config.ca, config.certificate, config.key)
         current = cls.signature(config)
         if current[0]:
@@ -122,12 +125,12 @@ class TlsContexts:
 
     @staticmethod
     def signature(config: NodeConfig) -> tuple[object, ...]:
-        """Changes when one of the files was replaced, and when the clock was set."""
+        """Return a value that changes when one of the files is replaced or a clock that was behind is corrected."""
         files = (config.ca, config.certificate, config.key)
         return is_clock_behind(config.certificate), *map(signature, files)
 
     def reload_if_changed(self) -> None:
-        """Take renewed files. What cannot be used yet (a renewal that is half done) leaves everything as it was."""
+        """Load renewed files. If they are not usable yet, as during a renewal, keep the current contexts."""
         current = self.signature(self.config)
         if current == self.loaded_signature:
             return
@@ -141,7 +144,10 @@ class TlsContexts:
 
 
 def describe_validity_error(error: Exception | None) -> str:
-    """What to say when a connection failed for the date of a certificate: who is wrong, it or a clock, nobody knows."""
+    """Return advice if a connection failed because of a certificate's validity period, or "" otherwise.
+
+    The error does not show whether the certificate or a clock is wrong.
+    """
     if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in _VALIDITY_ERRORS:
         return f"by this clock its certificate {_VALIDITY_ERRORS[error.verify_code]}: renew it, or set the clock that is wrong"
     if isinstance(error, ssl.SSLError) and error.reason == _EXPIRED_ALERT:
@@ -150,7 +156,7 @@ def describe_validity_error(error: Exception | None) -> str:
 
 
 def peer_name(transport: asyncio.BaseTransport) -> str:
-    """The node's name in the peer's certificate. Raises :class:`PeerRejected` when it is no node's certificate."""
+    """Return the node name in the peer's certificate. Raises :class:`PeerRejected` if it is not a node certificate."""
     try:
         return node_name(transport.get_extra_info("peercert"))
     except NotANodeCertificate as e:
@@ -158,7 +164,7 @@ def peer_name(transport: asyncio.BaseTransport) -> str:
 
 
 def set_socket_options(transport: asyncio.BaseTransport) -> None:
-    """Small messages leave at once; a dead network is noticed; little waits unsent in the kernel."""
+    """Send small messages at once, detect a dead network, and keep little unsent data in the kernel."""
     sock = transport.get_extra_info("socket")
     if sock is None or sock.family not in (socket.AF_INET, socket.AF_INET6):
         return
@@ -171,7 +177,10 @@ def set_socket_options(transport: asyncio.BaseTransport) -> None:
 
 
 class Sender(asyncio.Protocol):
-    """The dialling end: writes. Urgent messages stand behind at most WRITE_HIGH bytes of bulk."""
+    """The dialing end of a connection, which writes.
+
+    Urgent messages queue behind at most ``WRITE_HIGH_BYTES`` of bulk.
+    """
 
     def __init__(self, expected_peer: str, hello: pb.Hello, on_open: Callable[[], None]) -> None:
         self._peer_name = expected_peer
@@ -199,7 +208,7 @@ class Sender(asyncio.Protocol):
         self._on_open()
 
     def send(self, data: bytes, *, bulk: bool) -> bool:
-        """False: dropped."""
+        """Send or queue a frame. Return False if it was dropped."""
         transport = self._transport
         if transport is None or transport.is_closing():
             return False
@@ -216,8 +225,10 @@ class Sender(asyncio.Protocol):
 
     @property
     def is_stalled(self) -> bool:
-        """Is the kernel sending again what was not acknowledged in time? All else waits behind it, after a silence of a
-        second for up to another one."""
+        """Whether the kernel is retransmitting data that was not acknowledged in time.
+
+        All later data waits behind the retransmission: after an outage of one second, for up to another second.
+        """
         sock = self._transport.get_extra_info("socket") if self._transport is not None else None
         if sock is None or sock.family not in (socket.AF_INET, socket.AF_INET6):
             return False
@@ -261,7 +272,7 @@ class Sender(asyncio.Protocol):
 
 
 class Receiver(asyncio.Protocol):
-    """The accepting end: reads. Closes at the first thing that is not right."""
+    """The accepting end of a connection, which reads. It closes the connection at the first protocol violation."""
 
     def __init__(self, owner: ReceiverOwner) -> None:
         self._owner = owner
@@ -271,7 +282,7 @@ class Receiver(asyncio.Protocol):
         self.network: int | None = None
         self._refused = False
         self._early_data = b""
-        """What came with the end of the handshake, before the connection was handed to us."""
+        """Data that arrived with the end of the handshake, before ``connection_made`` was called."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -301,7 +312,7 @@ class Receiver(asyncio.Protocol):
             self._refuse(e)
 
     def on_hello_timeout(self) -> None:
-        """The time for it is over."""
+        """Close the connection if the peer has not sent its ``Hello`` in time."""
         closing = self._transport is None or self._transport.is_closing()
         if self.network is None and not self._refused and not closing:
             self._refuse(PeerRejected(f"{self.name} did not greet"))
@@ -323,15 +334,18 @@ class Receiver(asyncio.Protocol):
         if isinstance(error, NotAMember) and self._transport is not None:
             self._transport.write(
                 encode_frame(pb.Refusal(no_member=True))
-            )  # and let it close: our end could overtake the word
+            )  # let the peer close first: an abort could overtake the refusal
             asyncio.get_running_loop().call_later(REFUSAL_LINGER_SECONDS, self.abort)
         else:
             self.abort()
 
 
 class ReceiverOwner(Protocol):
-    """What a :class:`Receiver` reports to. The first two raise :class:`PeerRejected`: when that is no other voter, or greets
-    as none does; ``on_hello`` tells the connection's network."""
+    """The object to which a :class:`Receiver` reports.
+
+    ``check_member`` raises :class:`PeerRejected` if the name is not that of another member. ``on_hello`` raises it if
+    the ``Hello`` is invalid, and otherwise returns the index of the connection's network.
+    """
 
     def check_member(self, name: str) -> None: ...
     def on_hello(self, receiver: Receiver, hello: pb.Hello) -> int: ...

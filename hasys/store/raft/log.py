@@ -1,4 +1,4 @@
-"""The log of a member: the journal's entries, the members that they name, and the state machine behind them."""
+"""A member's Raft log: the journal's entries, the membership that they define, and the state machine behind them."""
 
 from __future__ import annotations
 
@@ -15,33 +15,39 @@ from hasys.store.raft.membership import Membership, MembershipTracker, pack_snap
 from hasys.v1 import raft_pb2 as pb
 
 ENTRY_COMMAND, ENTRY_ADMISSION, ENTRY_MEMBERSHIP, ENTRY_END = bytes([0]), bytes([16]), bytes([17]), bytes([18])
-"""First byte of an entry: a command of the state machine; a new incarnation votes; the members; this history is over.
-(1: nothing. With such an entry each term begins.)"""
+"""Entry types, stored in the first byte of an entry.
+
+They are a state machine command, the admission of a new incarnation as a voter, a membership change, and the end of
+this cluster generation. Type 1 is the empty entry with which each term starts.
+"""
 
 ENTRY_DECODERS: dict[bytes, Callable[[bytes], object]] = {
     ENTRY_ADMISSION: pb.Admission.FromString,
     ENTRY_MEMBERSHIP: Membership.decode,
 }
-"""What the engine itself must understand. (What the state machine cannot it answers when the entry is applied.)"""
+"""Decoders for the entries that the engine itself must understand.
+
+The state machine answers an invalid command with an error when the entry is applied.
+"""
 
 
 class SafetyViolation(AssertionError):
-    """Something that the algorithm excludes has happened. The process must end, not go on."""
+    """An invariant of Raft was violated. The process must exit."""
 
 
 class ProposalFailure(Enum):
-    """Why a proposal has no answer."""
+    """Why a proposal has no result."""
 
     NOT_ACCEPTED = "not accepted: nothing changed"
     UNKNOWN = "the outcome is unknown"
 
 
 ProposalCallback = Callable[[ApplyResult | ProposalFailure], None]
-"""Called once, when a proposal is applied here or has failed."""
+"""Called once, when a proposal has been applied on this member or has failed."""
 
 
 class RaftLog:
-    """Keeps journal, members and state machine in step."""
+    """Keeps the journal, the membership and the state machine consistent with each other."""
 
     def __init__(self, journal: Journal, members: MembershipTracker, machine: StateMachine) -> None:
         self.journal = journal
@@ -52,13 +58,16 @@ class RaftLog:
         self._replay_membership()
 
     def _restore(self, snapshot: SnapshotFile) -> None:
-        """State and members of a snapshot. Raises ValueError, and has changed nothing, when it cannot be read."""
+        """Restore the state and membership from a snapshot.
+
+        Raises ``ValueError``, with nothing changed, if it is invalid.
+        """
         membership, state = unpack_snapshot(snapshot.data)
         self._machine.restore(snapshot.index, state)
         self._members.on_restore(snapshot.index, membership)
 
     def _replay_membership(self) -> None:
-        """Those that entries after the snapshot name."""
+        """Apply the membership changes in the entries after the snapshot."""
         snapshot_index = self.journal.snapshot.index if self.journal.snapshot is not None else FIRST_INDEX
         for command, index, _ in self.journal.items[1:]:
             if index > snapshot_index and command[:1] == ENTRY_MEMBERSHIP:
@@ -71,13 +80,16 @@ class RaftLog:
             self._members.on_append(index, Membership.decode(command[1:]))
         return index
 
-    # ------------------------------------------------------------ from a leader
+    # ------------------------------------------------------------ input from the leader
     def accept_entries(self, request: pb.Append, commit_index: int) -> int | None:
-        """Put a leader's entries into the log; answer up to where it equals the leader's, or None when the entry before
-        them differs. Requests may come twice or late: what is there already is left alone, and the log is cut only
-        where the terms differ. Raises ValueError, and has changed nothing, when the engine cannot read one of them."""
+        """Append a leader's entries, and return the index up to which the log matches the leader's.
+
+        Return None if the preceding entry does not match. Requests can arrive twice or late, so existing entries are
+        left alone, and the log is truncated only where the terms differ. Raises ``ValueError``, with nothing changed,
+        if the engine cannot decode an entry.
+        """
         for index, entry in enumerate(request.entries, request.prev_index + 1):
-            try:  # in the journal it would stop this member again at each start
+            try:  # once in the journal, it would crash every start
                 if decode := ENTRY_DECODERS.get(entry.command[:1]):
                     decode(entry.command[1:])
             except (DecodeError, ValueError) as e:
@@ -85,7 +97,7 @@ class RaftLog:
         journal = self.journal
         prev, entries = request.prev_index, list(request.entries)
         end = prev + len(entries)
-        if prev < journal.first_index:  # all of it, or its beginning, is in our snapshot, hence committed, hence equal
+        if prev < journal.first_index:  # entries in the snapshot are committed, so they match
             if end <= journal.first_index:
                 return end
             entries = entries[journal.first_index - prev :]
@@ -104,7 +116,10 @@ class RaftLog:
         return end
 
     def find_retry_index(self, request: pb.Append, commit_index: int) -> int:
-        """After a refusal: behind our log, or before all entries of the term that differs; never what is committed."""
+        """Return the index from which the leader should resend after a rejection.
+
+        That is the end of the local log, or the first entry of the conflicting term, but never a committed entry.
+        """
         journal = self.journal
         if request.prev_index > journal.last_index:
             return journal.last_index + 1
@@ -115,24 +130,29 @@ class RaftLog:
         return index
 
     def install(self, snapshot: SnapshotFile) -> None:
-        """Replace state and log by a leader's snapshot. Raises ValueError, and has changed nothing, when it cannot be
-        read."""
+        """Replace the state and log with a leader's snapshot.
+
+        Raises ``ValueError``, with nothing changed, if it is invalid.
+        """
         self._restore(snapshot)
         self.journal.install(snapshot)
         self._replay_membership()
 
 
 class LogCompactor:
-    """Replaces the log's beginning by a snapshot, piece by piece: a leader must be heard meanwhile."""
+    """Replaces the start of the log with a snapshot, which it builds in steps so that heartbeats continue meanwhile."""
 
     threshold_bytes = 8 * 1024 * 1024
-    """Bytes of log since the last snapshot that ask for the next one (or twice the snapshot, if that is more)."""
+    """Log size since the last snapshot that triggers the next one.
+
+    It is at least twice the size of the last snapshot.
+    """
     threshold_entries = 20_000
-    """So many ask for it too."""
+    """Number of entries since the last snapshot that also triggers the next one."""
     keep_entries, keep_bytes = 1_000, 1024 * 1024
-    """Of the log behind a snapshot, for followers that are a little behind."""
+    """How much of the log before a snapshot is kept for followers that lag slightly."""
     parts_per_step = 4
-    """Pieces of a snapshot that are made in one turn: all of a small state."""
+    """Number of snapshot parts that are built per step. It covers all of a small state."""
 
     def __init__(self, journal: Journal, members: MembershipTracker, machine: StateMachine) -> None:
         self._journal, self._members, self._machine = journal, members, machine
@@ -143,24 +163,24 @@ class LogCompactor:
         return self._builder is not None
 
     def advance(self, applied_index: int) -> None:
-        """Make the next pieces of a snapshot, if one is due."""
+        """Start a snapshot if one is due, and build its next parts."""
         if self._builder is None and self._is_due(applied_index):
             self._builder = self._build_snapshot(applied_index)
         if self._builder is not None and len(list(islice(self._builder, self.parts_per_step))) < self.parts_per_step:
             self._builder = None
 
     def _build_snapshot(self, index: int) -> Iterator[None]:
-        """Stops after each piece of the state, which is that of the beginning."""
+        """Build and store a snapshot of the state at ``index``, yielding after each part."""
         term, members, parts = self._journal.term_at(index), self._members.at_index(index), list[bytes]()
         for part in self._machine.snapshot_parts():
             parts.append(part)
             yield
-        if index > self._journal.first_index:  # else the leader's snapshot came in between
+        if index > self._journal.first_index:  # otherwise a leader's snapshot was installed meanwhile
             snapshot = SnapshotFile(index, term, pack_snapshot(members, b"".join(parts)))
             self._journal.compact(snapshot, self._entries_to_keep(index))
 
     def _is_due(self, applied_index: int) -> bool:
-        """Enough was written and applied since the last snapshot."""
+        """Return whether enough was written and applied since the last snapshot."""
         journal = self._journal
         snapshot = journal.snapshot
         threshold = max(self.threshold_bytes, 2 * len(snapshot.data) if snapshot else 0)

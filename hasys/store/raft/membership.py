@@ -1,9 +1,9 @@
-"""Who belongs to the log: voters, learners that copy it and do not count yet, and members that only ever copy it, to
-another site.
+"""The membership of the replicated log: voters, learners, and members that only replicate it to another site.
 
-A change of the members is an entry of the log. It is in force on a member from the moment it is in that member's log,
-committed or not (Ongaro's thesis, 4.1), and one change adds or removes at most one voter: any majority before it then
-shares a member with any majority after it. A log without such an entry has the members of node.yaml.
+A learner replicates the log but does not count yet. A membership change is a log entry, and takes effect on a member as
+soon as it is in that member's log, committed or not (Ongaro's thesis, section 4.1). One change adds or removes at most
+one voter, so any majority before it overlaps any majority after it. A log without such an entry has the members in
+node.yaml.
 """
 
 from __future__ import annotations
@@ -23,23 +23,26 @@ _LENGTH = struct.Struct(">I")
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """One state of the members; every change gives another."""
+    """An immutable set of members, together with the cluster generation that it belongs to."""
 
     members: tuple[Member, ...]
     learners: frozenset[str] = frozenset()
     generation_id: int = 0
-    """Another one after a restore from backup: logs of two histories never mix."""
+    """Identifies the cluster generation.
+
+    It changes with a restore from backup, so that two generations' logs never mix.
+    """
     generation: int = 0
-    """How many restores, and takeovers by another site, led to this history."""
+    """The number of restores and site takeovers that led to this generation."""
 
     @property
     def voters(self) -> tuple[str, ...]:
-        """Names of those that count, sorted."""
+        """The sorted names of the members whose votes count."""
         return tuple(sorted(m.name for m in self.members if m.is_voter and m.name not in self.learners))
 
     @property
     def names(self) -> tuple[str, ...]:
-        """Names of all, sorted."""
+        """The sorted names of all members."""
         return tuple(sorted(m.name for m in self.members))
 
     @property
@@ -50,26 +53,26 @@ class Membership:
         return next((m for m in self.members if m.name == name), None)
 
     def with_member(self, member: Member) -> Membership:
-        """It learns first, if it is to vote."""
+        """Return the membership with a new member. A future voter starts as a learner."""
         learners = self.learners | {member.name} if member.is_voter else self.learners
         return replace(self, members=(*self.members, member), learners=learners)
 
     def with_voter(self, name: str) -> Membership:
-        """The learner of that name counts from now on."""
+        """Return the membership with the named learner promoted to a voter."""
         return replace(self, learners=self.learners - {name})
 
     def with_addresses(self, member: Member) -> Membership:
-        """The same member is reached elsewhere."""
+        """Return the membership with the addresses of an existing member replaced."""
         return replace(self, members=tuple(member if m.name == member.name else m for m in self.members))
 
     def without_votes(self) -> Membership:
-        """The same members, of whom nobody votes: another history will name them."""
+        """Return the same members as non-voting replicas, for use until the next generation defines its own."""
         return Membership(tuple(replace(member, copies=True) for member in self.members))
 
     def without(self, name: str) -> Membership:
         return replace(self, members=tuple(m for m in self.members if m.name != name), learners=self.learners - {name})
 
-    # ------------------------------------------------------------ bytes
+    # ------------------------------------------------------------ encoding
     def encode(self) -> bytes:
         message = pb.Membership(history=self.generation_id, number=self.generation)
         for m in self.members:
@@ -88,12 +91,12 @@ class Membership:
 
     @classmethod
     def decode(cls, data: bytes) -> Membership:
-        """Raises DecodeError."""
+        """Parse an encoded membership. Raises ``DecodeError``."""
         return cls.from_message(pb.Membership.FromString(data))
 
 
 class MembershipTracker:
-    """The members as this member's log tells them, by the entries that changed them. ``seed``: until one did."""
+    """Tracks the membership through the changes in this member's log. ``seed`` applies until the first change."""
 
     def __init__(self, name: str, seed: Membership) -> None:
         self.name = name
@@ -102,46 +105,49 @@ class MembershipTracker:
 
     def _set_changes(self, changes: list[tuple[int, Membership]]) -> None:
         self._changes = changes
-        """(index of the entry, members from there on), in order."""
+        """Pairs of (entry index, membership from that entry on), in log order."""
         self.changed_at, self.current = changes[-1]
-        """In force: the newest change in the log, committed or not."""
+        """The index and result of the newest change in the log, which is in effect whether committed or not."""
         self.voters = self.current.voters
         self.majority = self.current.majority
         self.peers = tuple(name for name in self.current.names if name != self.name)
         self.hint: Membership | None = None
-        """Members that another one knows while our log is behind: to be reached and heard, never to be counted."""
+        """A newer membership that a peer reported while the local log lags.
+
+        Its members are contacted but never counted.
+        """
 
     def on_append(self, index: int, membership: Membership) -> None:
-        """That entry is in the log now."""
+        """Record a membership change that was appended at ``index``."""
         self._set_changes([*self._changes, (index, membership)])
 
     def on_truncate(self, index: int) -> None:
-        """The log was cut in front of that entry."""
+        """Undo the changes from ``index`` on, because the log was truncated there."""
         if self.changed_at >= index:
             self._set_changes([change for change in self._changes if change[0] < index])
 
     def on_restore(self, index: int, membership: Membership | None) -> None:
-        """The log begins with a snapshot after that entry, and these are its members; None: still those of the seed."""
+        """Reset to the membership of a snapshot after entry ``index``. None means that the seed still applies."""
         self._set_changes([(index, membership) if membership is not None else (0, self._seed)])
 
     def at_index(self, index: int) -> Membership | None:
-        """In force after that entry; None: still the seed."""
+        """Return the membership in effect after entry ``index``, or None if the seed still applies there."""
         changed_at, membership = [change for change in self._changes if change[0] <= index][-1]
         return membership if changed_at else None
 
 
 @dataclass(frozen=True, slots=True)
 class StartupInfo:
-    """What a member has to know beside its journal when it starts."""
+    """What a starting member needs to know in addition to its journal."""
 
     members: Membership | None = None
-    """Until the log names them; None: those of node.yaml."""
+    """The membership to use until the log defines one. None means the members in node.yaml."""
     join_reason: str = ""
-    """Why it has no journal though the cluster runs; empty: it has one, or the cluster is new."""
+    """Why the member has no journal although the cluster is running, or "" if it has one or the cluster is new."""
 
 
 def pack_snapshot(membership: Membership | None, state: bytes) -> bytes:
-    """What a snapshot holds: the members in force at its end (None: they never changed), then the state."""
+    """Return a snapshot's payload: the membership in effect at its end (None if it never changed), then the state."""
     if membership is None:
         return state
     members = membership.encode()
@@ -149,7 +155,7 @@ def pack_snapshot(membership: Membership | None, state: bytes) -> bytes:
 
 
 def unpack_snapshot(data: bytes) -> tuple[Membership | None, bytes]:
-    """The reverse of :func:`pack_snapshot`. Raises ValueError when it cannot be read."""
+    """Reverse :func:`pack_snapshot`. Raises ``ValueError`` if the data is invalid."""
     if not data.startswith(_SNAPSHOT_MAGIC):
         return None, data
     start = len(_SNAPSHOT_MAGIC) + _LENGTH.size

@@ -1,4 +1,4 @@
-"""Another member of the store, and the ways to it."""
+"""The transport's state for another member of the store and for the network paths to it."""
 
 from __future__ import annotations
 
@@ -10,31 +10,31 @@ from hasys.config import Member
 from hasys.store.raft.links import Receiver, Sender
 
 MAX_SEGMENT_BYTES = 1280 - 40 - 20
-"""Bytes. Set before connecting it also limits what the other end sends, tcp(7)."""
+"""The TCP maximum segment size. Set before connecting, it also limits what the other end sends; see tcp(7)."""
 
 
 @dataclass(slots=True)
 class PeerPath:
-    """The way to one peer over one network."""
+    """The path to one peer over one network."""
 
     address: str
     port: int
     sender: Sender | None = None
     unanswered_since: float = 0.0
-    """When something was sent first that no message from there has followed; 0: nothing."""
+    """The time of the first message that was sent since the last one was received on this path, or 0."""
     received_at: float = float("-inf")
     is_open: bool = False
     changed_at: float = 0.0
-    """When ``is_open`` changed last, or dialling began."""
+    """When ``is_open`` last changed, or when dialing started."""
     redial: asyncio.Event = field(default_factory=asyncio.Event)
-    """The peer has just been heard there: dial without waiting."""
+    """Set when the peer has just connected on this network, to dial it without waiting for the backoff."""
     last_error: str = ""
-    """Why it cannot be dialled, as last said in the log."""
+    """The last logged reason why the peer cannot be dialed."""
 
 
 @dataclass(slots=True)
 class Peer:
-    """Another member."""
+    """Another member of the store."""
 
     name: str
     paths: list[PeerPath]
@@ -42,11 +42,11 @@ class Peer:
     dial_tasks: list[asyncio.Task[None]] = field(default_factory=list)
     receivers: set[Receiver] = field(default_factory=set)
     process_id: int = 0
-    """Its process, as it said when it greeted last."""
+    """The random ID of the peer's process, from its last ``Hello``."""
     level: int = 0
-    """What it understands, as it said then; 0: not known."""
+    """The level that the peer supports, from its last ``Hello``, or 0 if unknown."""
     certificate_error: str = ""
-    """Why it is not reached, when that is the date of a certificate."""
+    """Why the peer is unreachable, if the cause is a certificate's validity period."""
 
     @property
     def is_reachable(self) -> bool:
@@ -54,8 +54,10 @@ class Peer:
 
 
 async def open_socket(address: str, port: int) -> socket.socket:
-    """A connection on which no packet of either end is larger than the smallest MTU of IPv6 (RFC 8200, 5): where a
-    tunnel loses larger ones the log still arrives."""
+    """Connect with a segment size that keeps the packets of both ends within IPv6's minimum MTU (RFC 8200, section 5).
+
+    The log is then still replicated through a tunnel that drops larger packets.
+    """
     sock = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
     try:
         sock.setblocking(False)

@@ -1,8 +1,9 @@
-"""What a leader knows of its followers, and what to send them next. Pure.
+"""The leader's record of each follower's progress, which determines what to send next. The module does no I/O.
 
-Two modes. *Probing*: one request at a time, until the follower's log is known to match. *Streaming*: requests follow
-each other without waiting, as far as the window allows. A refusal, or something lost, leads back to probing, and what
-is refused of requests sent before that is dropped. (In PySyncObj's core a late answer undoes such a step for ever.)
+A follower is in one of two modes. While *probing*, one request is sent at a time until the follower's log is known to
+match. While *streaming*, requests are pipelined as far as the window allows. A rejection or a lost request returns the
+follower to probing, and rejections of earlier requests are then ignored. (In PySyncObj's own core, a late response
+undoes such a step indefinitely.)
 """
 
 from __future__ import annotations
@@ -20,14 +21,17 @@ from hasys.v1 import raft_pb2 as pb
 Number = TypeVar("Number", bound=float)
 
 BATCH_BYTES = 64 * 1024
-"""About this much log in one request; one larger entry goes alone."""
+"""Approximate size of the entries in one request. A larger entry is sent alone."""
 PIPELINE_DEPTH = 2
-"""Requests under way after which small ones wait for an answer and then go together: one on the follower's disk, one
-behind it. More would wait there; here they cost one message instead of many. Full requests do not wait."""
+"""Number of requests in flight at which small entries wait for a response and are then sent together.
+
+One request is being written by the follower and one is queued behind it. More would only wait there, whereas batching
+on the leader needs one message instead of many. Full requests do not wait.
+"""
 WINDOW_BYTES = 1024 * 1024
-"""Sent and not acknowledged, per follower: bounds what waits in buffers."""
+"""Limit of unacknowledged bytes per follower, which bounds the data in buffers."""
 CHUNK_BYTES = 256 * 1024
-"""Of a snapshot, per message; one at a time."""
+"""Size of one snapshot chunk. One chunk is in flight at a time."""
 
 
 @dataclass(slots=True)
@@ -41,54 +45,54 @@ class InflightRequest:
 
 @dataclass(slots=True)
 class SnapshotTransfer:
-    """A snapshot on its way to a follower that is behind the log."""
+    """A snapshot that is being sent to a follower whose next entry is no longer in the log."""
 
     snapshot: SnapshotFile
     offset: int = 0
     sent_at: float | None = None
-    """When the chunk at ``offset`` was sent; None: it is due."""
+    """When the chunk at ``offset`` was sent, or None if it is due now."""
 
 
 @dataclass(slots=True)
 class Progress:
-    """One follower, during one term of leadership."""
+    """The state of one follower during one term of this leader."""
 
     next_index: int
-    """Index of the first entry that the next request carries."""
+    """The index of the first entry of the next request."""
     match_index: int = 0
-    """Durable on the follower and equal to our log."""
+    """The index up to which the follower's log is durable and matches the leader's."""
     incarnation: int = 0
     voting: bool = False
     connected: bool = False
     probing: bool = True
     inflight: deque[InflightRequest] = field(default_factory=deque)
     inflight_bytes: int = 0
-    """Bytes in ``inflight``."""
+    """The total size of the requests in ``inflight``."""
     min_request: int = 0
-    """Refusals of requests with smaller numbers are of the past."""
+    """Rejections of requests with lower numbers are outdated and ignored."""
     received_index: int = 0
-    """End of the follower's log in memory, as last heard."""
+    """The last index of the follower's in-memory log, as last reported."""
     transfer: SnapshotTransfer | None = None
     round_sent_at: float | None = None
-    """Send time of the newest heartbeat round that it acknowledged."""
+    """The send time of the newest heartbeat round that the follower acknowledged."""
     answered_round: int = 0
     asked_round: int = 1
-    """The newest round that it was to answer; at first the first one."""
+    """The newest round that the follower was asked to answer. Initially the first round."""
     network: int = 0
-    """On which it answered last."""
+    """The network on which the follower last responded."""
     report: pb.Sight | None = None
-    """What it said last of its ways to the others; None: nothing."""
+    """The follower's latest connectivity report, or None."""
     report_at: float = 0.0
     responded_at: float = 0.0
-    """When it answered last as a voter; at first: when this began."""
+    """When the follower last responded as a voter. Initially the time at which tracking started."""
     admit_at: float = 0.0
-    """When its admission may be proposed again."""
+    """The earliest time at which the follower's admission may be proposed again."""
     wants_commit: bool = False
-    """It waits for one of its own proposals: tell it of the commit at once."""
+    """Whether the follower waits for one of its own proposals, so that it should learn of the commit at once."""
     sent_commit: int = 0
 
     def can_send(self, last_index: int) -> bool:
-        """Is a request with entries (or a first probe without any) due?"""
+        """Return whether an append request is due. The first probe may have no entries."""
         if not self.connected or self.transfer is not None:
             return False
         if self.probing:
@@ -98,14 +102,17 @@ class Progress:
         return self.next_index <= last_index and self.inflight_bytes < WINDOW_BYTES
 
     def on_sent(self, last_index: int, size: int, now: float) -> None:
-        """A request that ends at ``last_index`` leaves now."""
+        """Record a request that ends at ``last_index`` and is sent now."""
         self.inflight.append(InflightRequest(last_index, size, now))
         self.inflight_bytes += size
         if not self.probing:
             self.next_index = last_index + 1
 
     def on_ack(self, match_index: int) -> None:
-        """Everything up to ``match_index`` is durable there; true however old the answer is, if it is of this term."""
+        """Record that the follower's log is durable up to ``match_index``.
+
+        Any response of this term is valid, however old.
+        """
         self.match_index = max(self.match_index, match_index)
         while self.inflight and self.inflight[0].last_index <= self.match_index:
             self.inflight_bytes -= self.inflight.popleft().size
@@ -116,14 +123,14 @@ class Progress:
             self.probing = False
 
     def on_reject(self, request: int, hint: int, newest_request: int) -> None:
-        """The follower's log does not match in front of a request; it proposes to go on at ``hint``."""
+        """Handle a request whose preceding entry did not match. The follower suggests resuming at ``hint``."""
         if request < self.min_request:
             return
-        self.match_index = min(self.match_index, hint - 1)  # it forgot what it had acknowledged: count it no more
+        self.match_index = min(self.match_index, hint - 1)  # it lost acknowledged entries: stop counting them
         self.start_probing(max(FIRST_INDEX + 1, min(hint, self.next_index)), newest_request)
 
     def start_probing(self, start: int, newest_request: int) -> None:
-        """Begin again at ``start``; what is under way does not count."""
+        """Probe from ``start``, and disregard the requests in flight."""
         self.next_index = start
         self.probing = True
         self.inflight.clear()
@@ -131,12 +138,15 @@ class Progress:
         self.min_request = newest_request + 1
 
     def restart(self, newest_request: int) -> None:
-        """Something was lost. Go on behind what is acknowledged; when nothing is yet, ask again at the same place (from
-        the log's beginning it would take a snapshot, which may not exist)."""
+        """Resume after the last acknowledged entry, because a request was lost.
+
+        If nothing was acknowledged yet, probe the same position again. Starting from the beginning of the log would
+        need a snapshot, which may not exist.
+        """
         self.start_probing(self.match_index + 1 if self.match_index else self.next_index, newest_request)
 
     def set_incarnation(self, incarnation: int, newest_request: int) -> None:
-        """A follower that lost its journal starts from nothing."""
+        """Record the follower's incarnation. A new one has lost its journal and starts from nothing."""
         if incarnation != self.incarnation:
             if self.incarnation:
                 self.match_index = self.received_index = 0
@@ -147,33 +157,33 @@ class Progress:
 
     @property
     def owes_response(self) -> bool:
-        """It has not answered what it was asked last."""
+        """Whether the follower has not answered the last round that it was asked to answer."""
         return self.answered_round < self.asked_round
 
     def has_lost_request(self, now: float, timeout: float) -> bool:
-        """Was something lost on the way? Not, when it has arrived and only the follower's disk is slow."""
+        """Return whether the oldest request in flight was lost, as opposed to received and waiting for a slow disk."""
         if not self.inflight or now - self.inflight[0].sent_at < timeout:
             return False
         return self.probing or self.received_index < self.inflight[0].last_index
 
 
 class ProgressTracker:
-    """What a leader knows of each other member; empty while this one does not lead."""
+    """The progress of every other member. It is empty while this member does not lead."""
 
     def __init__(self, members: MembershipTracker, journal: Journal) -> None:
         self._members, self._journal = members, journal
         self.progress: dict[str, Progress] = {}
         self.connected: set[str] = set()
-        """To whom there is a way, leading or not."""
+        """The peers with an open connection. This is tracked in every role."""
         self.last_request = 0
-        """Number of the newest request to any of them."""
+        """The number of the newest request to any follower."""
 
     def start_term(self, now: float) -> None:
         self.progress, self.last_request = {}, 0
         self.sync_members(now)
 
     def sync_members(self, now: float) -> None:
-        """Those that are members now, and no others."""
+        """Track exactly the current members, keeping the progress of those that are already tracked."""
         start = self._journal.last_index + 1
         self.progress = {
             peer: self.progress.get(peer)
@@ -182,7 +192,7 @@ class ProgressTracker:
         }
 
     def on_response(self, peer: str, message: pb.Message, now: float) -> Progress:
-        """It has answered in this term."""
+        """Record a response from a peer in the current term, and return the peer's progress."""
         progress = self.progress[peer]
         progress.set_incarnation(message.incarnation, self.last_request)
         progress.voting = message.voting
@@ -202,18 +212,18 @@ class ProgressTracker:
             self.progress[peer].connected = False
 
     def voters(self) -> dict[str, Progress]:
-        """Without those that do not vote yet."""
+        """Return the progress of the voters, without learners and other non-voting members."""
         return {peer: p for peer, p in self.progress.items() if peer in self._members.voters}
 
     def admitted_voters(self) -> list[Progress]:
-        """Those whose answers count."""
+        """Return the progress of the voters whose journals are admitted, so that their responses count."""
         return [p for p in self.voters().values() if p.voting]
 
     def quorum_value(self, own: Number | None, others: Iterable[Number | None]) -> Number | None:
-        """The highest number that a majority of the voters has reached; None: too few are known."""
+        """Return the highest value that a majority of the voters has reached, or None if too few values are known."""
         values = sorted((value for value in (own, *others) if value is not None), reverse=True)
         return values[self._members.majority - 1] if len(values) >= self._members.majority else None
 
     def time_since_quorum(self, now: float) -> float:
-        """Seconds since a majority, with ourselves, had answered last."""
+        """Return the seconds since a majority, including this member, last responded."""
         return now - (self.quorum_value(now, (p.responded_at for p in self.voters().values())) or now)

@@ -1,4 +1,4 @@
-"""Commands that wait for a leader, and are handed on in batches: to the core, or to etcd."""
+"""The queue of proposals that wait for a leader and are submitted in batches, to the Raft core or to etcd."""
 
 from __future__ import annotations
 
@@ -16,23 +16,25 @@ from hasys.store.raft.alarm import DeadlineTimer
 from hasys.store.raft.log import ProposalFailure
 
 MAX_COMMAND_BYTES = 4 * 1024 * 1024
-"""Bytes of one command; a frame carries it whole."""
+"""Maximum size of one command, which must fit into one frame."""
 MAX_QUEUED = 4096
-"""Proposals that wait for a leader."""
+"""Maximum number of proposals that wait for a leader."""
 BATCH_THRESHOLD = 4
-"""While so many proposals are open, new ones wait until those are answered, and then go together: one disk job and one
-message to each follower serve them all. Few callers never wait."""
+"""While this many proposals are in flight, new ones wait for their results and are then submitted together.
+
+One disk job and one message per follower then serve the whole batch. With few callers, no proposal waits.
+"""
 MAX_BATCH_DELAY_SECONDS = 1.0
-"""Most seconds that they wait so."""
+"""Maximum time for which proposals wait to be batched."""
 RETRY_SECONDS = 0.02
-"""Seconds before a proposal that was not accepted is handed in again."""
+"""Delay before a proposal that was not accepted is submitted again."""
 
 OutcomeCallback = Callable[[ApplyResult | ProposalFailure | HasysError], None]
-"""Is called once, with what became of a proposal; an error is raised to its caller."""
+"""Called once with the outcome of a proposal. An error is raised to the proposer."""
 
 
 class ProposalSink(Protocol):
-    """What puts proposals into the log."""
+    """The component that appends proposals to the log."""
 
     def can_propose(self) -> bool: ...
 
@@ -44,29 +46,35 @@ class _Proposal:
     command: bytes
     future: asyncio.Future[ApplyResult | ProposalFailure]
     submitted: bool = False
-    """The core has it: its outcome is open until the core answers."""
+    """Whether the sink has the proposal, so that its outcome is unknown until the sink reports it."""
 
 
 class ProposalQueue:
-    """Of one engine; ``schedule_submit`` has it call :meth:`hand_in` at the end of this turn of the loop."""
+    """The proposals of one engine.
+
+    ``schedule_submit`` must make the engine call :meth:`submit` at the end of the current event loop iteration.
+    """
 
     def __init__(self, schedule_submit: Callable[[], None]) -> None:
         self._schedule_submit = schedule_submit
         self._stopped = False
         self._queue: deque[_Proposal] = deque()
         self._in_flight = 0
-        """Proposals that the core has and has not answered."""
+        """The number of submitted proposals that have no outcome yet."""
         self._last_batch_at = float("-inf")
-        """When the core was given proposals last."""
+        """When proposals were last submitted."""
         self._batch_timer = DeadlineTimer(schedule_submit)
 
     @property
     def queued(self) -> int:
-        """How many are not handed in yet."""
+        """The number of proposals that have not been submitted yet."""
         return len(self._queue)
 
     async def propose(self, command: bytes, timeout: float) -> ApplyResult:
-        """Until it is applied here. Raises as ``hasys.store.port.ConsensusEngine.propose`` does."""
+        """Queue a command and wait until it is applied.
+
+        Raises the errors of ``hasys.store.port.ConsensusEngine.propose``.
+        """
         if len(command) > MAX_COMMAND_BYTES:
             raise Refused(f"a change of {len(command)} bytes: the limit is {MAX_COMMAND_BYTES}")
         if len(self._queue) >= MAX_QUEUED:
@@ -90,7 +98,10 @@ class ProposalQueue:
         return result
 
     def _is_batch_due(self, now: float) -> bool:
-        """Shall waiting proposals be handed in now? Otherwise the time is set when they will be at the latest."""
+        """Return whether queued proposals should be submitted now.
+
+        If not, set the timer for the latest time to do so.
+        """
         if self._in_flight < BATCH_THRESHOLD or now >= self._last_batch_at + MAX_BATCH_DELAY_SECONDS:
             return True
         if self._queue:
@@ -98,7 +109,7 @@ class ProposalQueue:
         return False
 
     def submit(self, sink: ProposalSink, now: float) -> None:
-        """Give waiting proposals to the core while it can take them, and when the next batch is due."""
+        """Submit the queued proposals while the sink accepts them, provided that a batch is due."""
         if not self._queue or not self._is_batch_due(now):
             return
         while self._queue and sink.can_propose():
@@ -118,7 +129,7 @@ class ProposalQueue:
                 self._schedule_submit()
             if proposal.future.done():
                 return
-            if result is ProposalFailure.NOT_ACCEPTED:  # nothing has changed: try again while its caller waits
+            if result is ProposalFailure.NOT_ACCEPTED:  # nothing changed: retry while the caller waits
                 proposal.submitted = False
                 loop.call_later(RETRY_SECONDS, self._requeue, proposal)
             elif isinstance(result, HasysError):
@@ -137,7 +148,7 @@ class ProposalQueue:
         self._schedule_submit()
 
     def shut_down(self) -> None:
-        """The engine stops: nobody waits any longer."""
+        """Fail all queued proposals, because the engine is stopping."""
         self._stopped = True
         self._batch_timer.cancel()
         for proposal in self._queue:

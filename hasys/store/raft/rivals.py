@@ -1,9 +1,10 @@
-"""Has another site taken over while everybody here was off? And what follows when it has.
+"""Detect whether another site took over while this site was down, and decide which site yields.
 
-There an operator may have begun another history (:mod:`hasys.store.histories`). Whoever knows that nobody did tells
-the others: a leader with each round, a voter with its vote. A leader that nobody can tell asks the stores of the other
-sites. Who answers in this history has begun no other one. With voters at three or more sites, a majority of the sites
-decides without the others, once there has been time to meet a cluster generation that is reachable.
+An operator may have started another cluster generation at the other site (:mod:`hasys.store.histories`). A member that
+knows that this has not happened passes the knowledge on: a leader with each heartbeat round, and a voter with its vote.
+A leader that learns it from no one waits for the stores at the other sites, since a store that responds in this
+generation has not started another. With voters at three or more sites, a majority of the sites decides without the
+rest, once there has been time to find any reachable newer generation.
 """
 
 from __future__ import annotations
@@ -20,14 +21,21 @@ from hasys.store.raft.state import RaftState
 from hasys.v1 import raft_pb2 as pb
 
 CHECK_VALID_SECONDS = 600.0
-"""Seconds. No site takes over sooner after it has heard the others, unless an operator swears that they are off."""
+"""Time for which a takeover check stays valid.
+
+No site takes over sooner than this after its last contact with the others, unless an operator confirms that they are
+down.
+"""
 STARTUP_GRACE_SECONDS = 10.0
-"""Seconds after its start for which a member looks for a leader of its own history."""
+"""Time after its start during which a member looks for a leader of its own generation instead of yielding."""
 CONTACT_TIMEOUT_SECONDS = 15.0
-"""Seconds for which who was met counts as there: it dials again each second."""
+"""Time for which a competing member counts as present after its last connection attempt. It dials every second."""
 SITE_MAJORITY_WAIT_SECONDS = STARTUP_GRACE_SECONDS + 3.0
-"""Seconds for which a majority of the sites must have answered before it decides alone. By then each of its members
-has dialed the silent sites, and has left if it met a later cluster generation there."""
+"""Time for which a majority of the sites must have responded before it decides alone.
+
+By then, each of its members has dialed the unreachable sites, and has left if it found a later cluster generation
+there.
+"""
 
 
 def voting_sites(members: Iterable[Member]) -> frozenset[str]:
@@ -37,13 +45,19 @@ def voting_sites(members: Iterable[Member]) -> frozenset[str]:
 
 
 def must_yield(own_generation: int, is_serving: bool, peer_generation: int, peer_is_serving: bool) -> bool:
-    """Two histories meet: does this one make room? Who serves nothing does, and if neither serves, the older one. If
-    both serve, an operator has to choose."""
+    """Return whether this member must yield to a peer of another cluster generation.
+
+    The side that does not serve yields. If neither serves, the older generation yields. If both serve, an operator must
+    choose.
+    """
     return not is_serving and (peer_is_serving or own_generation < peer_generation)
 
 
 class CompetingSites:
-    """What this member knows of them. ``append`` gives the index of a new entry, or None: not now."""
+    """This member's knowledge of sites that may have taken over.
+
+    ``append`` appends an entry and returns its index, or None if no entry can be accepted now.
+    """
 
     def __init__(
         self,
@@ -57,31 +71,31 @@ class CompetingSites:
         self._elections = elections
         self._started_at = state.now
         self._checked_at = NEVER
-        """When it was last known that there are none, since this process began."""
+        """The last time, since this process started, at which it was known that no other site had taken over."""
         self._last_contact = "", NEVER
-        """A member with another history that serves, and when."""
+        """The last serving member of another generation that connected, and when it did."""
         self._site_majority: tuple[int, float] | None = None
-        """The term in which a majority of the sites answers this leader, and since when."""
+        """The term in which a majority of the sites responds to this leader, and since when it has."""
         self.generations_behind = 0
-        """See ``EngineStatus``."""
+        """See ``EngineStatus.generations_behind``."""
         self.has_successor: Callable[[], bool] = lambda: False
-        """Another site goes on with all that is in this log."""
+        """Returns whether the log names a successor, so that another site continues with everything in it."""
         self.has_ended = False
-        """This history has ended: the entry that says so is committed."""
+        """Whether the entry that ends this generation is committed."""
 
-    # ------------------------------------------------------------ is there one?
+    # ------------------------------------------------------------ takeover check
     def record_no_takeover(self, age: float = 0.0) -> None:
-        """So many seconds ago there was none."""
+        """Record that no other site had taken over ``age`` seconds ago."""
         self._checked_at = max(self._checked_at, self._state.now - age)
 
     @property
     def check_age(self) -> float | None:
-        """Seconds since that was known; None: it is not, or that was too long ago."""
+        """The seconds since a takeover was last ruled out, or None if it never was or the check has expired."""
         age = self._state.now - self._checked_at
         return age if age < CHECK_VALID_SECONDS else None
 
     def awaited_members(self) -> tuple[str, ...]:
-        """Who has to answer before it is known; empty: it is."""
+        """Return the members at other sites that must respond before a takeover is ruled out."""
         if self.check_age is not None:
             return ()
         me, members = self._state.membership.get(self._state.name), self._state.membership.members
@@ -114,7 +128,7 @@ class CompetingSites:
             self._site_majority = self._state.term, self._state.now
 
     def check_takeover(self) -> None:
-        """As the leader."""
+        """On the leader, rule out a takeover once no member at another site is awaited."""
         if self.check_age is None:
             self._track_site_majority()
         else:
@@ -123,7 +137,10 @@ class CompetingSites:
             self.record_no_takeover()
 
     def confirm_no_takeover(self) -> tuple[str, ...]:
-        """An operator swears that there is none; who had to answer first. Raises ``Refused`` when one was met."""
+        """Record an operator's confirmation that no other site has taken over.
+
+        Return the members that were awaited. Raises ``Refused`` if a competing site is serving.
+        """
         if competitor := self.competitor():
             raise Refused(
                 f"{competitor} has taken over and serves: 'hasys site yield' here or there ends one of the two"
@@ -132,19 +149,22 @@ class CompetingSites:
         self.record_no_takeover()
         return awaited
 
-    # ------------------------------------------------------------ one was met
+    # ------------------------------------------------------------ contact with a competing site
     def is_serving(self) -> bool:
-        """This member follows a leader, or leads, that may let groups run."""
+        """Return whether this member is or follows a leader that may let groups run."""
         return self.check_age is not None and self._elections.has_live_leader() and not self.has_successor()
 
     def competitor(self) -> str:
-        """A member with another history that serves; empty: none was met lately."""
+        """Return a serving member of another generation that connected recently, or ""."""
         name, seen_at = self._last_contact
         return name if self._state.now - seen_at < CONTACT_TIMEOUT_SECONDS else ""
 
     def on_other_generation(self, peer: str, hello: pb.Hello) -> bool:
-        """That member has a log of another history. True: this one has to make room for it. Of one site only who has no
-        vote does: its neighbour has taken over, and it still copies the site that is lost."""
+        """Record a peer whose log is of another generation, and return whether this member must yield to it.
+
+        Within one site, only a non-voting member yields: another member of its site has taken over, while it still
+        replicates the lost site's log.
+        """
         me, other = self._state.membership.get(self._state.name), self._state.membership.get(peer)
         if me is None or other is None or (me.site == other.site and me.is_voter and not self.has_successor()):
             return False
@@ -157,7 +177,10 @@ class CompetingSites:
         )
 
     def end_generation(self) -> str:
-        """This history ends, for the one that was met. Raises ``Refused`` when there is none, ``Unavailable``."""
+        """Append the entry that ends this generation in favor of the competing site, and return the competing member.
+
+        Raises ``Refused`` if there is no competing site, or ``Unavailable``.
+        """
         competitor = self.competitor()
         if not competitor:
             raise Refused("no other site that serves is met from here: there is nobody to make room for")
@@ -166,7 +189,7 @@ class CompetingSites:
         return competitor
 
     def can_exit(self) -> bool:
-        """This history is over, and whoever follows has heard of it."""
+        """Return whether this generation has ended and every live follower has been told so."""
         followers = self._tracker.voters().values() if self._state.is_leader else ()
         informed = (p.sent_commit >= self._state.applied_index or not self._heartbeats.is_live(p) for p in followers)
         return self.has_ended and all(informed)

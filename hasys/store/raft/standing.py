@@ -1,4 +1,4 @@
-"""How a member stands, for the rest of its process."""
+"""Build the :class:`EngineStatus` of the Raft engine for the rest of the store process."""
 
 from __future__ import annotations
 
@@ -13,8 +13,9 @@ from hasys.store.raft.transport import Transport
 def build_status(
     core: RaftCore, transport: Transport, path_faults: Mapping[str, Sequence[str]], now: float
 ) -> EngineStatus:
-    """``path_faults``: member -> where else it is not reached, besides what consensus notices."""
-    # The core's clock advances only with events, and a member that cannot lead has none while the others are silent.
+    """Return the engine's status. ``path_faults`` holds, for each member, the faults detected outside the engine."""
+    # The core's clock advances only with events, and a member that cannot lead has none while its peers are
+    # unreachable.
     silence = core.elections.time_since_leader() + max(0.0, now - core.now)
     return EngineStatus(
         role=core.role,

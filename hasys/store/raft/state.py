@@ -1,4 +1,4 @@
-"""One member as all its parts see it: the time, its log, the members, role and term, and the messages that leave."""
+"""The state that all components of a Raft member share: time, log, membership, role, term and outgoing messages."""
 
 from __future__ import annotations
 
@@ -16,25 +16,29 @@ from hasys.store.raft.membership import Membership, MembershipTracker
 from hasys.v1 import raft_pb2 as pb
 
 MAX_HELD_MESSAGES = 4096
-"""Messages that wait for the disk; when it hangs the oldest are dropped, as by a network."""
+"""Number of messages that may wait for the disk. If the disk hangs, the oldest are dropped, as a network might."""
 
 
 @dataclass(frozen=True, slots=True)
 class OutgoingMessage:
-    """A message that may leave now."""
+    """A message that is ready to be sent."""
 
     peer: str
     message: pb.Message
     network: int | None = None
-    """Answer on the network on which the question came; None: on the best one."""
+    """The network to use, so that a response follows its request. None selects the best network."""
     all_networks: bool = False
-    """On every network that is up."""
+    """Whether to send the message on every network that is up."""
     bulk: bool = False
-    """May wait behind others."""
+    """Whether the message may queue behind others."""
 
 
 class RaftState:
-    """``seed``: the members until the log says otherwise; ``apply`` is called with each committed entry, in order."""
+    """The shared state of one Raft member.
+
+    ``seed`` is the membership that applies until the log defines one. ``apply`` is called with each committed entry, in
+    order.
+    """
 
     def __init__(
         self, name: str, seed: Membership, timing: Timing, journal: Journal, machine: StateMachine, now: float,
@@ -73,7 +77,7 @@ class RaftState:
 
     @property
     def membership(self) -> Membership:
-        """In force here: of the newest entry in the log that changes it, committed or not."""
+        """The membership in effect: that of the newest change in the log, whether committed or not."""
         return self.members.current
 
     @property
@@ -82,12 +86,12 @@ class RaftState:
 
     @property
     def is_electable(self) -> bool:
-        """May this member lead, as far as its log tells?"""
+        """Whether this member may become leader, according to its own log."""
         return self.is_voting and self.name in self.voters
 
     @property
     def role(self) -> str:
-        """Leader | Follower | Candidate | NonVoting."""
+        """The role for display: Leader, Follower, Candidate or NonVoting."""
         if self.is_leader:
             return "Leader"
         if not self.is_electable:
@@ -96,26 +100,29 @@ class RaftState:
 
     @property
     def explicit_membership(self) -> Membership | None:
-        """The members that the log names; None: nothing but node.yaml names them yet."""
+        """The membership that the log defines, or None while only node.yaml defines it."""
         return self.members.at_index(self.journal.last_index)
 
     def members_to_contact(self) -> Membership:
-        """Whom to dial and to listen to: the members, and whoever another member knows while our log is behind."""
+        """Return the members to dial and accept: the current ones, plus any that a peer reported while the log lags."""
         current, hint = self.members.current, self.members.hint
         missing = [m for m in hint.members if current.get(m.name) is None] if hint is not None else []
         return replace(current, members=(*current.members, *missing)) if missing else current
 
     def log_identity(self) -> tuple[int, bool]:
-        """The history that the log belongs to, and whether there is no log yet: see ``Membership.generation_id``."""
+        """Return the log's ``Membership.generation_id``, and whether the log is still empty."""
         return self.membership.generation_id, self.journal.last_index == FIRST_INDEX
 
     # ------------------------------------------------------------ messages
     def send(
         self, peer: str, *, network: int | None = None, all_networks: bool = False, bulk: bool = False, **body: Any
     ) -> None:
-        """Queue a message; see :class:`OutgoingMessage`. It leaves once term, vote and standing, as they are now, are on disk:
-        what a member has said it must still know after a power cut. (Entries have a rule of their own: see following,
-        replication.)"""
+        """Queue a message; see :class:`OutgoingMessage`.
+
+        The message is held until the current term, vote and voting status are on disk, because a member must still know
+        after a power failure what it has told others. Entries have their own durability rule; see
+        :mod:`hasys.store.raft.following` and :mod:`hasys.store.raft.leading`.
+        """
         journal = self.journal
         message = pb.Message(term=self.term, incarnation=journal.incarnation, voting=journal.voting, **body)
         outgoing = OutgoingMessage(peer, message, network, all_networks, bulk)
@@ -125,16 +132,16 @@ class RaftState:
             self._outbox.append(outgoing)
 
     def broadcast(self, **body: Any) -> None:
-        """To every member, on every network."""
+        """Queue a message to every peer, on every network."""
         for peer in self.members.peers:
             self.send(peer, all_networks=True, **body)
 
     def release_held(self) -> None:
-        """The disk has written: what waited for that may leave."""
+        """Release the messages that waited for records that are now durable."""
         while self._held and self._held[0][0] <= self.journal.durable_seq:
             self._outbox.append(self._held.popleft()[1])
 
     def take_outgoing(self) -> list[OutgoingMessage]:
-        """Messages that may leave now, in order."""
+        """Return the messages that are ready to be sent, in order, and clear the outbox."""
         messages, self._outbox = self._outbox, []
         return messages

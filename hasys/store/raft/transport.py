@@ -1,7 +1,8 @@
-"""Messages between voters over every network they share: mutual TLS, bounded, no path better than another.
+"""Exchange messages between members over every network that they share, with mutual TLS and bounded buffers.
 
-A message goes over the network on which its receiver was heard last; the core asks for all networks when an answer is
-missing. So the loss of one network costs one heartbeat period, and its return costs nothing.
+No network is preferred. A message uses the network on which its receiver was last heard, and the core requests all
+networks when a response is missing. The loss of a network therefore costs one heartbeat interval, and its return costs
+nothing.
 """
 
 from __future__ import annotations
@@ -26,44 +27,44 @@ log = logging.getLogger(__name__)
 
 MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.05, 1.0
 CONNECT_TIMEOUT_SECONDS = 3.0
-"""With the handshake; a busy machine takes its time."""
+"""Timeout for connecting, including the TLS handshake, which can be slow on a busy machine."""
 PEER_ACTIVE_SECONDS = 1.0
-"""Seconds since its last message in which a process counts as there while its connections are open."""
+"""Time after its last message during which a peer's process counts as alive, provided that its connections are open."""
 BACKOFF_RESET_SECONDS = 2.0
-"""A connection that lasted so long is followed by the first back-off again."""
+"""The backoff is reset after a connection that lasted this long."""
 PATH_TIMEOUT_SECONDS = 1.5
-"""A path on which we sent, and whose peer is heard elsewhere or nowhere for so long, is dialled anew."""
+"""A path is dialed again if nothing has been received on it for this long after a message was sent."""
 PATH_CHECK_SECONDS = 0.5
 PATH_STABLE_SECONDS = 2.0
-"""A network counts as lost, or as back, when that has been so for as long: a restart is no news."""
+"""Time for which a network must stay lost or restored before that is reported, so that a restart is not."""
 
 
 @dataclass(frozen=True, slots=True)
 class TransportCallbacks:
-    """What the transport tells its owner, in the event loop."""
+    """The callbacks through which the transport reports to and queries its owner. They run in the event loop."""
 
     on_message: Callable[[str, pb.Message, int], None]
     on_connected: Callable[[str], None]
     on_disconnected: Callable[[str], None]
     on_peer_closed: Callable[[str], None]
-    """Every connection from that member was closed by its end."""
+    """Called when a peer has closed all of its connections to this member."""
     on_failure: Callable[[BaseException], None]
     on_paths_change: Callable[[], None] = lambda: None
-    """What :meth:`Transport.unreachable_addresses` says has changed."""
+    """Called when the result of :meth:`Transport.unreachable_addresses` has changed."""
     get_log_identity: Callable[[], tuple[int, bool]] = lambda: (0, True)
-    """History of our log, and whether it is empty."""
+    """Returns the generation ID of the local log, and whether the log is empty."""
     has_membership: Callable[[], bool] = lambda: False
-    """Does our log name the members?"""
+    """Returns whether the local log defines the membership."""
     get_generation: Callable[[], int] = lambda: 0
-    """Of our history."""
+    """Returns the number of the local log's cluster generation."""
     is_serving: Callable[[], bool] = lambda: True
-    """Is there a leader that may let groups run?"""
+    """Returns whether there is a leader that may let groups run."""
     on_other_generation: Callable[[str, pb.Hello], None] = lambda peer, hello: None
-    """That member has a log of another history."""
+    """Called when a peer's log belongs to another cluster generation."""
 
 
 class Transport:
-    """Listens on every own address, dials every other voter on every address."""
+    """Listens on every local address, and dials every other member on each of its addresses."""
 
     def __init__(self, config: NodeConfig, contexts: links.TlsContexts, callbacks: TransportCallbacks) -> None:
         self._config = config
@@ -75,12 +76,12 @@ class Transport:
         self._process_id = secrets.randbits(64)
         self._stopping = False
         self.rejected_by: frozenset[str] = frozenset()
-        """Who says that this one is no member."""
+        """The peers that say that this member is no longer a member."""
         self._acceptor = ConnectionAcceptor(contexts, lambda: links.Receiver(self), self._spawn)
 
-    # ------------------------------------------------------------ life
+    # ------------------------------------------------------------ lifecycle
     async def start(self) -> None:
-        """Listen and begin to dial. Raises :class:`ListenError`."""
+        """Start listening and dialing. Raises :class:`ListenError`."""
         for address in self._config.me.addresses:
             self._acceptor.listen(address, self._config.me.raft_port)
         self._listening = True
@@ -103,7 +104,7 @@ class Transport:
         await asyncio.sleep(0)  # let the aborted connections report their end
 
     def set_members(self, members: Iterable[Member]) -> None:
-        """Dial and listen to these from now on, and to nobody else."""
+        """Dial and accept exactly these members from now on."""
         desired = {m.name: m for m in members if m.name != self._config.name}
         self._acceptor.member_addresses = {address for m in desired.values() for address in m.addresses} | set(
             self._config.me.addresses
@@ -148,7 +149,7 @@ class Transport:
         if not task.cancelled() and (error := task.exception()) is not None:
             self._callbacks.on_failure(error)
 
-    # ------------------------------------------------------------ what receivers report
+    # ------------------------------------------------------------ receiver callbacks
     def check_member(self, name: str) -> None:
         if name not in self.peers:
             raise (links.NotAMember if self._callbacks.has_membership() else links.PeerRejected)(
@@ -156,6 +157,7 @@ class Transport:
             )
 
     def on_hello(self, receiver: links.Receiver, hello: pb.Hello) -> int:
+        """Validate a peer's ``Hello``, register its connection, and return the index of the connection's network."""
         if hello.protocol != links.PROTOCOL_VERSION:
             raise links.PeerRejected(
                 f"{receiver.name} speaks protocol {hello.protocol}, this is {links.PROTOCOL_VERSION}"
@@ -173,12 +175,15 @@ class Transport:
         self._detect_restart(peer, hello.process)
         if not peer.paths[network].is_open:
             peer.paths[network].redial.set()
-        for old in superseded:  # its other end is gone, even if that was never said
+        for old in superseded:  # its other end is gone, even without a close
             old.abort()
         return network
 
     def _check_duplicate(self, peer: Peer, process_id: int) -> None:
-        """Who was replaced has closed its connections, and is not heard any more: else the new one is a double."""
+        """Reject a new process of a peer while its previous process is still connected and sending.
+
+        A process that was replaced has closed its connections and is silent, so the new one must be a clone.
+        """
         last_received = max(path.received_at for path in peer.paths)
         if (
             peer.process_id not in (0, process_id)
@@ -190,7 +195,7 @@ class Transport:
             )
 
     def _check_generation(self, hello: pb.Hello) -> None:
-        """Two logs of different histories would overwrite each other."""
+        """Reject a peer whose log is of another cluster generation, because the two logs would overwrite each other."""
         generation_id, is_blank = self._callbacks.get_log_identity()
         if not is_blank and not hello.blank and generation_id != hello.history:
             self._callbacks.on_other_generation(hello.name, hello)
@@ -200,7 +205,10 @@ class Transport:
             )
 
     def _detect_restart(self, peer: Peer, process_id: int) -> None:
-        """What we dialled to the process before leads nowhere, and without data to send we would not notice."""
+        """Dial a restarted peer again.
+
+        Connections to its old process are dead, which goes unnoticed while they are idle.
+        """
         previous, peer.process_id = peer.process_id, process_id
         if previous not in (0, process_id):
             for path in peer.paths:
@@ -233,11 +241,12 @@ class Transport:
 
     @property
     def refusals(self) -> int:
-        """Connections closed because they were not from a member, or sent no frames."""
+        """The number of connections that were closed because they were not from a member or sent no valid frames."""
         return self._acceptor.refusals
 
-    # ------------------------------------------------------------ dialling
+    # ------------------------------------------------------------ dialing
     async def _dial_loop(self, peer: Peer, network: int, path: PeerPath) -> None:
+        """Keep one path connected, with exponential backoff between attempts."""
         backoff = MIN_BACKOFF_SECONDS
         while True:
             path.redial.clear()
@@ -249,7 +258,7 @@ class Transport:
             peer.certificate_error = links.describe_validity_error(error) or peer.certificate_error
             self._on_path_closed(peer, path)
             if isinstance(error, links.NotAMember):
-                await path.redial.wait()  # who takes us for a member again dials us
+                await path.redial.wait()  # a peer that accepts this member again dials first
                 self.rejected_by -= {peer.name}
                 backoff = MIN_BACKOFF_SECONDS
                 continue
@@ -300,7 +309,7 @@ class Transport:
         return True
 
     def _log_dial_error(self, path: PeerPath, error: Exception) -> None:
-        """Say why a peer cannot be reached, once per reason."""
+        """Log why a peer cannot be reached, once per reason."""
         reason = str(error) or "no answer"
         if reason != path.last_error:
             path.last_error = reason
@@ -325,9 +334,10 @@ class Transport:
 
     # ------------------------------------------------------------ sending
     def send(self, outgoing: OutgoingMessage) -> None:
-        """Hand a message to the best path, or to all; what cannot be sent is dropped.
+        """Send a message on the best path or on all paths. A message that cannot be sent is dropped.
 
-        Silence after one that asks for no answer says nothing about the path."""
+        A heartbeat that requests no response does not start the path's timeout.
+        """
         peer = self.peers.get(outgoing.peer)
         if peer is None:
             return
@@ -347,8 +357,10 @@ class Transport:
         return [max(usable, key=lambda p: p.received_at)]
 
     def unreachable_addresses(self) -> dict[str, tuple[str, ...]]:
-        """For each peer that is reached: its addresses that are not; a peer whose paths have just changed is left out.
-        Ourselves: the addresses on whose network nobody is reached."""
+        """Return the unreachable addresses of each reachable peer whose paths have not changed recently.
+
+        The entry for this member lists its own addresses on the networks where no peer is reachable.
+        """
         now = asyncio.get_running_loop().time()
         stable = [
             peer
@@ -364,19 +376,22 @@ class Transport:
         return unreachable
 
     def writable_peers(self) -> list[str]:
-        """Who takes what we send: an open way on which nothing waits to be sent again."""
+        """Return the peers that receive what this member sends: those with an open path that is not retransmitting."""
         open_senders = {
             name: [p.sender for p in peer.paths if p.is_open and p.sender] for name, peer in self.peers.items()
         }
         return [name for name, senders in open_senders.items() if not all(sender.is_stalled for sender in senders)]
 
     def levels(self) -> dict[str, int]:
-        """What each member that is heard understands, and this one."""
+        """Return the level that this member and each connected peer supports."""
         peer_levels = {peer.name: peer.level for peer in self.peers.values() if peer.level}
         return {**peer_levels, self._config.name: level.LEVEL}
 
     async def _monitor_paths(self) -> None:
-        """Dial anew where we send and hear nothing: after a cut the old connection would come back only slowly."""
+        """Report changes of the unreachable addresses, and redial paths on which nothing is received.
+
+        After an outage, the old connection would recover only slowly.
+        """
         reported: dict[str, tuple[str, ...]] = {}
         while True:
             await asyncio.sleep(PATH_CHECK_SECONDS)
