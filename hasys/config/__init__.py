@@ -1,6 +1,7 @@
-"""node.yaml: who this node is, where the members are, which keys it holds. Written by ``hasys init``.
+"""The contents of node.yaml: this node's identity, the members' addresses and the paths of its keys.
 
-The file seeds; what may change in operation (timings, placement) is a replicated object instead.
+``hasys init`` writes the file. It holds only bootstrap settings. Anything that can change at run time, such as timings
+and placement, is a replicated object.
 """
 
 from __future__ import annotations
@@ -14,46 +15,49 @@ from hasys.model.telemetry import TelemetryConfig
 from hasys.model.timing import LEGACY_PROFILES, Timing
 
 API_PORT, RAFT_PORT, LEASE_PORT = 7411, 7412, 7413
-"""Default ports: gRPC API, consensus, lease datagrams (UDP). ``ADDR:PORT`` at init sets API; the others follow."""
+"""The default ports of the gRPC API, consensus and the lease datagrams (UDP).
+
+``ADDR:PORT`` at init sets the API port, and the other two follow it.
+"""
 HEALTH_PORT = 7415
-"""Default port of the health endpoint, where node.yaml asks for it."""
+"""The default port of the health endpoint, if node.yaml enables it."""
 
 SAFE, ARBITER, ALONE_ALLOWED = "safe", "arbiter", "alone-allowed"
 POLICIES = (SAFE, ARBITER, ALONE_ALLOWED)
-"""What two nodes without a third voter do when one does not hear the other: docs/two-nodes.md."""
+"""The policies for two nodes without a third voter that lose contact with each other. See docs/two-nodes.md."""
 TAKEOVER_POLICIES = (ARBITER, ALONE_ALLOWED)
-"""Policies under which a node may take a group over without its peer."""
+"""The policies under which a node may take over a group without its peer."""
 WATCHDOG_MODES = ("off", "auto", "required")
-"""How a node uses the watchdog of its machine: not at all; if there is one; or never without (docs/fencing.md)."""
+"""How a node uses its machine's watchdog: never, if there is one, or as a requirement (docs/fencing.md)."""
 ROLES = ("Voter", "Witness", "Observer")
 SMALL_CLUSTER_MEMBERS = 100
-"""Most members that a node.yaml names, and of which each hears of everything."""
+"""The maximum number of members in node.yaml. Up to this size, every member is notified of every change."""
 MAX_MEMBERS = 1_000
 MAX_VOTERS = 9
-"""More make every write slower and no failure more bearable."""
+"""More voters would slow down every write without a useful gain in fault tolerance."""
 DNS_LABEL = re.compile(r"^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$")
 
 
 def endpoint(address: str, port: int) -> str:
-    """``10.0.0.1:7411`` or ``[fd00::1]:7411``."""
+    """Format an address and a port, as in ``10.0.0.1:7411`` or ``[fd00::1]:7411``."""
     return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One member of the cluster as others reach it."""
+    """One member of the cluster, with the addresses at which the others reach it."""
 
     name: str
     role: str
     addresses: tuple[str, ...]
-    """One IP per network: first public, second heartbeat."""
+    """One IP address per network. The first is the public network, and the second the heartbeat network."""
     api_port: int = API_PORT
     raft_port: int = RAFT_PORT
     lease_port: int = LEASE_PORT
     site: str = ""
-    """Where it stands; empty: the first one."""
+    """The member's site. Empty for the first site."""
     copies: bool = False
-    """It copies the log to its site, and has no vote whatever its role."""
+    """Whether the member replicates the log to its site without a vote, regardless of its role."""
 
     @property
     def is_voter(self) -> bool:
@@ -61,7 +65,7 @@ class Member:
 
     @property
     def has_store(self) -> bool:
-        """It has a store."""
+        """Whether the member runs a store and so has a replica of the log."""
         return self.is_voter or self.copies
 
     @property
@@ -73,7 +77,7 @@ class Member:
         return f"at site {self.site}" if self.site else "at the first site"
 
     def check_update(self, updated: Member) -> None:
-        """Of a member only the addresses change. Raises :class:`Refused`."""
+        """Raise :class:`Refused` if ``updated`` changes the role or the site. Only the addresses may change."""
         if self.role != updated.role:
             raise Refused(f"{self.name} is a {self.role}: remove it before it returns as a {updated.role}")
         if self.site != updated.site:
@@ -81,55 +85,55 @@ class Member:
 
     @property
     def api_endpoints(self) -> tuple[str, ...]:
-        """Where its API is, one place per network."""
+        """The endpoints of the member's API, one per network."""
         return tuple(endpoint(address, self.api_port) for address in self.addresses)
 
 
 @dataclass(frozen=True, slots=True)
 class WatchdogConfig:
-    """How the guard uses the machine's watchdog."""
+    """The settings with which the guard uses the machine's watchdog."""
 
     mode: str = "off"
     """One of :data:`WATCHDOG_MODES`."""
     device: Path = Path("/dev/watchdog")
     timeout: int = 10
-    """Seconds without a pet until the machine is reset; the driver may grant another one."""
+    """The seconds without a keep-alive after which the machine is reset. The driver may choose a different value."""
     driver: str = ""
-    """Kernel module that the guard loads when there is no device: after a boot nobody else does."""
+    """The kernel module that the guard loads if the device is missing, because nothing else loads it after a boot."""
 
 
 @dataclass(frozen=True, slots=True)
 class LogConfig:
-    """What this node's processes write about themselves."""
+    """The log settings of this node's processes."""
 
     format: str = "text"
-    """``text``, or ``json``: one object per line."""
+    """Either ``text``, or ``json`` for one object per line."""
     max_bytes: int = 1 << 20
-    """Bytes of one process's log file, of ``hasys node run``; then it is kept aside and begun anew."""
+    """The size at which ``hasys node run`` rotates the log file of a process."""
     keep: int = 1
-    """Full files that are kept, of each process."""
+    """The number of rotated files kept per process."""
 
 
 @dataclass(frozen=True, slots=True)
 class HealthConfig:
-    """Where load balancers of others ask whether a group serves here."""
+    """The endpoint at which external load balancers check whether a group serves on this node."""
 
     address: str = ""
-    """Empty: every address, also those that follow a group."""
+    """If empty, listen on all addresses, including virtual IPs."""
     port: int = HEALTH_PORT
 
 
 @dataclass(frozen=True, slots=True)
 class EtcdConfig:
-    """An etcd that keeps the state of the cluster."""
+    """The connection to an etcd that stores the state of the cluster."""
 
     servers: tuple[str, ...]
-    """``host:port`` of each."""
+    """The servers, each as ``host:port``."""
     ca: Path
     certificate: Path
     key: Path
     space: str
-    """What the keys of this cluster begin with."""
+    """The prefix of this cluster's keys."""
 
 
 CONFIG_VARIABLE = "HASYS_NODE_CONFIG"
@@ -138,7 +142,7 @@ CONFIG_VARIABLE = "HASYS_NODE_CONFIG"
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
-    """The checked content of node.yaml. Paths are absolute."""
+    """The validated contents of node.yaml. All paths are absolute."""
 
     path: Path
     cluster: str
@@ -150,38 +154,47 @@ class NodeConfig:
     certificate: Path
     key: Path
     lease_secret: Path
-    """Voters: the cluster's lease secret, from which each node's key is derived. Others: their own key alone."""
+    """On a voter, the cluster's lease secret, from which each node's key is derived.
+
+    Other nodes have only their own key.
+    """
     node_secret: Path
     data_dir: Path
     run_dir: Path
     policy: str = ""
-    """Two voters alone: what stands in for the third, one of :data:`POLICIES`. Empty: a majority decides."""
+    """For two voters alone, the entry of :data:`POLICIES` that replaces the third vote.
+
+    If empty, a majority decides.
+    """
     arbiter: Path | None = None
-    """Policy arbiter: the disk that both nodes write to."""
+    """Under the arbiter policy, the disk that both nodes write to."""
     common_start: CommonStart | None = None
     common_stop: NodeCommand | None = None
-    """Run when this node is stopped in order, after its groups have gone."""
+    """The command that runs when this node shuts down gracefully, after its groups have left."""
     watchdog: WatchdogConfig = WatchdogConfig()
     last_resort: bool = True
-    """The machine ends itself when it can neither hear a leader nor let go of a disk."""
+    """Whether the machine resets itself when it can neither reach a leader nor release a disk."""
     log: LogConfig = LogConfig()
     telemetry: TelemetryConfig | None = None
-    """What this node exports; None: nothing."""
+    """The telemetry that this node exports, or None."""
     health: HealthConfig | None = None
-    """None: nobody may ask."""
+    """The health endpoint, or None if it is disabled."""
     reboot: NodeCommand | None = None
-    """Run when a group that asks for it has failed over from here; None: this node never reboots itself."""
+    """The command that runs after a group with ``rebootFailedNode`` has failed over from here.
+
+    None disables reboots.
+    """
     timing: Timing | None = None
-    """None: what the profile's name means alone."""
+    """The timing values, or None to use those that the profile's name implies."""
     etcd: EtcdConfig | None = None
-    """None: the members keep the state themselves."""
+    """The etcd that stores the state, or None if the members store it themselves."""
 
     @property
     def me(self) -> Member:
         return self.member(self.name)
 
     def member(self, name: str) -> Member:
-        """The member of that name; KeyError when there is none."""
+        """Return the member with this name. Raise ``KeyError`` if there is none."""
         for m in self.members:
             if m.name == name:
                 return m
@@ -193,22 +206,22 @@ class NodeConfig:
 
     @property
     def stores(self) -> tuple[Member, ...]:
-        """Those that keep the log."""
+        """The members that run a store."""
         return tuple(m for m in self.members if m.has_store)
 
     @property
     def instance(self) -> str:
-        """Name of this node's run-time things (sockets, cgroups, kernel tables): several nodes can share a machine."""
+        """The name of this node's sockets, cgroups and nftables tables. It lets several nodes share one machine."""
         return f"{self.cluster}-{self.name}"
 
     @property
     def store_error_file(self) -> Path:
-        """Why the store of this node cannot run, in one line, while that is so."""
+        """The file that says in one line why this node's store cannot run. It exists only while that is the case."""
         return self.run_dir / "store.trouble"
 
     @property
     def takeover_check_file(self) -> Path:
-        """When it was last known here that no other site has taken over."""
+        """The file that records when this node last confirmed that no other site has taken over."""
         return self.run_dir / "store.alone"
 
     @property
@@ -217,7 +230,7 @@ class NodeConfig:
 
     @property
     def tokens_path(self) -> Path:
-        """What this node may start alone (docs/two-nodes.md); outlives the machine's power."""
+        """The location of this node's ownership tokens (docs/two-nodes.md), which must survive a power loss."""
         return self.data_dir / "tokens"
 
     @property
@@ -227,29 +240,32 @@ class NodeConfig:
 
     @property
     def crash_log_file(self) -> Path:
-        """What the guard holds, for the time after a reset (hasys.guard.notes)."""
+        """The file in which the guard records what it holds, for use after a reset (hasys.guard.notes)."""
         return self.data_dir / "guard.notes"
 
     def seed_timing(self) -> Timing:
-        """The timing that a new cluster starts with."""
+        """Return the timing that a new cluster starts with."""
         return self.timing or LEGACY_PROFILES[self.profile]
 
 
 @dataclass(frozen=True, slots=True)
 class CommonStart:
-    """A command that this node runs once per boot before it gets any role. Durations in seconds."""
+    """A command that this node runs once per boot before it takes any role. Durations are in seconds."""
 
     command: tuple[str, ...]
     timeout: float = 300.0
     wait: float = 0.0
-    """From its end until roles may begin."""
+    """The delay between the end of the command and the first role."""
     continue_on_failure: bool = False
-    """``onFailure: Continue``: roles may begin though it failed; else it is tried again, and the node stays unready."""
+    """Whether roles may start although the command failed (``onFailure: Continue``).
+
+    Otherwise the command is retried, and the node is not ready until it succeeds.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class NodeCommand:
-    """A command of this node, and the seconds that it gets."""
+    """A command configured in node.yaml, with its timeout in seconds."""
 
     command: tuple[str, ...]
     timeout: float = 60.0

@@ -1,4 +1,4 @@
-"""Members as the messages of the cluster describe them."""
+"""Convert between ``Member`` and the protobuf messages that describe a member."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from hasys.v1 import raft_pb2
 
 
 def member_from(name: str, message: pb.NodeSpec | api.MemberView | raft_pb2.Peer) -> Member:
-    """Some messages have the role as a word."""
+    """Build a member from a message, whose role may be an enum value or a string."""
     role = message.role if isinstance(message.role, str) else pb.NodeSpec.Role.Name(message.role)
     return Member(
         name,

@@ -1,4 +1,4 @@
-"""Reads and checks node.yaml, and names the field of every fault."""
+"""Read and validate node.yaml. Every error names the offending field."""
 
 from __future__ import annotations
 
@@ -39,27 +39,27 @@ from hasys.model.timing import LEGACY_PROFILES, PROFILES, InvalidTiming, Timing,
 
 
 class _NoAliasLoader(yaml.SafeLoader):
-    """Without aliases: a few lines of them stand for more text than memory holds."""
+    """A YAML loader that rejects aliases, because a few lines of them can expand beyond the available memory."""
 
     def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
         if self.check_event(yaml.AliasEvent):
-            mark = self.peek_event().start_mark  # type: ignore[no-untyped-call]  # as the stubs have it
+            mark = self.peek_event().start_mark  # type: ignore[no-untyped-call]  # untyped in the stubs
             raise yaml.constructor.ConstructorError(None, None, "aliases (*) are not taken here", mark)
         return super().compose_node(parent, index)
 
 
 def read_yaml(text: str) -> Any:
-    """A settings file's content. Raises ``yaml.YAMLError`` and nothing else, whatever the text is."""
+    """Parse a configuration file. Raise only ``yaml.YAMLError``, whatever the text contains."""
     try:
-        return yaml.load(text, Loader=_NoAliasLoader)  # noqa: S506  (a SafeLoader)
+        return yaml.load(text, Loader=_NoAliasLoader)  # noqa: S506  # a SafeLoader
     except RecursionError:
         raise yaml.YAMLError("nested too deeply") from None
-    except (ValueError, OverflowError) as e:  # what looks like a number or a date and is none
+    except (ValueError, OverflowError) as e:  # a malformed number or date
         raise yaml.YAMLError(str(e)) from None
 
 
 def load(path: Path | str) -> NodeConfig:
-    """Read and check node.yaml. Raises :class:`ConfigRefused` with file, field and mend in one line."""
+    """Read and validate node.yaml. Raise :class:`ConfigRefused` with the file, the field and the fix in one line."""
     path = Path(path)
     if path.is_dir():
         path = path / "node.yaml"
@@ -82,12 +82,12 @@ _DURATION = re.compile(r"(\d{1,9}(?:\.\d{1,6})?)(ms|s|m|h)")
 
 
 HOST_PORT = re.compile(r"([A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\]):\d{1,5}")
-"""``host:port``."""
+"""Matches ``host:port``."""
 _ETCD_FILES = {"ca": "ca.crt", "certificate": "client.crt", "key": "client.key"}
 
 
 class _ConfigParser:
-    """Reads one mapping and names the field of every fault."""
+    """A parser for the top-level mapping of node.yaml."""
 
     KEYS = frozenset({
         "cluster", "clusterId", "node", "members", "profile", "timing", "tls", "leaseSecret", "nodeSecret", "dataDir",
@@ -130,7 +130,7 @@ class _ConfigParser:
     def positive_int(
         self, source: dict[str, Any], key: str, field_path: str, default: int, maximum: int, hint: str
     ) -> int:
-        """A number from 1 on."""
+        """Return an integer from 1 to ``maximum``."""
         value = source.get(key, default)
         if not isinstance(value, int) or isinstance(value, bool) or not 1 <= value <= maximum:
             self.refuse(field_path, f"{value!r}{hint}")
@@ -258,7 +258,7 @@ class _ConfigParser:
         )
         for field, file in (("tls.key", config.key), ("nodeSecret", config.node_secret)):
             self.check_private(field, file)
-        if config.lease_secret.exists():  # voters
+        if config.lease_secret.exists():  # only voters have it
             self.check_private("leaseSecret", config.lease_secret)
         return config
 
@@ -275,7 +275,7 @@ class _ConfigParser:
             raise ConfigRefused(f"{self.path}: {e}") from None
 
     def watchdog(self, ttl: float) -> WatchdogConfig:
-        """``off``, ``auto``, ``required``, or a mapping with ``mode``, ``device``, ``timeout`` and ``driver``."""
+        """Parse ``off``, ``auto``, ``required``, or a mapping with ``mode``, ``device``, ``timeout`` and ``driver``."""
         raw = self.raw.get("watchdog", "off")
         raw = dict(raw) if isinstance(raw, dict) else {"mode": raw}
         self.check_known_fields("watchdog", raw, ("mode", "device", "timeout", "driver"))
@@ -363,6 +363,7 @@ class _ConfigParser:
         return NodeCommand(self.command(raw, field), self.seconds(raw, field, "timeout", default_timeout))
 
     def section(self, field: str, known: tuple[str, ...]) -> dict[str, Any] | None:
+        """Return an optional mapping after checking that it has only the ``known`` keys, or None if it is absent."""
         raw = self.raw.get(field)
         if raw is None:
             return None
@@ -389,7 +390,7 @@ class _ConfigParser:
         return total
 
     def check_private(self, field: str, file: Path) -> None:
-        """A secret that others may read is refused, like ssh does."""
+        """Refuse a secret that other users can read, as ssh does."""
         try:
             check_private(file)
         except OSError as e:

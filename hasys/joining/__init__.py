@@ -1,1 +1,1 @@
-"""How a machine gets its folder from a cluster: the token, the proof that both sides know it, and what is said."""
+"""The join protocol, with which a new machine uses a token to fetch its configuration and keys from a cluster."""

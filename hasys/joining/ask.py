@@ -1,4 +1,4 @@
-"""The newcomer's side of ``hasys join``: ask the door for the folder, and tell it when the folder is on the disk."""
+"""The client side of ``hasys join``: fetch the member's files from the join server, and confirm that they are saved."""
 
 from __future__ import annotations
 
@@ -24,40 +24,44 @@ from hasys.joining.token import JoinToken
 from hasys.model.errors import ConfigRefused, Refused, TimedOut, Unreached
 
 CONNECT_TIMEOUT = 8.0
-"""Seconds for the connection: three attempts of TCP."""
+"""The connection timeout in seconds, which allows for three TCP attempts."""
 EXCHANGE_TIMEOUT = 20.0
-"""Seconds for everything that the door says."""
+"""The timeout of the whole exchange, in seconds."""
 _FILE_NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,62}/[a-z0-9][a-z0-9.-]{0,62}")
 
 
 @dataclass(frozen=True, slots=True)
 class JoinOffer:
-    """What the door says before it is asked for the folder."""
+    """The description of the invitation, which the join server sends before the client requests the files."""
 
     cluster: str
     member: str
     addresses: tuple[str, ...]
     ports: tuple[int, ...]
     time: float
-    """By the door's clock, in seconds since 1970."""
+    """The time on the server's clock, in seconds since 1970."""
     manager: bool = False
-    """The folder is for a web manager of this name, on any machine."""
+    """Whether the files are for a web manager named ``member``, which may run on any machine."""
 
 
 @dataclass(frozen=True, slots=True)
 class JoinHandler:
-    """What this machine does with what it hears. ``check`` and ``save`` raise ``HasysError`` or ``OSError``, and then
-    the token stays good."""
+    """The callbacks that check the offer and save the files on this machine.
+
+    If ``check`` or ``save`` raises ``HasysError`` or ``OSError``, the token stays valid.
+    """
 
     attempt_id: str
-    """Of this attempt; the same when it is repeated."""
+    """Identifies this attempt to join. A retry uses the same ID."""
     check: Callable[[JoinOffer], None]
     save: Callable[[JoinOffer, dict[str, str]], None]
 
 
 async def fetch_files(token: JoinToken, handler: JoinHandler) -> None:
-    """Fetch the folder and save it. Returns when the door knows that it is saved, also if that was so before. Raises
-    ``HasysError``, one line with the mend."""
+    """Fetch the files and save them. Raise ``HasysError`` with a one-line fix on failure.
+
+    Return once the server has recorded that the files are saved, which may already have happened in an earlier attempt.
+    """
     server = endpoint(token.address, token.port)
     reader, writer = await _connect(token, server)
     try:
@@ -76,7 +80,7 @@ async def fetch_files(token: JoinToken, handler: JoinHandler) -> None:
 async def _connect(token: JoinToken, server: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     tls.minimum_version = ssl.TLSVersion.TLSv1_3
-    tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE  # the proof takes their place: hasys.joining.proof
+    tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE  # the proof in hasys.joining.proof replaces these checks
     try:
         async with asyncio.timeout(CONNECT_TIMEOUT):
             return await asyncio.open_connection(token.address, token.port, ssl=tls, limit=MAX_RESPONSE_BYTES)
@@ -135,7 +139,7 @@ async def _exchange(
 
 
 def _raise_if_refused(token: JoinToken, response: dict[str, Any]) -> None:
-    """Raises what the door refuses with, if it does."""
+    """Raise the matching error if the server's response is a refusal."""
     if response.get("refused") == "trouble":
         raise Refused(f"{token.address} cannot hand the folder out: {response.get('why')}")
     if response.get("refused") == "old":
@@ -145,7 +149,7 @@ def _raise_if_refused(token: JoinToken, response: dict[str, Any]) -> None:
 
 
 class TokenUsed(ConfigRefused):
-    """Somebody else has the folder."""
+    """Another machine has already used the token."""
 
 
 def _parse_offer(response: dict[str, Any]) -> JoinOffer:
@@ -159,7 +163,7 @@ def _parse_offer(response: dict[str, Any]) -> JoinOffer:
 
 
 def _validated_files(files: object, member: str) -> dict[str, str]:
-    """Names stay within the member's folder and the client's."""
+    """Return the files after checking that each is in the member's directory or in ``client``."""
     if not isinstance(files, dict) or not files:
         raise JoinProtocolError("no folder came")
     for name, text in files.items():

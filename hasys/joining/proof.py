@@ -1,9 +1,9 @@
-"""What the two sides of ``hasys join`` say to each other: lines of JSON inside TLS, and the proof that each knows the
-token's secret.
+"""The wire protocol of ``hasys join``: JSON lines over TLS, and a mutual proof of the token's secret.
 
-The newcomer has no certificate of the cluster yet and cannot check the one it is shown. So both sides prove the secret
-*for this connection*: an HMAC over the fingerprint of the certificate that the newcomer sees and a fresh number of each
-side. Somebody in between shows another certificate, so what either side says is worth nothing to the other.
+The client has no certificate from the cluster yet and cannot verify the server's. Both sides therefore prove that they
+know the secret *for this connection*, with an HMAC over the fingerprint of the certificate that the client sees and a
+fresh nonce from each side. A man in the middle presents a different certificate, so neither side's proof is valid for
+the other.
 """
 
 from __future__ import annotations
@@ -19,31 +19,31 @@ VERSION = 1
 NONCE_BYTES = 32
 CLIENT_SIDE, SERVER_SIDE = "newcomer", "door"
 MAX_REQUEST_BYTES, MAX_RESPONSE_BYTES = 2048, 1 << 20
-"""Bytes of a line: of one that a stranger may send, and of the one with the folder."""
+"""The size limits of a line from an unauthenticated client, and of the line that carries the files."""
 
 
 class JoinProtocolError(Exception):
-    """The other side does not speak as these two do."""
+    """The peer does not follow the join protocol."""
 
 
 def compute_proof(secret: str, side: str, fingerprint: bytes, nonces: tuple[bytes, bytes]) -> str:
-    """That ``side`` knows the secret, for the connection with this certificate and these nonces (newcomer, door)."""
+    """Return the proof that ``side`` knows the secret, bound to this certificate and these nonces (client, server)."""
     message = b"|".join([b"hasys join", side.encode(), fingerprint.hex().encode(), *(n.hex().encode() for n in nonces)])
     return hmac.new(secret.encode(), message, hashlib.sha256).hexdigest()
 
 
 def is_valid_proof(received: object, expected: str) -> bool:
-    """In the same time whatever was said."""
+    """Compare a received proof with the expected one in constant time."""
     return isinstance(received, str) and received.isascii() and hmac.compare_digest(received, expected)
 
 
 def fingerprint(certificate: bytes) -> bytes:
-    """Of a certificate in DER form."""
+    """Return the SHA-256 of a certificate in DER form."""
     return hashlib.sha256(certificate).digest()
 
 
 def parse_nonce(received: object) -> bytes:
-    """A nonce as it was said. Raises :class:`JoinProtocolError`."""
+    """Decode a received nonce. Raise :class:`JoinProtocolError` if it is invalid."""
     try:
         nonce = bytes.fromhex(received) if isinstance(received, str) else b""
     except ValueError:
@@ -54,13 +54,16 @@ def parse_nonce(received: object) -> bytes:
 
 
 async def send_message(writer: asyncio.StreamWriter, message: Mapping[str, Any]) -> None:
-    """One line. Raises ``OSError``."""
+    """Send one message as a line of JSON. Raise ``OSError`` on failure."""
     writer.write(json.dumps(message).encode() + b"\n")
     await writer.drain()
 
 
 async def receive_message(reader: asyncio.StreamReader) -> dict[str, Any]:
-    """One line; the reader's own limit bounds it. Raises :class:`JoinProtocolError`, ``ConnectionError`` at the end."""
+    """Read one message, whose size the reader's limit bounds.
+
+    Raise :class:`JoinProtocolError` if it is malformed, and ``ConnectionError`` if the connection is closed.
+    """
     try:
         message = json.loads(await reader.readuntil(b"\n"))
     except asyncio.IncompleteReadError:

@@ -1,6 +1,8 @@
-"""The token that ``hasys init`` prints for each other member: where to ask, and a secret. Made to be typed from one
-screen to another: no letters that look alike, no difference between large and small ones, and mistakes are found here,
-before anybody is asked. Pure."""
+"""The join token that ``hasys init`` prints for each other member. It holds the join server's address and a secret.
+
+The token is designed to be typed from one screen to another. It has no look-alike characters, ignores case, and carries
+a checksum that catches typing errors before any server is contacted.
+"""
 
 from __future__ import annotations
 
@@ -13,17 +15,17 @@ from dataclasses import dataclass
 from hasys.model.errors import ConfigRefused
 
 JOIN_PORT = 7410
-"""Where folders are handed out, unless the token names another port."""
+"""The port of the join server, unless the token names another one."""
 ALPHABET = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
-"""Without I, L, O and U."""
+"""The alphabet omits I, L, O and U."""
 _SECRET_CHARS, _CHECKSUM_CHARS, _GROUP_CHARS = 17, 3, 5
-"""Characters of the secret (85 bits), of the check behind it, and between two hyphens."""
+"""The lengths of the secret (85 bits), of the checksum that follows it, and of a group between two hyphens."""
 _LOOK_ALIKES = str.maketrans("ILO", "110")
 
 
 @dataclass(frozen=True, slots=True)
 class JoinToken:
-    """Good for one member, once."""
+    """A single-use token for one member."""
 
     address: str
     port: int
@@ -37,12 +39,12 @@ class JoinToken:
 
 
 def create_token(address: str, port: int = JOIN_PORT) -> JoinToken:
-    """A new one for the door at this address."""
+    """Create a random token for the join server at this address."""
     return JoinToken(address, port, "".join(secrets.choice(ALPHABET) for _ in range(_SECRET_CHARS)))
 
 
 def parse_token(text: str) -> JoinToken:
-    """The token that somebody typed. Raises :class:`ConfigRefused` with what is wrong; never repeats the secret."""
+    """Parse a token that a user typed. Raise :class:`ConfigRefused` if it is invalid, without repeating the secret."""
     host, _, rest = "".join(text.split()).partition("-")
     try:
         address = str(ipaddress.ip_address(host.lower()))
@@ -67,6 +69,9 @@ def parse_token(text: str) -> JoinToken:
 
 
 def _checksum(address: str, port: int, secret: str) -> str:
-    """Over all of it: a wrong address must not be asked either."""
+    """Return the checksum of the whole token.
+
+    It covers the address too, so that a mistyped address is not contacted.
+    """
     digest = int.from_bytes(hashlib.sha256(f"{address} {port} {secret}".encode()).digest())
     return "".join(ALPHABET[(digest >> 5 * i) & 31] for i in range(_CHECKSUM_CHARS))

@@ -1,7 +1,7 @@
-"""The client that everything of hasys uses: CLI, agents, tests. Several servers, any of them serves.
+"""The API client, used by the CLI, the agents and the tests.
 
-It finds a server that answers, repeats what may be repeated until the deadline (:mod:`hasys.api.client.calling`), and
-raises ``hasys.model.errors``.
+Any server of the cluster can handle a request. The client finds one that responds, retries where that is safe until the
+deadline (:mod:`hasys.api.client.calling`), and raises the errors of ``hasys.model.errors``.
 """
 
 from __future__ import annotations
@@ -30,19 +30,25 @@ from hasys.v1 import objects_pb2 as pb
 __all__ = ["TIMEOUT", "Client", "Context", "from_node_config", "join_manager", "keep_servers", "load_context"]
 
 MEMBERS_TIMEOUT = 20.0
-"""Seconds for a change of the members: the leader may have to hand over first."""
+"""The timeout of a membership change, in seconds. The leader may have to transfer leadership first."""
 
 INVENTORY_TIMEOUT = 20.0
-"""Seconds until a busy machine has said what it has, or what a monitor sees there."""
+"""The timeout in seconds for a busy machine to return its inventory or the result of a monitor."""
 
 STATUS_IDLE_SECONDS = 10.0
-"""Seconds without a status after which its watch is begun anew: one is due each second."""
+"""The time without a response after which a status watch is restarted. The server sends one every second."""
 _SESSION_ID = secrets.token_hex(8)
-"""Of this process, whose monotonic clock dates its reports."""
+"""Identifies this process, because the send times in its reports come from its own monotonic clock."""
 
 
 class Client(ServerPool):
-    """``async with Client(context) as client: await client.list("Group")``. Every call takes ``timeout`` in seconds."""
+    """An asynchronous client of the cluster API. Every unary call takes a ``timeout`` in seconds.
+
+    Example::
+
+        async with Client(context) as client:
+            await client.list("Group")
+    """
 
     async def __aenter__(self) -> Self:
         return self
@@ -51,8 +57,11 @@ class Client(ServerPool):
         await self.close()
 
     def on_behalf(self, name: str, groups: Iterable[str] = ()) -> Client:
-        """A client over the same connections that asks for a person, who is in these groups of a directory: with a
-        manager's certificate. Costs nothing: make one per request. Raises ``Invalid`` for a name of several lines."""
+        """Return a client that shares these connections and acts on behalf of a user.
+
+        ``groups`` are the user's groups in a directory service. This requires a manager's certificate. The call is
+        cheap, so create one client per request. Raise ``Invalid`` for a name that spans several lines.
+        """
         return self.with_metadata(((ON_BEHALF_KEY, validated_user(name, groups).encode()),))
 
     # ------------------------------------------------------------ Resources
@@ -65,8 +74,12 @@ class Client(ServerPool):
         in_steps: bool = False,
         timeout: float = TIMEOUT,
     ) -> api_pb2.ApplyResponse:
-        """All objects or none. Raises ``hasys.api.schema.errors.Invalid`` with the faults. ``in_steps``: what another
-        group must let go of first is left out and said to be ``waiting``: send the same again then."""
+        """Create or update the objects atomically.
+
+        Raise ``hasys.api.schema.errors.Invalid`` with the faults if any object is invalid. With ``in_steps``, objects
+        that need something that another group must release first are skipped and reported as ``waiting``. Send the same
+        request again in that case.
+        """
         request = api_pb2.ApplyRequest(objects=objects, dry_run=dry_run, prune=prune, in_steps=in_steps)
         return await self.call(
             "/hasys.v1.Resources/Apply", request, api_pb2.ApplyResponse, timeout, changes=not dry_run
@@ -75,7 +88,10 @@ class Client(ServerPool):
     async def get(
         self, kind: str, name: str, group: str = "", *, stale: bool = False, timeout: float = TIMEOUT
     ) -> pb.Object:
-        """One object. Raises ``NotFound``. With ``stale``: as the asked server has it, however old."""
+        """Return one object, or raise ``NotFound``.
+
+        With ``stale``, return the server's local copy, however old it is.
+        """
         request = api_pb2.GetRequest(key=pb.Key(kind=kind, group=group, name=name), consistency=_consistency(stale))
         return await self.call("/hasys.v1.Resources/Get", request, pb.Object, timeout)
 
@@ -90,8 +106,10 @@ class Client(ServerPool):
         labels: Mapping[str, str] | None = None,
         timeout: float = TIMEOUT,
     ) -> api_pb2.ListResponse:
-        """Objects of a kind (empty: all) about a group (empty: all) that have all of these ``labels``; of ``events``
-        those that the filter lets through. With ``stale``: as the asked server has them, without a leader or majority.
+        """List the objects of a kind that belong to a group and have all of the ``labels``.
+
+        An empty ``kind`` or ``group`` matches everything, and ``events`` filters the events. With ``stale``, the server
+        responds from its local state, which needs neither a leader nor quorum.
         """
         request = api_pb2.ListRequest(
             kind=kind, group=group, limit=limit, consistency=_consistency(stale), events=events, labels=labels
@@ -99,7 +117,10 @@ class Client(ServerPool):
         return await self.call("/hasys.v1.Resources/List", request, api_pb2.ListResponse, timeout)
 
     async def delete(self, ref: Ref, *, version: int = 0, timeout: float = TIMEOUT) -> api_pb2.DeleteResponse:
-        """Ask for deletion; with a version only if that is the object's. Raises ``NotFound``."""
+        """Request the deletion of an object, only at ``version`` if that is given.
+
+        Raise ``NotFound`` if it is missing.
+        """
         request = api_pb2.DeleteRequest(key=ref.key(), resource_version=version)
         return await self.call(
             "/hasys.v1.Resources/Delete", request, api_pb2.DeleteResponse, timeout, changes=True,
@@ -120,7 +141,7 @@ class Client(ServerPool):
         certificate_ends: Timestamp | None = None,
         timeout: float = TIMEOUT,
     ) -> api_pb2.ReportResponse:
-        """What a node sees; the answer names the refused items."""
+        """Send a node's observations. The response lists the items that were refused."""
         request = api_pb2.ReportRequest(
             node=node, statuses=statuses, events=events, monitors=results, figures=figures, runs=runs, copies=copies,
             patience=duration(timeout), sent=duration(time.monotonic()), session=_SESSION_ID,
@@ -129,7 +150,10 @@ class Client(ServerPool):
         return await self.call("/hasys.v1.Resources/Report", request, api_pb2.ReportResponse, timeout, changes=True)
 
     async def change_copies(self, request: api_pb2.ChangeCopiesRequest, *, timeout: float = TIMEOUT) -> pb.Copies:
-        """Which copies of a database may take over, as the node that runs its group asks. Raises ``Refused``."""
+        """Change the replica record of a database for the node that runs its group.
+
+        Raise ``Refused`` if not allowed.
+        """
         return await self.call(
             "/hasys.v1.Resources/ChangeCopies", request, pb.Copies, timeout, changes=True
         )  # fmt: skip
@@ -137,8 +161,10 @@ class Client(ServerPool):
     async def change_copy_set(
         self, request: api_pb2.ChangeCopySetRequest, *, timeout: float = TIMEOUT
     ) -> api_pb2.ChangeCopySetResponse:
-        """Which copies of a group's directories have everything, as the node asks that writes. An answer says why it
-        was refused; whatever is raised leaves open what became of it."""
+        """Change the in-sync set of a group's directories for the primary.
+
+        A refusal is returned in the response. After any exception, the outcome of the request is unknown.
+        """
         return await self.call(
             "/hasys.v1.Resources/ChangeCopySet", request, api_pb2.ChangeCopySetResponse, timeout, changes=True
         )
@@ -146,7 +172,7 @@ class Client(ServerPool):
     async def save_file(
         self, request: api_pb2.SaveFileRequest, *, timeout: float = TIMEOUT
     ) -> api_pb2.SaveFileResponse:
-        """The text of a ConfigFile, as the node that runs its group found it edited. Raises ``Refused``."""
+        """Store the text of a ConfigFile that was edited on the node that runs its group. May raise ``Refused``."""
         return await self.call(
             "/hasys.v1.Resources/SaveFile", request, api_pb2.SaveFileResponse, timeout, changes=True
         )  # fmt: skip
@@ -160,25 +186,28 @@ class Client(ServerPool):
         labels: Mapping[str, str] | None = None,
         node: str = "",
     ) -> AsyncIterator[api_pb2.WatchResponse]:
-        """Changes for ever: what there is as ADDED, SYNCED, then each change. A lost connection is resumed. When the
-        history is gone it lists again by itself and gives only the differences (DELETED for what went meanwhile).
-        Raises what repeating cannot mend (``Denied``, ``Invalid``), and ``Unavailable`` when even the first answer does
-        not come within the context's patience.
+        """Yield the existing objects as ADDED, then SYNCED, then every change, indefinitely.
 
-        With ``events.after`` it begins with the events after that one; ``missed_events`` of an answer says how many of
-        them are not kept any more, also after a lost connection. With ``labels`` only objects that have all of them;
-        one that loses any is DELETED. ``node``: whose agent asks; a large cluster tells it only what concerns it."""
+        The watch resumes after a lost connection. If the server no longer has the history, the client lists again and
+        yields only the differences, including DELETED for objects that disappeared in the meantime.
+
+        With ``events.after``, the watch starts with the events after that one. ``missed_events`` in a response counts
+        the events that are no longer retained, also after a lost connection. With ``labels``, only objects that have
+        all of them are reported, and an object that loses one is DELETED. ``node`` names the node whose agent is
+        watching; a large cluster sends an agent only what concerns its node.
+
+        Raise errors that a retry cannot fix (``Denied``, ``Invalid``). Raise ``Unavailable`` if the first response does
+        not arrive within ``Context.patience``.
+        """
         event_filter = api_pb2.EventFilter()
         if events is not None:
             event_filter.CopyFrom(events)
-        merger = WatchMerger(
-            compile_filter(event_filter), labels
-        )  # once more here: a leader of an older version knows no filter
+        merger = WatchMerger(compile_filter(event_filter), labels)  # an older leader ignores the filter
 
         def request() -> api_pb2.WatchRequest:
             if merger.version == 0:
                 merger.relist()
-                event_filter.after = merger.cursor or event_filter.after  # what is known already need not come again
+                event_filter.after = merger.cursor or event_filter.after  # skip events that were already delivered
             request_filter = event_filter if event_filter.ListFields() else None
             return api_pb2.WatchRequest(
                 kinds=kinds, group=group, events=request_filter, labels=labels, node=node, **{"from": merger.version}
@@ -193,7 +222,7 @@ class Client(ServerPool):
 
     # ------------------------------------------------------------ Operations and Status
     async def create_operation(self, spec: pb.OperationSpec, *, timeout: float = TIMEOUT) -> pb.Operation:
-        """Ask for an operation; done at most once however often the connection breaks."""
+        """Request an operation. It is created at most once, however often the connection breaks."""
         request = api_pb2.CreateOperationRequest(spec=spec, request_id=secrets.token_hex(12))
         return await self.call("/hasys.v1.Operations/Create", request, pb.Operation, timeout, changes=True)
 
@@ -205,11 +234,11 @@ class Client(ServerPool):
         return await self.call("/hasys.v1.Operations/List", request, api_pb2.ListOperationsResponse, timeout)
 
     async def what_if(self, request: api_pb2.WhatIfRequest, *, timeout: float = TIMEOUT) -> api_pb2.WhatIfResponse:
-        """What an operation, or the loss of a node, would do now. Changes nothing."""
+        """Predict the effect of an operation, or of the loss of a node, without changing anything."""
         return await self.call("/hasys.v1.WhatIf/Ask", request, api_pb2.WhatIfResponse, timeout)
 
     async def status(self, group: str = "", *, timeout: float = TIMEOUT) -> api_pb2.StatusResponse:
-        """What ``hasys status`` shows; without a majority (``cluster.quorum``) what one server has stored."""
+        """Return what ``hasys status`` shows. Without quorum (``cluster.quorum``), return one server's stored state."""
         request = api_pb2.StatusRequest(group=group)
         return await self.call(
             "/hasys.v1.Status/Get", request, api_pb2.StatusResponse, timeout,
@@ -220,13 +249,18 @@ class Client(ServerPool):
     async def inventory(
         self, node: str, paths: Sequence[str] = (), *, timeout: float = INVENTORY_TIMEOUT
     ) -> api_pb2.InventoryResponse:
-        """What this machine has now, and what is at these paths. Raises ``Refused`` when it does not answer."""
+        """Return the node's current inventory and what exists at ``paths``.
+
+        Raise ``Refused`` if it does not respond.
+        """
         request = api_pb2.InventoryRequest(node=node, paths=paths)
         return await self.call("/hasys.v1.Nodes/Inventory", request, api_pb2.InventoryResponse, timeout)
 
     def logs(self, node: str, *, lines: int = 0, follow: bool = False) -> AsyncIterator[api_pb2.LogsResponse]:
-        """What hasys's processes write there: the newest lines, then with ``follow`` every new one. Not resumed when
-        the connection breaks."""
+        """Stream the latest log lines of the hasys processes on a node and, with ``follow``, every new line.
+
+        The stream is not resumed if the connection breaks.
+        """
         request = api_pb2.LogsRequest(node=node, lines=lines, follow=follow)
         return self.stream("/hasys.v1.Nodes/Logs", request, api_pb2.LogsResponse)
 
@@ -239,23 +273,24 @@ class Client(ServerPool):
         *,
         timeout: float = INVENTORY_TIMEOUT,
     ) -> api_pb2.TryMonitorResponse:
-        """What a monitor sees on this node now; with ``spec``: what it would see. Nothing follows from it."""
+        """Run a monitor's check once on a node, using ``spec`` if it is given. The result triggers no action."""
         request = api_pb2.TryMonitorRequest(node=node, group=group, name=name, spec=spec)
         return await self.call("/hasys.v1.Nodes/TryMonitor", request, api_pb2.TryMonitorResponse, timeout)
 
     # ------------------------------------------------------------ Maintenance
     async def members(self, *, timeout: float = TIMEOUT) -> api_pb2.ListMembersResponse:
+        """List the members of the cluster."""
         request = api_pb2.ListMembersRequest()
         return await self.call("/hasys.v1.Maintenance/ListMembers", request, api_pb2.ListMembersResponse, timeout)
 
     async def confirm_site(self, *, timeout: float = TIMEOUT) -> api_pb2.ConfirmSiteResponse:
-        """Swear that no other site has taken over. Raises ``Refused`` when one has, and serves."""
+        """Confirm that no other site has taken over. Raise ``Refused`` if one has and is serving."""
         request = api_pb2.ConfirmSiteRequest()
         path = "/hasys.v1.Maintenance/ConfirmSite"
         return await self.call(path, request, api_pb2.ConfirmSiteResponse, timeout, changes=True)
 
     async def yield_site(self, *, timeout: float = TIMEOUT) -> api_pb2.YieldSiteResponse:
-        """Let this site end: another one has taken over. Raises ``Refused`` when none serves."""
+        """Make this site yield to another site that has taken over. Raise ``Refused`` if no other site is serving."""
         request = api_pb2.YieldSiteRequest()
         path = "/hasys.v1.Maintenance/YieldSite"
         return await self.call(path, request, api_pb2.YieldSiteResponse, timeout, changes=True)
@@ -263,10 +298,11 @@ class Client(ServerPool):
     async def move_site(
         self, to: str, *, check: bool = False, plan: bool = False, prepare: bool = False, timeout: float = TIMEOUT
     ) -> api_pb2.MoveSiteResponse:
-        """Move everything to the site of this member. Raises ``Refused`` when the member cannot lead there.
+        """Switch over to the site of the member ``to``. Raise ``Refused`` if that member cannot lead there.
 
         ``check`` only reports the obstacles. ``plan`` reports those that would remain after ``prepare``. ``prepare``
-        brings the replicas at that site in sync while the groups run; repeat it until nothing waits, then stop them.
+        brings the replicas at that site in sync while the groups keep running; repeat it until nothing is pending, then
+        stop the groups.
         """
         check = check or plan or prepare
         request = api_pb2.MoveSiteRequest(to=to, check=check, plan=plan, prepare=prepare)
@@ -276,14 +312,14 @@ class Client(ServerPool):
     async def add_member(
         self, name: str, spec: pb.NodeSpec, *, timeout: float = MEMBERS_TIMEOUT
     ) -> api_pb2.ChangeMemberResponse:
-        """Take a member in, or change its addresses. Raises ``Refused`` with the reason."""
+        """Add a member or change its addresses. Raise ``Refused`` with the reason if that is not possible."""
         request = api_pb2.AddMemberRequest(name=name, spec=spec)
         return await self.call(
             "/hasys.v1.Maintenance/AddMember", request, api_pb2.ChangeMemberResponse, timeout, changes=True
         )
 
     async def remove_member(self, name: str, *, timeout: float = MEMBERS_TIMEOUT) -> api_pb2.ChangeMemberResponse:
-        """Let a member go. Raises ``Refused`` with the reason, ``NotFound``."""
+        """Remove a member. Raise ``NotFound`` if it does not exist, or ``Refused`` with the reason."""
         request = api_pb2.RemoveMemberRequest(name=name)
         return await self.call(
             "/hasys.v1.Maintenance/RemoveMember", request, api_pb2.ChangeMemberResponse, timeout, changes=True,
@@ -291,7 +327,10 @@ class Client(ServerPool):
         )  # fmt: skip
 
     def backup(self) -> AsyncIterator[api_pb2.BackupResponse]:
-        """The whole state: header, data, checksum. Not resumed when the connection breaks."""
+        """Stream the entire state as a header, data and a checksum.
+
+        The stream is not resumed if the connection breaks.
+        """
         return self.stream("/hasys.v1.Maintenance/Backup", api_pb2.BackupRequest(), api_pb2.BackupResponse)
 
     async def watch_status(
@@ -303,12 +342,16 @@ class Client(ServerPool):
         differences: bool = False,
         figures: bool = False,
     ) -> AsyncIterator[api_pb2.StatusResponse]:
-        """The status now, after each change, and each second; resumed for ever. Raises as ``watch`` does.
+        """Yield the status now, after each change and once a second. Resume and raise errors like :meth:`watch`.
 
-        ``groups``: these alone, as far as they exist. ``changes_only``: the server sends only what changed, and each
-        answer is made whole again here; for large clusters. It has no ``lease.remaining`` and ``guard.lag``, and the
-        nodes' figures only with ``figures``. ``differences``: the same, given as the server sends it; an answer without
-        ``changes`` is everything, at the beginning and after a lost connection.
+        ``groups`` limits the status to those of the named groups that exist.
+
+        With ``changes_only``, which is meant for large clusters, the server sends only what changed and the client
+        reassembles the full status. That status lacks ``lease.remaining`` and ``guard.lag``, and includes node metrics
+        only with ``figures``.
+
+        ``differences`` does the same but yields the responses as the server sends them. A response without ``changes``
+        is a full status, which comes first and after a lost connection.
         """
         request = api_pb2.StatusRequest(
             group=group, groups=groups, changes_only=changes_only or differences, figures=figures

@@ -1,6 +1,6 @@
-"""Who calls, and what they may do.
+"""Authentication of API callers.
 
-The subject of the caller's certificate says it all: ``O=hasys:<cluster id>, OU=<role>, CN=<name>``.
+The subject of the caller's certificate carries the whole identity: ``O=hasys:<cluster id>, OU=<role>, CN=<name>``.
 """
 
 from __future__ import annotations
@@ -19,25 +19,34 @@ from hasys.api.schema.errors import NO_ROLE, Denied, Invalid
 from hasys.v1 import objects_pb2 as pb
 
 ADMIN, NODE, USER, MANAGER = "admin", "node", "person", "manager"
-"""Roles: an admin may do everything; a node may read, report about itself, and ask for operations about itself; a
-person may do what objects of kind Access say, and a web manager what they say of the person for whom it asks."""
+"""The roles that a certificate can name.
+
+An admin may do everything. A node may read, and may send reports and request operations about itself. A user may do
+what Access objects allow, and a web manager what they allow for the user on whose behalf it calls.
+"""
 
 FORWARDED_KEY = "hasys-forwarded"
-"""Metadata ``role/name``: for whom a store asks. Believed from members with a store: they could write the log anyway. A
-person's name is written as in a URL."""
+"""The metadata key whose value ``role/name`` names the original caller of a forwarded request.
+
+It is trusted from members that run a store, because those could write the log anyway. A user's name is percent-encoded.
+"""
 CERTIFICATE_KEY = "hasys-certificate"
-"""Metadata beside it: the fingerprint of the certificate that a manager showed."""
+"""The metadata key for the fingerprint of the manager certificate behind a forwarded request."""
 REQUEST_ID_KEY = "hasys-request"
-"""Metadata of a call that changes something: a number that its client gave it, the same each time it is sent again, so
-that it is done at most once. Servers of a version that does not know it leave it out."""
+"""The metadata key for the ID of a mutating request.
+
+The client sends the same ID with every attempt, so that the request is applied at most once. Older servers ignore it.
+"""
 _REQUEST_ID = re.compile(r"[0-9a-f]{1,40}")
 
 LEADER_HEALTH_SERVICE = "hasys.leader"
-"""Service of gRPC's health check: does this server know a leader at this moment? The others forgive a short election.
-Servers of a version that does not know it answer NOT_FOUND."""
+"""The gRPC health service that reports whether the server knows a leader right now.
+
+The other health services tolerate a short election. Older servers respond with NOT_FOUND.
+"""
 
 NOT_A_MEMBER = "is no member of this cluster"
-"""What a node is told whose certificate is right and whose name the members do not have: it was removed."""
+"""The error text for a node whose certificate is valid but which has been removed from the cluster."""
 
 _ATTRIBUTE = re.compile(
     r"(?P<key>[A-Za-z0-9.]+)=(?P<value>(?:[^,+\"\\<>;#=]|\\(?:[,+\"\\<>;#= ]|[0-9A-F]{2}))*)(?:,|$)"
@@ -47,28 +56,33 @@ _ESCAPED = re.compile(rb"\\([0-9A-F]{2}|.)", re.DOTALL)
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """An authenticated party."""
+    """The authenticated caller of a request."""
 
     role: str
     name: str
     forwarded: bool = False
-    """A store passes this request on for the caller."""
+    """Whether a store forwarded the request for this caller."""
     user: UserIdentity | None = None
-    """Who has a certificate of his own, or for whom a manager asks: his rights count."""
+    """The user whose permissions apply, who has either their own certificate or a manager acting for them."""
     certificate: str = ""
-    """Fingerprint of a manager's."""
+    """The fingerprint of the certificate, if the caller is a manager."""
     authorized: bool = False
-    """The gate has looked at his rights (:mod:`hasys.api.server.gate`): this call is his to make."""
+    """Whether the authorizer (:mod:`hasys.api.server.gate`) has checked the caller's permissions and allowed this
+    call.
+    """
 
     @property
     def actor(self) -> str:
-        """How events and operations name the caller: ``admin``, ``agent/n1``, ``kim via office``."""
+        """The caller's name in events and operations, such as ``admin``, ``agent/n1`` or ``kim via office``."""
         if self.user is not None and self.role != USER:
             return f"{self.user.name} via {self.name}"
         return {NODE: f"agent/{self.name}", MANAGER: f"manager/{self.name}"}.get(self.role, self.name)
 
     def to_author(self) -> pb.Author | None:
-        """For what begins later, when his rights must still be there; None: his certificate alone gives them."""
+        """Return the identity to store with a scheduled operation, so that permissions can be rechecked when it starts.
+
+        Return None if the certificate alone confers the permissions.
+        """
         if self.role == NODE or (self.role == ADMIN and self.user is None):
             return None
         user = self.user or UserIdentity("")
@@ -79,27 +93,27 @@ class Caller:
 
     @classmethod
     def from_author(cls, author: pb.Author) -> Caller:
-        """The same caller, later."""
+        """Restore the caller that :meth:`to_author` described."""
         user = UserIdentity(author.person, tuple(author.directory_groups)) if author.person else None
         return cls(author.role, author.name, user=user, certificate=author.certificate)
 
     @property
     def is_unrestricted(self) -> bool:
-        """An administrator by his certificate."""
+        """Whether the call is already authorized, or the caller has an admin certificate and acts for no other user."""
         return self.authorized or (self.role == ADMIN and self.user is None)
 
     def require_admin(self, action: str) -> None:
-        """Raises :class:`Denied` for everybody else."""
+        """Raise :class:`Denied` unless the caller is unrestricted. ``action`` names the request in the message."""
         if not self.is_unrestricted:
             raise Denied(f"{self.actor} may not {action}: use an admin certificate")
 
     def require_node(self, node: str, action: str) -> None:
-        """Raises :class:`Denied` unless this is the node itself or an admin."""
+        """Raise :class:`Denied` unless the caller is ``node`` itself or is unrestricted."""
         if not self.is_unrestricted and (self.role, self.name) != (NODE, node):
             raise Denied(f"{self.actor} may not {action} for node {node!r}: use that node's certificate")
 
     def forwarding_metadata(self) -> list[tuple[str, str]]:
-        """Metadata by which the leader knows for whom a follower asks."""
+        """Return the metadata that identifies this caller to the leader when a follower forwards the request."""
         name = quote(self.name, safe="") if self.role == USER else self.name
         metadata = [(FORWARDED_KEY, f"{self.role}/{name}")]
         if self.certificate:
@@ -110,10 +124,10 @@ class Caller:
 
 
 class Authenticator:
-    """Recognises callers of one cluster."""
+    """The component that identifies the callers of one cluster by their certificates."""
 
     def __init__(self, cluster_id: str, members: Mapping[str, bool]) -> None:
-        """``members``: name -> has it a store?"""
+        """``members`` maps the name of each member to whether it runs a store."""
         self._organization = f"hasys:{cluster_id}"
         self._members = dict(members)
 
@@ -129,8 +143,13 @@ class Authenticator:
         certificate: str = "",
         on_behalf: str | bytes | None = None,
     ) -> Caller:
-        """The caller with this certificate (its subject as in RFC 2253, and all of it as ``pem``), who may ask for
-        another one: the others are the metadata that say so. Raises :class:`Denied`, ``Invalid``."""
+        """Return the caller that presented a certificate.
+
+        Raise :class:`Denied` or ``Invalid`` if it is not acceptable.
+
+        ``subject`` is the certificate's subject in RFC 2253 form, and ``pem`` is the whole certificate. The remaining
+        arguments are the metadata values with which a store or a manager acts for another caller.
+        """
         caller = self._from_certificate(subject, pem)
         if forwarded is not None:
             caller = self._from_forwarded(caller, forwarded, certificate)
@@ -154,7 +173,7 @@ class Authenticator:
         return _make_caller(role, name, _fingerprint(pem) if role == MANAGER and pem else "")
 
     def _from_forwarded(self, store: Caller, forwarded: str, certificate: str) -> Caller:
-        """For whom a store asks."""
+        """Return the original caller of a request that ``store`` forwarded."""
         if store.role != NODE or not self._members[store.name]:
             raise Denied(f"{store.name!r} may not pass on requests of others")
         role, _, name = forwarded.partition("/")
@@ -178,8 +197,10 @@ def _fingerprint(pem: bytes) -> str:
 
 
 def get_request_id(metadata: Iterable[tuple[str, str | bytes]] | None) -> str:
-    """The number that a client gave its request; empty: none. Raises ``Invalid`` for one that no client of ours gives:
-    it becomes a part of what all members store."""
+    """Return the ID that the client gave its request, or "" if there is none.
+
+    Raise ``Invalid`` if the ID has an unexpected format, because it becomes part of the replicated state.
+    """
     for key, value in metadata or ():
         if key == REQUEST_ID_KEY:
             if not isinstance(value, str) or not _REQUEST_ID.fullmatch(value):
@@ -190,8 +211,11 @@ def get_request_id(metadata: Iterable[tuple[str, str | bytes]] | None) -> str:
 
 @lru_cache(maxsize=1024)
 def parse_subject(subject: bytes) -> Mapping[str, str]:
-    """Attributes of an RFC 2253 subject. Anything unusual (an attribute twice, several in one part, quoting) gives an
-    empty mapping: no certificate of ours has it."""
+    """Return the attributes of an RFC 2253 subject.
+
+    Return an empty mapping for anything that hasys certificates never contain, such as a repeated attribute, several
+    attributes in one component, or quoting.
+    """
     text = subject.decode("utf-8", "replace")
     attributes: dict[str, str] = {}
     position = 0
@@ -211,6 +235,6 @@ def parse_subject(subject: bytes) -> Mapping[str, str]:
 
 
 def _unescape(escaped: re.Match[bytes]) -> bytes:
-    """``\\EC`` is a byte, ``\\,`` a comma."""
+    """Decode one escape sequence, which is either a byte in hexadecimal or a literal character such as a comma."""
     sequence = escaped[1]
     return bytes.fromhex(sequence.decode()) if len(sequence) > 1 else sequence

@@ -1,4 +1,4 @@
-"""For whom a manager asks: metadata of each of its calls, which the servers check against that person's rights."""
+"""The call metadata with which a manager acts on behalf of a user. Servers check that user's permissions."""
 
 from __future__ import annotations
 
@@ -10,23 +10,25 @@ from hasys.api.schema import formats
 from hasys.api.schema.errors import Invalid
 
 ON_BEHALF_KEY = "hasys-on-behalf"
-"""Metadata ``{"person": "kim", "groups": ["operators"]}``: JSON, whose escapes hold every name in ASCII. Servers of a
-version that does not know it leave it out."""
+"""The metadata key whose value looks like ``{"person": "kim", "groups": ["operators"]}``.
+
+JSON escapes keep any name in ASCII. Older servers ignore the key.
+"""
 
 MAX_VALUE_BYTES = 16 * 1024
-"""Largest value: gRPC bounds all metadata of a call."""
+"""The maximum size of the value. gRPC limits the total metadata of a call."""
 
 
 @dataclass(frozen=True, slots=True)
 class UserIdentity:
-    """Somebody whom the manager, or his own certificate, names."""
+    """A user, as named by a manager or by the user's own certificate."""
 
     name: str
     groups: tuple[str, ...] = ()
-    """Of the directory that knows him."""
+    """The user's groups in a directory service."""
 
     def encode(self) -> str:
-        """The value of the metadata. Raises ``Invalid`` for names that no server would take."""
+        """Return the metadata value. Raise ``Invalid`` if it is too large for a server to accept."""
         value = json.dumps({"person": self.name, "groups": self.groups}, separators=(",", ":"))
         if len(value) > MAX_VALUE_BYTES:
             raise Invalid(
@@ -36,7 +38,7 @@ class UserIdentity:
 
 
 def validated_user(name: str, groups: Iterable[str] = ()) -> UserIdentity:
-    """Raises ``Invalid`` for a name that histories could not show as it is."""
+    """Return the user with this name and groups. Raise ``Invalid`` for a name that could not be shown unaltered."""
     user = UserIdentity(name, tuple(groups))
     for value in (user.name, *user.groups):
         if error := formats.check_user_name(value):
@@ -45,7 +47,7 @@ def validated_user(name: str, groups: Iterable[str] = ()) -> UserIdentity:
 
 
 def decode_user(value: str | bytes) -> UserIdentity:
-    """What a manager's call says. Raises ``Invalid``."""
+    """Parse the metadata value of a manager's call. Raise ``Invalid`` if it is malformed."""
     error = Invalid((), f'metadata {ON_BEHALF_KEY}: write {{"person": "NAME", "groups": ["GROUP"]}}')
     try:
         data = json.loads(value)

@@ -1,4 +1,4 @@
-"""Finds a server that answers, prefers the leader (or the node's own server), and repeats what may be repeated."""
+"""Server selection and retries for RPCs. The leader, or the node's own server, is preferred."""
 
 from __future__ import annotations
 
@@ -21,16 +21,19 @@ from hasys.api.schema.errors import Older, Relist, TooLarge, from_status
 from hasys.model.errors import HasysError, NoMajority, NotFound, Refused, TimedOut, Unavailable, Unknown, Unreached
 
 CONNECT_STAGGER_SECONDS = 0.15
-"""Seconds after which the next server is tried beside one that has not answered."""
+"""The delay before the client also tries the next server while an earlier one has not connected."""
 QUORUM_SEARCH_SECONDS = 1.2
-"""Seconds during which others are asked when a server says that there is no majority: it may only be cut off itself."""
+"""How long the client tries other servers after one reports no quorum. That server may merely be partitioned."""
 LEADER_POLL_SECONDS = 1.0
-"""Seconds between two looks for a server with a majority, while a stream comes from one without."""
+"""The interval at which the client looks for a server with quorum while it streams from one without."""
 LOCAL_POLL_SECONDS = 0.1
-"""Seconds between two looks whether the own node's server serves again, while a stream is served elsewhere."""
+"""The interval at which the client checks whether the local server is back while another one serves a stream."""
 LEADER_KEY = "hasys-leader"
 _RETRYABLE_CODES = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.UNKNOWN, grpc.StatusCode.CANCELLED)
-"""Answers after which another attempt may succeed; all but a sure UNAVAILABLE leave open whether it was done."""
+"""The status codes after which a retry may succeed.
+
+Only an UNAVAILABLE that says so guarantees that the request was not applied.
+"""
 
 ResponseT = TypeVar("ResponseT", bound=Message)
 
@@ -39,15 +42,17 @@ Metadata = tuple[tuple[str, str], ...]
 
 
 class ServerPool:
-    """Of a cluster, as one that always answers."""
+    """The servers of a cluster, presented as one highly available endpoint."""
 
     __slots__ = ("__dict__", "__weakref__", "_borrows", "metadata")  # see with_metadata
 
     def __init__(self, context: Context, *, lasting: bool = False) -> None:
-        """``lasting``: connected for as long as the node runs; a frozen server is noticed after
-        :data:`hasys.api.client.connection.LONG_KEEPALIVE_SECONDS`."""
+        """Set ``lasting`` for a client that stays connected for as long as the node runs.
+
+        Such a client notices a frozen server only after :data:`hasys.api.client.connection.LONG_KEEPALIVE_SECONDS`.
+        """
         self.metadata: Metadata = ()
-        """Of every call."""
+        """The metadata that is sent with every call."""
         self._borrows = False
         self.context = context
         self._lasting = lasting
@@ -57,26 +62,29 @@ class ServerPool:
         self.preferred = self.servers[0]
         self.closed = False
         self.spread = 0.0
-        """Seconds that a pause between attempts may take: else many agents keep a new leader from its work."""
+        """The longest pause between attempts, in seconds. It keeps many agents from overwhelming a new leader."""
         self._closing: set[asyncio.Task[None]] = set()
-        """Connections to servers that are asked no more."""
+        """The tasks that close connections to servers that are no longer used."""
 
     def _new_server(self, target: str) -> ServerConnection:
         return ServerConnection(target, self._identity, long_lived=self._lasting, timeout_scale=self._timeout_scale)
 
     def _timeout_scale(self) -> float:
-        """Where a thousand come at once, who gives up on a server that is only busy makes it busier."""
+        """Return the factor for connection timeouts.
+
+        When a thousand clients arrive at once, giving up on a server that is merely busy adds to its load.
+        """
         return max(1.0, self.spread / 2)
 
     def with_metadata(self, metadata: Metadata) -> Self:
-        """Another one that differs in nothing else: connections, and what is learned of the servers, are shared."""
+        """Return a client that sends other metadata but shares this one's connections and server state."""
         other = object.__new__(type(self))
         other.__dict__, other.metadata, other._borrows = self.__dict__, metadata, True
         return other
 
     async def close(self) -> None:
-        """Close every connection. A watch that somebody reads meanwhile ends as if it were cancelled."""
-        if self._borrows:  # they are those of the one that this one was made of
+        """Close all connections. A watch that is still being read ends as if it had been cancelled."""
+        if self._borrows:  # the connections belong to the original client
             return
         self.closed = True
         for server in self.servers:
@@ -90,7 +98,7 @@ class ServerPool:
                 server.channel = None
 
     def set_servers(self, targets: Sequence[str]) -> None:
-        """Ask these from now on, in this order. Calls that others still work on end there."""
+        """Replace the list of servers, in order of preference. Calls in progress on a removed server finish there."""
         dropped = [server for target, server in self._by_target.items() if target not in targets]
         self.servers = [self._by_target.get(target) or self._new_server(target) for target in targets]
         self._by_target = {server.target: server for server in self.servers}
@@ -112,10 +120,13 @@ class ServerPool:
         absent: Callable[[], ResponseT] | None = None,
         best: Callable[[ResponseT], bool] | None = None,
     ) -> ResponseT:
-        """One unary RPC, repeated until the deadline while servers are unavailable. One that ``changes`` something has
-        a number, by which servers know that they have done it already; ``absent`` answers for a deletion whose first
-        attempt was lost. A refusal after a lost attempt does not tell that nothing changed: raises ``TimedOut`` then.
-        An answer that is not ``best`` is taken only when no other server has a better one."""
+        """Make a unary RPC, retrying until the deadline while servers are unavailable.
+
+        A request that ``changes`` something carries an ID, by which servers recognize a repeat. ``absent`` supplies the
+        response for a deletion that finds nothing after an earlier attempt's response was lost. A refusal after a lost
+        response does not prove that nothing changed, so it is raised as ``TimedOut``. A response that fails the
+        ``best`` test is returned only if no other server gives a better one.
+        """
         _check_size(request)
         metadata = (*self.metadata, (REQUEST_ID_KEY, secrets.token_hex(12))) if changes else self.metadata
         loop = asyncio.get_running_loop()
@@ -140,7 +151,7 @@ class ServerPool:
             except grpc.aio.AioRpcError as e:
                 error = from_status(e)
                 if e.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-                    server.penalize()  # it may be frozen while another one is not
+                    server.penalize()  # it may be frozen while others work
                     detail = f" ({last_error})" if last_error is not None else ""
                     raise TimedOut(f"no answer within {timeout:g} s; the request may still be done{detail}") from None
                 if isinstance(error, NotFound) and maybe_applied and absent is not None:
@@ -176,7 +187,7 @@ class ServerPool:
         raise last_error if last_error is not None else TimedOut(f"no server answered within {timeout:g} s")
 
     async def stream(self, path: str, request: Message, response: type[ResponseT]) -> AsyncGenerator[ResponseT, None]:
-        """The answers of one stream, from one server. Not resumed when the connection breaks."""
+        """Yield the responses of one stream from one server. The stream is not resumed if the connection breaks."""
         server = await self.find()
         call = server.stream(path, response)(request, metadata=self.metadata)
         try:
@@ -200,10 +211,15 @@ class ServerPool:
         best: Callable[[ResponseT], bool] = lambda _: True,
         quiet: float | None = None,
     ) -> AsyncGenerator[ResponseT, None]:
-        """The answers of a stream without an end, asked for anew whenever it breaks; ``relist`` is called when the next
-        request must ask for everything. Raises what repeating cannot mend, and ``Unavailable`` when even the first
-        answer does not come within the context's patience. A server whose answers are not ``best`` is left for one that
-        knows a leader, and one that says nothing for ``quiet`` seconds for any other."""
+        """Yield the responses of an endless stream, reopening it whenever it breaks.
+
+        ``relist`` is called when the next request must ask for the full state. If a response fails the ``best`` test,
+        the client switches to a server that knows a leader. If a server sends nothing for ``quiet`` seconds, the client
+        switches to any other server.
+
+        Raise errors that a retry cannot fix. Raise ``Unavailable`` if the first response does not arrive within
+        ``Context.patience``.
+        """
         backoff, first_response, older_servers = (
             Backoff(lambda: self.spread),
             FirstResponseDeadline(self.context.patience),
@@ -218,7 +234,7 @@ class ServerPool:
                 try:
                     async for message in call:
                         if idle_timer is not None:
-                            idle_timer.cancel()  # the time that the reader takes does not count
+                            idle_timer.cancel()  # exclude the consumer's processing time
                         backoff.reset()
                         responded = True
                         first_response.on_response()
@@ -236,7 +252,7 @@ class ServerPool:
                 except asyncio.CancelledError:
                     if cancelled.is_task_cancelling() or self.closed:
                         raise
-                    continue  # our own server serves again, or the connection was retired
+                    continue  # the local server is back, or the connection was retired
                 finally:
                     for pending in (local_watch, leader_watch, idle_timer, call):
                         if pending is not None:
@@ -249,12 +265,16 @@ class ServerPool:
             await backoff.sleep()
 
     def _can_try_newer_server(self, error: HasysError, server: ServerConnection, older_servers: set[str]) -> bool:
-        """Did ``server`` refuse a caller whom only later versions know, and is there one that did not do so yet?"""
+        """Return whether ``server`` may be too old to know the caller's role and another server remains to be tried.
+
+        Record such a server in ``older_servers``.
+        """
         if isinstance(error, Older):
             older_servers.add(server.target)
         return isinstance(error, Older) and not older_servers.issuperset(other.target for other in self.servers)
 
     async def _learn_leader(self, call: Any) -> None:
+        """Prefer the leader that the call's trailing metadata names, if it is a known server."""
         pairs: Any = await call.trailing_metadata() or ()
         for key, value in pairs:
             if key != LEADER_KEY:
@@ -265,13 +285,17 @@ class ServerPool:
                     return
 
     def _watch_local_server(self, server: ServerConnection, call: Any) -> asyncio.Task[None] | None:
-        """Ends a stream that ``server`` serves as soon as our own node's server serves again: that one notices first
-        when a network or the leader is lost. None when there is nothing to go back to."""
+        """Start a task that cancels a stream from ``server`` as soon as this node's own server is available again.
+
+        The local server is the first to notice the loss of a network or of the leader. Return None if there is no
+        server to go back to.
+        """
         if self.context.follow_leader or server is self.preferred:
             return None
 
         async def cancel_when_ready() -> None:
-            while not (self.preferred.is_ready() and await self.preferred.has_leader()):  # noqa: ASYNC110  (no event)
+            # there is no event to wait for
+            while not (self.preferred.is_ready() and await self.preferred.has_leader()):  # noqa: ASYNC110
                 await asyncio.sleep(LOCAL_POLL_SECONDS)
             self.preferred.penalized_until = 0.0
             call.cancel()
@@ -279,7 +303,7 @@ class ServerPool:
         return asyncio.ensure_future(cancel_when_ready())
 
     async def _switch_to_quorum(self, server: ServerConnection, call: Any) -> None:
-        """Ends a stream of a server that has no majority, as soon as another one has."""
+        """Cancel a stream from a server without quorum as soon as another server knows a leader."""
         while True:
             await asyncio.sleep(LEADER_POLL_SECONDS)
             for other in self.servers:
@@ -291,13 +315,16 @@ class ServerPool:
                     return
 
     def order(self, now: float) -> Sequence[ServerConnection]:
-        """Whom to ask first: the preferred one; last those that failed, and of these whoever did so last."""
+        """Return the servers in the order to try: the preferred one first, and those that failed most recently last."""
         order = [self.preferred, *(server for server in self.servers if server is not self.preferred)]
         return sorted(order, key=lambda server: max(server.penalized_until, now))
 
     async def find(self) -> ServerConnection:
-        """A connected server: the preferred one if it is; else whichever answers first, begun one after the other.
-        Raises ``Unavailable`` when none does."""
+        """Return a connected server, or raise ``Unavailable`` if none responds.
+
+        Use the preferred server if it is connected. Otherwise, start staggered connection attempts and take the first
+        that succeeds.
+        """
         now = asyncio.get_running_loop().time()
         self._identity.reload()
         order = self.order(now)
@@ -330,7 +357,7 @@ class ServerPool:
 
 
 def _start_idle_timer(server: ServerConnection, call: Any, timeout: float | None) -> asyncio.TimerHandle | None:
-    """A connection that lives does not prove that its stream does."""
+    """Cancel the call after ``timeout`` seconds, because a stream can stall on a live connection."""
 
     def on_timeout() -> None:
         server.penalize()
@@ -340,7 +367,7 @@ def _start_idle_timer(server: ServerConnection, call: Any, timeout: float | None
 
 
 def _check_size(request: Message) -> None:
-    """Raises ``TooLarge`` for what no server would read: gRPC's own words for it help nobody."""
+    """Raise ``TooLarge`` if no server would accept the request. gRPC's own message for this case is unhelpful."""
     if (size := request.ByteSize()) > MAX_MESSAGE_BYTES:
         limit = f"at most {MAX_MESSAGE_BYTES >> 20} MiB: split it"
         raise TooLarge(f"the request is {size / 2**20:.1f} MiB large: {limit}")

@@ -1,4 +1,4 @@
-"""What a member tells the cluster about its certificate: an event for people, and the end for its status."""
+"""Report a member's certificate to the cluster, as an event for users and an expiry time for the node's status."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 async def report_certificate(config: NodeConfig, expires: datetime.datetime, days_left: int, *, renewed: bool) -> None:
-    """``days_left``: until it ends. Raises ``HasysError``."""
+    """Report that the certificate was renewed or is about to expire. Raise ``HasysError`` on failure."""
     reason = "CertificateRenewed" if renewed else "CertificateEnds"
     cause = f"{expires:%Y-%m-%d}" if renewed else f"on {expires:%Y-%m-%d}, in {days_left} days"
     stamp = Timestamp()

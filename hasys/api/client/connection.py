@@ -1,4 +1,4 @@
-"""One server of a cluster, and a client's connection to it."""
+"""A client's connection to one server of a cluster."""
 
 from __future__ import annotations
 
@@ -17,39 +17,44 @@ from hasys.api.client.tls import CHANNEL_OPTIONS, TlsIdentity
 from hasys.model.errors import HasysError, NoMajority, Unknown
 
 CONNECT_TIMEOUT = 1.0
-"""Seconds that one server may take to connect before it counts as down."""
+"""The seconds that a server may take to accept a connection before it counts as down."""
 RETIRE_GRACE_SECONDS = 30.0
-"""Seconds that calls of a connection go on once our certificate was renewed; watches are then resumed anew."""
+"""How long calls may continue on an old connection after the certificate was renewed.
+
+Watches then resume on a new one.
+"""
 PENALTY_SECONDS = 2.0
-"""Seconds during which a server that failed is asked after all others: it may be cut off while another one is not."""
+"""How long a server that failed is tried after all others. It may be partitioned while the others are not."""
 LONG_KEEPALIVE_SECONDS = 4.0
-"""Seconds between looks after the server for who stays connected for years, as a node's agent does to the store beside
-it: each look wakes the threads of gRPC on both ends some twenty times."""
+"""The keep-alive interval of a long-lived connection, such as that of an agent to the store on its node.
+
+Each ping wakes gRPC's threads about twenty times across both ends.
+"""
 _OPTIONS = [*CHANNEL_OPTIONS, ("grpc.client_idle_timeout_ms", 10_000)]
-"""A connection that nobody uses is closed: both ends would look after it for ever."""
+"""Idle connections are closed, because both ends would otherwise send keep-alives on them forever."""
 
 
 @dataclass(slots=True)
 class ServerConnection:
-    """One server and our connection to it."""
+    """The connection to one server, and that server's recent failures."""
 
     target: str
     identity: TlsIdentity
     channel: Any = None
     identity_version: int = 0
-    """Number of the identity that the channel shows."""
+    """The version of the TLS identity that the channel presents."""
     closing: set[asyncio.Task[None]] = field(default_factory=set)
     long_lived: bool = False
     timeout_scale: Callable[[], float] = lambda: 1.0
-    """So many times the usual may it take to connect, and to answer a look."""
+    """A function that returns the factor by which to stretch the connect and keep-alive timeouts."""
     penalized_until: float = 0.0
-    """Until this time of the loop's clock others are asked first."""
+    """Until this time on the event loop's clock, other servers are tried first."""
     no_quorum_until: float = 0.0
-    """Until then also others to which there is no connection yet: it answers, and has no leader to ask."""
+    """Until this time, even servers that are not connected yet are tried first, because this one knows no leader."""
     stubs: dict[str, Any] = field(default_factory=dict)
 
     def get_channel(self) -> Any:
-        """The connection; a new one after a renewal of our certificate, while the old one ends what it began."""
+        """Return the channel. After a certificate renewal, open a new one and let the old one finish its calls."""
         if self.identity_version != self.identity.version:
             self.retire()
         if self.channel is None:
@@ -59,7 +64,7 @@ class ServerConnection:
         return self.channel
 
     def retire(self) -> None:
-        """Close the connection once it has ended what it began."""
+        """Close the channel once its calls in progress have finished."""
         if self.channel is not None:
             task = asyncio.get_running_loop().create_task(self.channel.close(RETIRE_GRACE_SECONDS))
             self.closing.add(task)
@@ -68,11 +73,11 @@ class ServerConnection:
             self.stubs.clear()
 
     def is_ready(self) -> bool:
-        """Connected? Starts to connect when idle."""
+        """Return whether the channel is connected, and start to connect if it is idle."""
         return bool(self.get_channel().get_state(try_to_connect=True) is grpc.ChannelConnectivity.READY)
 
     async def connect(self) -> bool:
-        """Wait until it is connected (True) or known to be down (False)."""
+        """Wait until the server is connected or known to be down, and return whether it is connected."""
         channel = self.get_channel()
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT * self.timeout_scale()):
@@ -87,7 +92,10 @@ class ServerConnection:
             return False
 
     async def has_leader(self) -> bool:
-        """Does it know a leader again, after it failed? One of an older version is given its time."""
+        """Return whether the server knows a leader again after a failure.
+
+        An older server cannot report this, and is assumed to know one once its penalty has expired.
+        """
         response_type, now = health_pb2.HealthCheckResponse, asyncio.get_running_loop().time()
         check = self.unary("/grpc.health.v1.Health/Check", response_type)
         try:
@@ -111,7 +119,7 @@ class ServerConnection:
         return self.get_channel().unary_stream(path, _serialize, response.FromString)
 
     def penalize(self, error: HasysError | None = None) -> None:
-        """It failed: the next attempts begin with others."""
+        """Record a failure, so that the next attempts start with other servers."""
         self.penalized_until = asyncio.get_running_loop().time() + PENALTY_SECONDS
         if isinstance(error, NoMajority):
             self.no_quorum_until = self.penalized_until
@@ -125,11 +133,12 @@ def _channel_options(long_lived: bool, timeout_scale: float) -> list[tuple[str, 
 
 
 async def await_response(call: Any) -> Any:
-    """What a call of one answer brings. Raises ``Unknown`` when its connection was closed under it.
+    """Return the response of a unary call. Raise ``Unknown`` if the connection is closed during the call.
 
-    A cancelled task must see the very ``CancelledError`` that was meant for it: anyio knows its time limits again by
-    it. gRPC forwards another one (grpc/aio/_call.py: ``_invoke`` ends the call, and with it its own task), so that a
-    limit around a call would end everything around the limit. Therefore the call is waited for from the side.
+    A cancelled task must see the original ``CancelledError``, because anyio recognizes its own timeouts by that
+    instance. gRPC raises a different one (in grpc/aio/_call.py, ``_invoke`` cancels the call and with it its own task),
+    so a timeout around a call would also cancel the code around the timeout. The call is therefore awaited through a
+    shielded future.
     """
     future = asyncio.ensure_future(call)
     try:

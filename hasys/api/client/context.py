@@ -1,4 +1,4 @@
-"""Where the servers are and who we are: client.yaml, or a node's own settings."""
+"""The client configuration: server addresses and credentials, from client.yaml or from a node's configuration."""
 
 from __future__ import annotations
 
@@ -15,27 +15,33 @@ from hasys.files import check_private, read_text
 from hasys.model.errors import ConfigRefused
 
 TIMEOUT = 5.0
-"""Seconds for one call, all attempts together, unless the caller says otherwise."""
+"""The default timeout of a call in seconds, including all retries."""
 
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """Where the servers are and who we are."""
+    """The server addresses and credentials of a client."""
 
     cluster: str
     servers: tuple[str, ...]
-    """``IP:PORT``, ``[IPv6]:PORT``; the first is tried first."""
+    """The addresses, as ``IP:PORT`` or ``[IPv6]:PORT``, in the order in which they are tried."""
     ca: Path
     certificate: Path
     key: Path
     follow_leader: bool = True
-    """Go to the leader once it is known. Agents stay with their node's server: it notices a lost leader first."""
+    """Whether to switch to the leader once it is known.
+
+    Agents stay with their node's server, which is the first to notice the loss of the leader.
+    """
     patience: float | None = TIMEOUT
-    """Seconds that a watch waits for its first answer; None: for ever, and calls seek a server until their timeout."""
+    """The seconds that a watch waits for its first response.
+
+    With None, a watch waits forever, and a call keeps looking for a server until its timeout.
+    """
 
 
 def load_context(path: Path | str) -> Context:
-    """Read a client.yaml. Raises ``ConfigRefused`` with file, field and mend in one line."""
+    """Read a client.yaml. Raise ``ConfigRefused`` with the file, the field and the fix if it is invalid."""
     path = Path(path).expanduser()
     if path.is_dir():
         path = path / "client.yaml"
@@ -58,7 +64,7 @@ def load_context(path: Path | str) -> Context:
         if not isinstance(value, str) or not value:
             raise ConfigRefused(f"{path}: tls.{name}: expected the name of a file")
         files[name] = base / value
-    with contextlib.suppress(OSError):  # a missing one is named where it is read
+    with contextlib.suppress(OSError):  # a missing key is reported when it is read
         check_private(files["key"])
     return Context(
         cluster=str(raw.get("cluster", "")),
@@ -70,8 +76,10 @@ def load_context(path: Path | str) -> Context:
 
 
 def from_node_config(config: NodeConfig) -> Context:
-    """The context of a node's own processes: its own server first, then every other that votes. A node without a
-    store goes to the leader."""
+    """Return the context for a node's own processes, which lists its own server first and then the other voters.
+
+    A node without a store follows the leader.
+    """
     others = (member for member in config.voters if member.name != config.name)
     servers = targets_of((*([config.me] if config.me.has_store else []), *others))
     files = config.ca, config.certificate, config.key
@@ -79,5 +87,5 @@ def from_node_config(config: NodeConfig) -> Context:
 
 
 def targets_of(members: Iterable[Member]) -> tuple[str, ...]:
-    """Where the API of these members is."""
+    """Return the API addresses of these members."""
     return tuple(target for member in members for target in member.api_endpoints)

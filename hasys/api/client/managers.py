@@ -1,4 +1,4 @@
-"""How a web manager gets the certificate that a cluster made for it: by the token of ``hasys manager invite``."""
+"""Enroll a web manager, which uses a token from ``hasys manager invite`` to fetch its certificate from a cluster."""
 
 from __future__ import annotations
 
@@ -25,15 +25,16 @@ if TYPE_CHECKING:
     from hasys.api.client import Client
 
 MAX_ATTEMPTS = 3
-"""The last word may be lost: then the same is asked again."""
+"""The final confirmation of the exchange can be lost, in which case the request is repeated."""
 EXPECTED_FILES = frozenset({"client/client.yaml", "client/ca.crt", "client/client.crt", "client/client.key"})
 
 
 async def join_manager(token: str, folder: Path | Callable[[str], Path]) -> Path:
-    """Fetch the settings and keys for a cluster into a new folder, and return it: ``load_context`` reads it.
+    """Fetch a cluster's client configuration and keys into a new directory, and return it for ``load_context``.
 
-    ``folder`` may be chosen by the cluster's name. Raises ``HasysError`` in one line; nothing is left then, and the
-    token stays good unless the line says otherwise."""
+    ``folder`` is the directory, or a function that derives it from the cluster's name. On failure, raise ``HasysError``
+    with a one-line message and leave nothing behind. The token stays valid unless the message says otherwise.
+    """
     enrollment = _Enrollment(folder)
     join_token, handler = parse_token(token), JoinHandler(secrets.token_hex(16), enrollment.check, enrollment.save)
     for attempt in range(1, MAX_ATTEMPTS + 1):
@@ -52,9 +53,11 @@ async def join_manager(token: str, folder: Path | Callable[[str], Path]) -> Path
 
 
 async def keep_servers(client: Client, folder: Path) -> None:
-    """Its servers may all be replaced over the years: the settings in this folder name those of today, and at the end
-    those of another site, which alone answers on the day on which the first one is lost. Raises ``HasysError``,
-    ``OSError``."""
+    """Update the server list of the client, and of the client.yaml in ``folder``, to the current members.
+
+    Over the years, all of the original servers may be replaced. The servers of a remote site are listed last; they are
+    the only ones that respond if the primary site is lost. Raise ``HasysError`` or ``OSError`` on failure.
+    """
     members = [member_from(member.name, member) for member in (await client.members()).members]
     targets = targets_of(
         sorted((member for member in members if member.has_store), key=lambda member: not member.is_voter)
@@ -74,7 +77,7 @@ def _write_servers(directory: Path, servers: Sequence[str]) -> None:
 
 
 class _Enrollment:
-    """One attempt to join."""
+    """The local side of one attempt to enroll."""
 
     def __init__(self, destination: Path | Callable[[str], Path]) -> None:
         self._destination = destination
@@ -85,10 +88,10 @@ class _Enrollment:
             raise Refused(f"this token is for the server {offer.member}: type 'hasys join TOKEN' there")
 
     def save(self, offer: JoinOffer, files: dict[str, str]) -> None:
-        """On disk when this returns, or nothing of it is here."""
+        """Save the files atomically and durably."""
         if files.keys() != EXPECTED_FILES:
             raise Refused("what came is no folder for a manager: is something between that reads along?")
-        if self.directory is not None:  # the same once more
+        if self.directory is not None:  # a retry delivered the same files
             return
         directory = self._destination if isinstance(self._destination, Path) else self._destination(offer.cluster)
         if directory.exists():
@@ -99,7 +102,7 @@ class _Enrollment:
             for name, text in files.items():
                 file = staging / name.removeprefix("client/")
                 write_new(file, text, 0o600 if file.suffix == ".key" else PUBLIC_MODE)
-            owner = directory.parent.stat()  # root may type it for a manager that is another user
+            owner = directory.parent.stat()  # root may enroll a manager that runs as another user
             for path in (staging, *staging.iterdir()):
                 os.chown(path, owner.st_uid, owner.st_gid)
             sync_directory(staging)

@@ -1,4 +1,4 @@
-"""When to try again, and for how long."""
+"""The backoff and deadlines for retrying RPCs."""
 
 from __future__ import annotations
 
@@ -10,29 +10,31 @@ from collections.abc import Callable
 from hasys.model.errors import HasysError, Unreached
 
 INITIAL_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.02, 0.2
-"""Seconds between attempts: the first and the longest; each pause is a random part of a growing one."""
+"""The first and the longest delay between attempts, before jitter."""
 UNREACHABLE_TIMEOUT = 1.0
-"""Seconds after which a caller in front of a terminal is told that no server can be connected."""
+"""The seconds after which an interactive caller is told that no server can be reached."""
 
 
 class Backoff:
-    """Growing pauses, each a random part of its length, so that clients do not come back in step."""
+    """Exponential backoff with jitter, so that clients do not retry in lockstep."""
 
     def __init__(self, spread: Callable[[], float] = lambda: 0.0) -> None:
-        """``spread``: seconds over which the attempts of many clients are to be spread now."""
+        """``spread`` returns the number of seconds over which the attempts of many clients should currently be
+        spread.
+        """
         self._next, self._spread = INITIAL_BACKOFF_SECONDS, spread
 
     def reset(self) -> None:
         self._next = INITIAL_BACKOFF_SECONDS
 
     async def sleep(self, at_most: float = math.inf) -> None:
-        delay = random.uniform(self._next / 2, max(self._next, self._spread()))  # noqa: S311  (no secret)
+        delay = random.uniform(self._next / 2, max(self._next, self._spread()))  # noqa: S311  # not a secret
         self._next = min(2 * self._next, MAX_BACKOFF_SECONDS)
         await asyncio.sleep(max(0.0, min(delay, at_most)))
 
 
 class FirstResponseDeadline:
-    """How long a watch waits for its first answer; once there was one, it is resumed for ever."""
+    """The time limit for the first response of a watch. After that response, the watch is resumed indefinitely."""
 
     def __init__(self, seconds: float | None) -> None:
         now = asyncio.get_running_loop().time()
@@ -43,7 +45,7 @@ class FirstResponseDeadline:
         self._deadline = None
 
     def raise_if_expired(self, error: HasysError) -> None:
-        """Raises the error when the time is over."""
+        """Raise ``error`` if the deadline has passed."""
         unreachable = isinstance(error, Unreached)
         if self._deadline is not None and asyncio.get_running_loop().time() >= (
             self._unreachable_deadline if unreachable else self._deadline

@@ -1,4 +1,4 @@
-"""Makes a whole status again of a stream that tells only what changed."""
+"""Reassemble the full cluster status from a stream that carries only changes."""
 
 from __future__ import annotations
 
@@ -6,14 +6,17 @@ from hasys.v1 import api_pb2 as api
 
 
 class StatusMerger:
-    """Remembers what its consumer would know. Servers that know no changes send everything, which is taken as it is."""
+    """The accumulated state of a status stream.
+
+    Older servers always send the full status, which replaces that state.
+    """
 
     def __init__(self) -> None:
         self._nodes: dict[str, api.NodeView] = {}
         self._groups: dict[str, api.GroupView] = {}
 
     def merge(self, response: api.StatusResponse) -> api.StatusResponse:
-        """Everything as of this answer, by name."""
+        """Apply a response and return the full status, with nodes and groups sorted by name."""
         if not response.changes:
             self._nodes.clear()
             self._groups.clear()
@@ -28,7 +31,7 @@ class StatusMerger:
                 self._nodes[name].figures.CopyFrom(metrics)
         for group in response.groups:
             stored = self._groups[group.name] = api.GroupView()
-            stored.CopyFrom(group)  # a part of the answer would keep all of it in memory
+            stored.CopyFrom(group)  # a reference would keep the whole response in memory
         return api.StatusResponse(
             cluster=response.cluster,
             nodes=[self._nodes[name] for name in sorted(self._nodes)],

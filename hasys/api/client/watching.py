@@ -1,4 +1,4 @@
-"""Joins the pieces of a watch that was interrupted into one stream without gaps and without repetitions."""
+"""Merge the segments of an interrupted watch into one stream without gaps or duplicates."""
 
 from __future__ import annotations
 
@@ -10,38 +10,45 @@ from hasys.v1.api_pb2 import Change, WatchResponse
 
 
 class WatchMerger:
-    """Remembers what its consumer knows. After ``relist`` the next answers are a fresh list: only what differs is
-    let through, and what is missing from it is DELETED before SYNCED."""
+    """A filter that tracks which objects the consumer of a watch has seen.
+
+    After :meth:`relist`, the next responses are a fresh list. Only differences are passed on, and objects that are
+    missing from the list are reported as DELETED before SYNCED.
+    """
 
     def __init__(
         self, event_filter: Callable[[pb.Object], bool] = lambda _: True, labels: Mapping[str, str] | None = None
     ) -> None:
-        """``event_filter``: which events the consumer wants; ``labels``: which other objects."""
+        """``event_filter`` selects the events that the consumer wants, and ``labels`` selects the other objects."""
         self._event_filter = event_filter
         self._labels = labels or {}
         self._known: dict[Ref, pb.Object] = {}
         self._unseen: set[Ref] = set()
         self._last_event = (0, 0)
-        """Events are bounded in the store, not here: version and number of the last one is all that is remembered.
-        The version comes first: after a restore from a backup the numbers begin again, the versions do not."""
+        """The version and number of the last event.
+
+        Nothing else is kept, because the number of events here is unbounded.
+
+        The version is compared first, because event numbers restart after a restore from a backup and versions do not.
+        """
         self._listing = True
         self.version = 0
-        """Resume from here; 0 while a list is incomplete."""
+        """The resource version to resume from, or 0 while a list is incomplete."""
 
     @property
     def cursor(self) -> str:
-        """The last event that the consumer knows; empty: none."""
+        """The position of the last event that the consumer has seen, or "" if there is none."""
         version, number = self._last_event
         return f"e{number}@{version}" if number else ""
 
     def relist(self) -> None:
-        """The next answers list everything anew."""
+        """Prepare for responses that list everything again."""
         self._listing = True
         self._unseen = set(self._known)
         self.version = 0
 
     def merge(self, response: WatchResponse) -> WatchResponse:
-        """What is new for the consumer."""
+        """Return the changes in the response that are new to the consumer."""
         merged = WatchResponse(resource_version=response.resource_version, missed_events=response.missed_events)
         for change in response.changes:
             if change.type == WatchResponse.SYNCED:
@@ -75,7 +82,7 @@ class WatchMerger:
         new = metadata(change.object)
         if known is not None:
             old = metadata(known)
-            if old.uid != new.uid:  # deleted and created again while we were away
+            if old.uid != new.uid:  # deleted and recreated while disconnected
                 merged.changes.add(type=WatchResponse.DELETED, object=known)
                 known = None
             elif old.resource_version >= new.resource_version:
@@ -91,5 +98,5 @@ class WatchMerger:
 
 
 def event_position(event: pb.Event) -> tuple[int, int]:
-    """Grows from event to event of one cluster, after a restore from a backup too."""
+    """Return a key that increases with each event of a cluster, even across a restore from a backup."""
     return event.metadata.resource_version, int(event.metadata.name[1:])

@@ -1,1 +1,1 @@
-"""What objects look like: kinds, fields, rules, manifests. Pure but for reading files."""
+"""The schema of API objects: kinds, fields, validation rules and manifests. The only I/O is reading files."""

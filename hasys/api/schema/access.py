@@ -1,5 +1,8 @@
-"""What somebody may do in which groups, by the objects of kind Access. Pure: the servers go by it, and who shows rights
-can work them out alike."""
+"""Compute a user's role in each group from the Access objects.
+
+The functions are pure, so that a client that displays permissions gets the same result as the servers that enforce
+them.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 class Role(IntEnum):
-    """What a person is in a group; each may do what those before it may."""
+    """A user's role in a group. Each role includes the permissions of the roles before it."""
 
     NOBODY = -1
     VIEWER = pb.Access.Viewer
@@ -28,15 +31,15 @@ class Role(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Permissions:
-    """Of one person."""
+    """The roles of one user."""
 
     global_role: Role = Role.NOBODY
-    """In all groups, and in what belongs to none."""
+    """The role in all groups and for objects that belong to no group."""
     group_roles: Mapping[str, Role] = field(default_factory=dict)
-    """More than that, in these."""
+    """Additional roles in specific groups."""
 
     def role_in(self, name: str) -> Role:
-        """Of a group, there or not; empty: of what belongs to none."""
+        """Return the role in a group, which need not exist. An empty name stands for objects outside any group."""
         return max(self.global_role, self.group_roles.get(farm_of(name), Role.NOBODY))
 
     def can_view(self, group: str) -> bool:
@@ -48,7 +51,10 @@ class Permissions:
 
 
 def applies_to(access: pb.Access, user: str, directory_groups: Collection[str] = ()) -> bool:
-    """Is it for him, who is in these groups of a directory? Hangul may be written in two ways that look alike."""
+    """Return whether the Access names this user or one of the user's directory groups.
+
+    Names are normalized first, because Hangul has two encodings that look the same.
+    """
     subject = normalize("NFC", access.spec.person or access.spec.directory_group)
     return any(normalize("NFC", name) == subject for name in ((user,) if access.spec.person else directory_groups))
 
@@ -56,7 +62,10 @@ def applies_to(access: pb.Access, user: str, directory_groups: Collection[str] =
 def compute_permissions(
     accesses: Iterable[pb.Access], groups: Iterable[pb.Group], ceiling: Role = Role.ADMINISTRATOR
 ) -> Permissions:
-    """Of who is named by these. ``groups``: all that there are. ``ceiling``: of the manager that asks for him."""
+    """Combine the Access objects that apply to a user into that user's permissions.
+
+    ``groups`` are all existing groups. ``ceiling`` is the highest role of the manager that acts for the user.
+    """
     global_role, group_metadata, group_roles = Role.NOBODY, [group.metadata for group in groups], dict[str, Role]()
     for access in accesses:
         spec, role = access.spec, min(Role(access.spec.role), ceiling)
@@ -69,7 +78,7 @@ def compute_permissions(
 
 
 def check(message: pb.Access | pb.Manager) -> Iterator[Problem]:
-    """What is wrong with one of which every single field is right."""
+    """Yield the cross-field problems of an Access or a Manager whose individual fields are valid."""
     if isinstance(message, pb.Manager):
         if message.spec.ceiling == pb.Access.Administrator:
             yield "spec.ceiling", "a manager may be an Editor at most: administrators type their commands"

@@ -1,4 +1,4 @@
-"""On which node a virtual IP lies on which interface."""
+"""Determine on which nodes and interfaces a virtual IP is configured."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def applies_to_node(spec: pb.VirtualIPSpec, node: str) -> bool:
-    """Does this node get the address when it has the group?"""
+    """Return whether the node gets the address when it runs the group."""
     return not spec.nodes or node in spec.nodes
 
 
 def interface_on(spec: pb.VirtualIPSpec, node: str) -> str:
-    """Empty when the spec names none for it, or the node never gets it."""
+    """Return the address's interface on the node, or "" if the spec names none or the node never gets the address."""
     return (spec.interface.per_node.get(node, "") or spec.interface.name) if applies_to_node(spec, node) else ""
 
 
 def check(spec: pb.VirtualIPSpec, group: pb.Group) -> Iterator[tuple[str, str]]:
-    """Fields that do not fit the group, and why."""
+    """Yield the path and a message for each field that is inconsistent with the group."""
     candidates = [node.name for node in group.spec.nodes]
     candidate_list = ", ".join(candidates)
     for index, node in enumerate(spec.nodes):

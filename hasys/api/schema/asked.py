@@ -1,4 +1,4 @@
-"""Is an operation acceptable? Pure functions over a read-only view."""
+"""Validate operation requests against a read-only view of the stored state."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hasys.api.schema.kinds import RESOURCE_KINDS, Ref
 from hasys.v1 import objects_pb2 as pb
 
 MAX_COMMAND_BYTES = 8 * 1024
-"""Bytes of a command of ``hasys run``: it is kept in the history."""
+"""The size limit of a command of ``hasys run``, which is stored in the history."""
 _REQUIRED_FIELDS: Mapping[int, tuple[str, ...]] = {
     pb.OperationSpec.Switchover: ("group",),
     pb.OperationSpec.Failover: ("group", "node"),
@@ -43,7 +43,7 @@ _PROCESSES = ("store", "guard", "agent")
 
 
 def drilled_groups(spec: pb.OperationSpec) -> tuple[str, ...]:
-    """The groups that a command drills, which the agent does itself; none: it is any other command."""
+    """Return the groups named by a ``hasys drill`` command, which the agent runs itself, or () for other commands."""
     groups, is_default_run = spec.command[2:], spec.type == pb.OperationSpec.Run and not spec.user
     is_drill = (
         is_default_run
@@ -54,6 +54,7 @@ def drilled_groups(spec: pb.OperationSpec) -> tuple[str, ...]:
 
 
 def check_operation(ref: Ref, spec: pb.OperationSpec, view: StateReader) -> list[Fault]:
+    """Return the faults of an operation request."""
     faults = [Fault(ref, field, message) for field, message in rules.check(spec, "spec")]
     faults.extend(
         Fault(ref, f"spec.{field}", f"is missing: {pb.OperationSpec.Type.Name(spec.type)} needs it")

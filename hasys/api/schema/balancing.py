@@ -1,5 +1,7 @@
-"""What the rules of the schema cannot say of a load balancer: how it fits to the address, to its servers and to the
-order of the group. Pure."""
+"""Validate a LoadBalancer against its address, its servers and the start order of its group.
+
+These are the checks that the per-field rules of the schema cannot express.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def check(spec: pb.LoadBalancerSpec) -> Iterator[Problem]:
-    """What is wrong with a spec of which every single field is right."""
+    """Yield the cross-field problems of a spec whose individual fields are valid."""
     virtual_address, seen = ipaddress.ip_address(spec.address), set[tuple[str, int]]()
     for index, server in enumerate(spec.servers):
         path, address, port = f"spec.servers[{index}]", ipaddress.ip_address(server.address), server.port or spec.port
@@ -40,7 +42,7 @@ def check(spec: pb.LoadBalancerSpec) -> Iterator[Problem]:
 def check_in_group(
     balancer: pb.LoadBalancer, group: pb.Group, members: Mapping[Ref, Resource], nodes: Iterable[pb.Node]
 ) -> Iterator[Problem]:
-    """What does not fit to the group, its resources and its nodes."""
+    """Yield the conflicts between a load balancer and its group, the group's resources and the group's nodes."""
     spec = balancer.spec
     if group.spec.mode == pb.GroupSpec.Farm:
         yield "kind", f"group {group.metadata.name!r} is a Farm, which shares its clients by itself"
@@ -66,7 +68,10 @@ def check_in_group(
 
 
 def check_start_order(members: Mapping[Ref, Resource]) -> Iterator[tuple[Ref, str, str]]:
-    """Addresses that are up before their balancers: their node would cut the connections that it does not know."""
+    """Yield a problem for each address that would come up before its load balancer.
+
+    The node would then reset the connections that it does not know.
+    """
     balancers = [member for member in members.values() if isinstance(member, pb.LoadBalancer)]
     addresses = (
         {ref: member for ref, member in members.items() if isinstance(member, pb.VirtualIP)} if balancers else {}
@@ -80,12 +85,12 @@ def check_start_order(members: Mapping[Ref, Resource]) -> Iterator[tuple[Ref, st
 
 
 def _is_same_address(address: str, with_prefix: str) -> bool:
-    """``with_prefix`` has a prefix length."""
+    """Return whether a plain address equals an address that has a prefix length."""
     return ipaddress.ip_address(address) == ipaddress.ip_interface(with_prefix).ip
 
 
 def _predecessors(name: str, members: Mapping[Ref, Resource]) -> set[str]:
-    """What has come up before this resource starts."""
+    """Return the names of all resources that start, directly or indirectly, before this one."""
     after = {member.metadata.name: member.spec.after for member in members.values()}
     predecessors, pending = set[str](), [name]
     while pending:

@@ -1,7 +1,8 @@
-"""What a resource has for itself, and what happens while one that goes has it still. Pure, over a read-only view.
+"""The exclusive claims of resources (addresses, devices, paths), and their handover from resources being deleted.
 
-An input is judged as the state after it. On the way there, what another *group* has must be let go of first: the two
-may be on different nodes. Within a group the node that has it sees to both.
+An input is validated against the state that results from it. On the way to that state, a claim that another *group*
+holds must be released first, because the two groups may run on different nodes. Within one group, the node that runs
+the group sequences both steps. All functions are pure and work on a read-only view.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from hasys.model.farms import farm_of, is_instance
 from hasys.v1 import objects_pb2 as pb
 
 Disk = pb.SharedDisk | pb.ReplicatedVolume | pb.ReplicatedDirectory
-"""What is mounted."""
+"""The kinds of resource that are mounted."""
 
 _CLAIMING_KINDS = (
     "VirtualIP", "SharedDisk", "ReplicatedVolume", "SystemdUnit", "PostgreSQL", "ReplicatedDirectory", "ConfigFile",
@@ -33,7 +34,7 @@ _CLAIMING_KINDS = (
 
 
 class StateReader(Protocol):
-    """What is read of the stored state."""
+    """Read-only access to the stored state."""
 
     def get(self, ref: Ref) -> pb.Object | None: ...
 
@@ -49,12 +50,15 @@ class StateReader(Protocol):
 
 
 def are_both_farms(group: pb.Group, other: pb.Group | None) -> bool:
-    """Every node serves them both, so they may have the same address. (Also for old log entries: it stays as it is.)"""
+    """Return whether both groups are farms, which every node serves and which may therefore share an address.
+
+    This rule also applies when old log entries are replayed, so it must not change.
+    """
     return other is not None and group.spec.mode == other.spec.mode == pb.GroupSpec.Farm
 
 
 def claims_of(member: Resource) -> dict[str, str]:
-    """What nobody else may have at the same time: field and value."""
+    """Return the values that no other resource may use at the same time, by field."""
     if isinstance(member, pb.VirtualIP):
         return {"address": str(ipaddress.ip_interface(member.spec.address).ip)}
     if isinstance(member, pb.ReplicatedVolume):
@@ -76,12 +80,12 @@ def claims_of(member: Resource) -> dict[str, str]:
 
 
 def mount_point_of(disk: Disk) -> str:
-    """Where it is mounted."""
+    """Return the path at which the disk is mounted."""
     return disk.spec.path if isinstance(disk, pb.ReplicatedDirectory) else disk.spec.mount_point
 
 
 def is_same_address(address: str, other: str) -> bool:
-    """The same one, however the other is spelled."""
+    """Return whether ``other``, in any spelling, is the normalized ``address``."""
     try:
         return str(ipaddress.ip_address(other)) == address
     except ValueError:
@@ -89,18 +93,18 @@ def is_same_address(address: str, other: str) -> bool:
 
 
 def share_a_node(group: pb.Group, other: pb.Group | None) -> bool:
-    """May both run on the same node?"""
+    """Return whether both groups may run on the same node."""
     return other is None or bool({node.name for node in group.spec.nodes} & {node.name for node in other.spec.nodes})
 
 
 def mount_points_overlap(disk: Disk, other: Disk) -> bool:
-    """One mount point is the other, or lies below it."""
+    """Return whether one mount point equals or contains the other."""
     ours, theirs = f"{mount_point_of(disk)}/", f"{mount_point_of(other)}/"
     return ours.startswith(theirs) or theirs.startswith(ours)
 
 
 def is_going_away(ref: Ref, view: StateReader, removed: Collection[Ref]) -> bool:
-    """It is being deleted, or will be by this input."""
+    """Return whether the object is being deleted, or will be deleted by this input."""
     if ref in removed:
         return True
     obj = view.get(ref)
@@ -108,7 +112,7 @@ def is_going_away(ref: Ref, view: StateReader, removed: Collection[Ref]) -> bool
 
 
 def find_replaced(objects: Sequence[pb.Object], view: StateReader, removed: Collection[Ref]) -> list[Ref]:
-    """What goes and leaves its name or its address to something new of the same group."""
+    """Return the outgoing objects whose name or address is taken over by a new object of the same group."""
     replaced: dict[Ref, None] = {}
     for obj in objects:
         ref = ref_of(obj)
@@ -124,8 +128,10 @@ def find_replaced(objects: Sequence[pb.Object], view: StateReader, removed: Coll
 
 
 def find_blockers(objects: Sequence[pb.Object], view: StateReader, removed: Collection[Ref]) -> dict[Ref, Ref]:
-    """Resources of the input -> what another group must let go of before they may be stored. Also where the groups have
-    no node in common: the same path may be the same disk."""
+    """Map each resource of the input to a resource that another group must release before it can be stored.
+
+    This applies even if the groups have no node in common, because the same path may be the same disk.
+    """
     if not any(ref_of(obj).kind in _CLAIMING_KINDS for obj in objects):
         return {}
     outgoing: dict[tuple[str, str], list[Ref]] = {}
@@ -154,13 +160,13 @@ def find_blockers(objects: Sequence[pb.Object], view: StateReader, removed: Coll
 
 
 def _is_dropped_from_farm(ref: Ref, view: StateReader, removed: Collection[Ref]) -> bool:
-    """Of a seat whose farm has it no more."""
+    """Return whether the resource belongs to a farm instance whose farm no longer has that resource."""
     farm_ref = Ref(ref.kind, farm_of(ref.group), ref.name)
     return is_instance(ref.group) and (farm_ref in removed or view.get(farm_ref) is None)
 
 
 def without_waiting(objects: Sequence[pb.Object], waiting: Collection[Ref], view: StateReader) -> list[pb.Object]:
-    """The input without the resources that must wait, and without what cannot be stored before them."""
+    """Return the input without the ``waiting`` resources and the objects that cannot be stored before them."""
     deferred = set(waiting)
     new = dict(_new_resources(objects, view))
     while more := {ref for ref, member in new.items() if ref not in deferred and _after_refs(ref, member) & deferred}:
@@ -189,5 +195,5 @@ def _new_resources(objects: Sequence[pb.Object], view: StateReader) -> Iterator[
 
 
 def _after_refs(ref: Ref, member: Resource) -> set[Ref]:
-    """Whatever could be meant by the names that it comes after."""
+    """Return every reference that a name in the resource's ``after`` list could stand for."""
     return {Ref(kind, ref.group, name) for name in member.spec.after for kind in RESOURCE_KINDS}

@@ -1,4 +1,4 @@
-"""Between protobuf's values and ours: durations in seconds and in manifest spelling, timestamps, the timing model."""
+"""Conversions between protobuf and Python values: durations, timestamps and the timing model."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from hasys.model.timing import LEGACY_PROFILES, InvalidTiming, Timing, resolve_p
 from hasys.v1 import objects_pb2 as pb
 
 _UNITS = {"ms": 1_000_000, "s": 1_000_000_000, "m": 60_000_000_000, "h": 3_600_000_000_000}
-"""Nanoseconds per unit."""
+"""The number of nanoseconds in each unit."""
 _DURATION_TERM = re.compile(r"(\d{1,12}(?:\.\d{1,9})?)(ms|s|m|h)")
 _DURATION = re.compile(rf"(?:{_DURATION_TERM.pattern})+", re.ASCII)
 _MAX_DURATION_NS = 315_576_000_000 * 1_000_000_000
-"""Nanoseconds: the largest value that google.protobuf.Duration allows."""
+"""The largest value that google.protobuf.Duration allows."""
 
 
 def seconds(value: Duration) -> float:
-    return nanoseconds(value) / 1e9  # the sum of both parts could differ from what was written, in the last digit
+    return nanoseconds(value) / 1e9  # adding the two fields as floats could change the last digit
 
 
 def nanoseconds(value: Duration) -> int:
@@ -38,7 +38,10 @@ def duration(value: float) -> Duration:
 
 
 def parse_duration(text: str) -> Duration:
-    """``500ms``, ``1.5s``, ``2m``, ``1h``, ``1m30s``. Raises ValueError with what is wrong and how to mend it."""
+    """Parse a duration such as ``500ms``, ``1.5s``, ``2m``, ``1h`` or ``1m30s``.
+
+    Raise ``ValueError`` with the problem and the fix if the text is invalid.
+    """
     if not _DURATION.fullmatch(text):
         if re.fullmatch(r"\d+(\.\d+)?", text, re.ASCII):
             raise ValueError(f"{text!r} has no unit: write {text}s or {text}ms")
@@ -50,7 +53,10 @@ def parse_duration(text: str) -> Duration:
 
 
 def format_duration(value: Duration) -> str:
-    """A duration in manifest spelling: ``500ms``, ``1.5s``, ``60s``, ``2m``, ``1h``. ``parse_duration`` undoes it."""
+    """Format a duration as in a manifest, such as ``500ms``, ``60s`` or ``2m``.
+
+    :func:`parse_duration` is the inverse.
+    """
     return _format_nanoseconds(nanoseconds(value))
 
 
@@ -69,7 +75,7 @@ def _format_nanoseconds(total: int) -> str:
 
 
 def now() -> Timestamp:
-    """The wall clock, for display only: never compared, never waited for."""
+    """Return the wall-clock time. It is for display only and must not be compared or waited for."""
     return _timestamp(time.time_ns())
 
 
@@ -79,13 +85,16 @@ def _timestamp(total: int) -> Timestamp:
 
 
 class EventClock:
-    """The wall clock for records whose differences are read: within a burst it runs like the monotonic clock, whatever
-    is done to the wall clock meanwhile. ``wall`` and ``monotonic`` give nanoseconds."""
+    """A wall clock for records whose time differences matter.
+
+    During a burst of timestamps it advances with the monotonic clock, even if the wall clock is stepped. The ``wall``
+    and ``monotonic`` functions return nanoseconds.
+    """
 
     IDLE_NS = 60 * 10**9
-    """Nanoseconds between two stamps after which the next one follows the wall clock anew."""
+    """The gap between two timestamps after which the clock is synchronized with the wall clock again."""
     MAX_BURST_NS = 3600 * 10**9
-    """The same after the last time that it did: bursts without end."""
+    """The longest time between two synchronizations, which bounds the drift during an endless burst."""
 
     def __init__(
         self, wall: Callable[[], int] = time.time_ns, monotonic: Callable[[], int] = time.monotonic_ns
@@ -105,12 +114,12 @@ _EVENT_CLOCK = EventClock()
 
 
 def event_time() -> Timestamp:
-    """The time for an event: of this process's :class:`EventClock`."""
+    """Return the timestamp for an event, from this process's :class:`EventClock`."""
     return _EVENT_CLOCK.next()
 
 
 def format_time(value: Timestamp) -> str:
-    """RFC 3339 in UTC, with milliseconds."""
+    """Format a timestamp as RFC 3339 in UTC, with milliseconds."""
     try:
         moment = datetime.fromtimestamp(value.seconds, UTC)
     except (ValueError, OverflowError, OSError):
@@ -119,7 +128,7 @@ def format_time(value: Timestamp) -> str:
 
 
 def timing_of(spec: pb.ClusterSpec) -> Timing:
-    """The checked timing of a stored cluster. Raises ``InvalidTiming``."""
+    """Return the validated timing of a stored cluster. Raise ``InvalidTiming`` if it is inconsistent."""
     return resolve_profile(spec.profile or "default", _timing_overrides(spec), LEGACY_PROFILES)
 
 
@@ -128,14 +137,20 @@ def _timing_overrides(spec: pb.ClusterSpec) -> dict[str, float]:
 
 
 def requested_timing(spec: pb.ClusterSpec) -> Timing:
-    """What somebody means who chooses this now: this version's profile under his figures. Raises ``InvalidTiming``."""
+    """Return the timing that a newly submitted spec means: this version's profile with the spec's overrides.
+
+    Raise ``InvalidTiming`` if it is inconsistent.
+    """
     return resolve_profile(spec.profile or "default", _timing_overrides(spec)).check_new()
 
 
 def expand_timing(spec: pb.ClusterSpec, stored: pb.ClusterSpec | None) -> None:
-    """Write every timing out, before it is stored: what the name of a profile stands for may change with the version,
-    and members of two versions must read the same. Who changes the name alone means the new profile's timings. What
-    contradicts itself is left as it is, for the validation to refuse."""
+    """Write every timing value into the spec before it is stored.
+
+    The meaning of a profile name may change between versions, and members of different versions must read the same
+    values. A spec that changes only the profile name gets the new profile's values. Inconsistent values are left
+    unchanged for validation to refuse.
+    """
     if stored is not None and spec.profile != stored.profile and spec.timing == stored.timing:
         spec.ClearField("timing")
     with suppress(InvalidTiming):

@@ -1,4 +1,4 @@
-"""May this be deleted?"""
+"""Check whether an object may be deleted."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def check_deletion(ref: Ref, view: StateReader) -> list[Fault]:
-    """A resource that others come after, or a group that others need, stays until they let go of it."""
+    """Return the faults that prevent the deletion.
+
+    A resource that others start after, or a group that others need, cannot be deleted until those references are gone.
+    """
     if farm := farms.owning_farm(ref, pb.Metadata()):
         return [Fault(ref, "", f"belongs to farm {farm}: change that")]
     if not KINDS[ref.kind].grouped:

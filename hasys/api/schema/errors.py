@@ -1,4 +1,4 @@
-"""Our errors as gRPC statuses and back. The text is one clear line per fault."""
+"""Convert between hasys errors and gRPC statuses. The status text has one line per fault."""
 
 from __future__ import annotations
 
@@ -15,33 +15,36 @@ from hasys.model.lines import one_line
 from hasys.v1 import api_pb2
 
 FAULTS = "hasys-faults-bin"
-"""Trailing metadata: the faults of a refused input, as ``hasys.v1.Faults``."""
+"""The trailing metadata key for the faults of a refused input, encoded as ``hasys.v1.Faults``."""
 NOTHING_CHANGED = "hasys-nothing-changed"
-"""Trailing metadata of UNAVAILABLE: the server is sure that the request was not done."""
+"""The trailing metadata key with which an UNAVAILABLE status guarantees that the request was not applied."""
 NO_MAJORITY = "hasys-no-majority"
-"""Trailing metadata of UNAVAILABLE: there has been no leader for a while, trying again soon will not help."""
+"""The trailing metadata key with which an UNAVAILABLE status says that there has been no leader for a while.
+
+An immediate retry will not help.
+"""
 
 _MAX_DETAILS_BYTES = 4_000
-"""Longest status text in bytes: it travels in HTTP/2 trailers, which others limit to 8 KiB."""
+"""The size limit of the status text. It is sent in HTTP/2 trailers, which other implementations limit to 8 KiB."""
 _MAX_FAULTS_BYTES = 2_500
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One thing that is wrong with an input."""
+    """One validation error in an input."""
 
     ref: Ref
     field: str
-    """Manifest spelling: ``spec.nodes[1].name``."""
+    """The path of the field as written in a manifest, such as ``spec.nodes[1].name``."""
     message: str
-    """What is wrong; how to mend it."""
+    """The problem and how to fix it."""
 
     def __str__(self) -> str:
         return one_line(f"{self.ref}: {self.field}: {self.message}" if self.field else f"{self.ref}: {self.message}")
 
 
 class Invalid(Refused):
-    """The input is wrong: ``faults`` says where. Nothing changed."""
+    """The input is invalid, and nothing was changed. ``faults`` lists the problems."""
 
     def __init__(self, faults: Sequence[Fault], text: str = "") -> None:
         super().__init__(text or "\n".join(map(str, faults)))
@@ -49,15 +52,15 @@ class Invalid(Refused):
 
 
 class Denied(Refused):
-    """The caller may not do this."""
+    """The caller is not permitted to make this request."""
 
 
 class TooLarge(Refused):
-    """Over a limit: the text says which."""
+    """A limit was exceeded. The message says which."""
 
 
 class Relist(Refused):
-    """The watch cannot go on from that version: list again."""
+    """The watch cannot resume from the requested version. The client must list again."""
 
 
 _STATUS_CODES: tuple[tuple[type[HasysError], grpc.StatusCode], ...] = (
@@ -72,13 +75,13 @@ _STATUS_CODES: tuple[tuple[type[HasysError], grpc.StatusCode], ...] = (
     (TimedOut, grpc.StatusCode.DEADLINE_EXCEEDED),
     (Unknown, grpc.StatusCode.UNKNOWN),
 )
-"""Most special first."""
+"""The status code of each error class, with subclasses before their base classes."""
 
 Trailing = tuple[tuple[str, str | bytes], ...]
 
 
 def to_status(error: HasysError) -> tuple[grpc.StatusCode, str, Trailing]:
-    """Code, text and trailing metadata that tell a client of this error."""
+    """Return the status code, text and trailing metadata that report the error to a client."""
     code = next((code for kind, code in _STATUS_CODES if isinstance(error, kind)), grpc.StatusCode.INTERNAL)
     trailing: list[tuple[str, str | bytes]] = []
     if isinstance(error, Unavailable):
@@ -94,11 +97,14 @@ NO_ROLE = "the client certificate names no role of hasys"
 
 
 class Older(Denied):
-    """This server may be of a version that does not know such callers yet. During an upgrade another one does."""
+    """The server may be too old to know the caller's role. During an upgrade, another server may know it."""
 
 
 def from_status(error: grpc.aio.AioRpcError) -> HasysError:
-    """What a server's answer stands for. A broken connection is :class:`Unknown`: the request may have been done."""
+    """Convert a gRPC error to a hasys error.
+
+    A broken connection becomes :class:`Unknown`, because the request may have been applied.
+    """
     code, text = error.code(), error.details() or "no reason given"
     pairs: Any = error.trailing_metadata() or ()
     trailing: dict[str, str | bytes] = dict(pairs)
@@ -144,7 +150,7 @@ def _encode_faults(faults: Sequence[Fault]) -> bytes:
 
 
 def decode_faults(data: str | bytes | None) -> list[Fault]:
-    """What a server says beside its refusal; nothing when it cannot be read: the refusal itself says enough."""
+    """Decode the faults attached to a refusal. Return none if they are unreadable, since the status text suffices."""
     if not isinstance(data, bytes):
         return []
     try:

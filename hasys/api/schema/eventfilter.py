@@ -1,4 +1,4 @@
-"""Which events somebody wants. Servers go by it, and commands again: a leader of an older version knows no filter."""
+"""Filter events. Servers apply the filter, and clients apply it again because an older leader ignores it."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ _CURSOR = re.compile(r"e([0-9]{1,18})(?:@([0-9]{1,18}))?", re.ASCII)
 
 
 class EventCursor(NamedTuple):
-    """A place in the story. After a restore from a backup the numbers begin again, the versions do not."""
+    """A position in the event history. After a restore from a backup, numbers restart but versions do not."""
 
     version: int
-    """0: the number alone counts."""
+    """The resource version, or 0 to compare by number alone."""
     number: int
 
     def is_before(self, event: pb.Event) -> bool:
-        """Is the event younger?"""
+        """Return whether the event is newer than this position."""
         number = int(event.metadata.name[1:])
         if not self.version:
             return number > self.number
@@ -33,7 +33,7 @@ class EventCursor(NamedTuple):
 
 
 def parse_cursor(text: str) -> EventCursor:
-    """``e1234``, ``e1234@56789``; of no text the beginning. Raises ``Invalid``."""
+    """Parse ``e1234`` or ``e1234@56789``. An empty text is the start of the history. Raise ``Invalid`` otherwise."""
     match = _CURSOR.fullmatch(text or "e0")
     if match is None:
         raise Invalid((), f"{text[:40]!r} is no event: write its name, as in e1234")
@@ -41,7 +41,10 @@ def parse_cursor(text: str) -> EventCursor:
 
 
 def compile_filter(event_filter: api.EventFilter) -> Callable[[pb.Object], bool]:
-    """Does the filter let this object through? Everything but events passes. Raises ``Invalid``."""
+    """Return a predicate for the filter, which accepts every object that is not an event.
+
+    Raise ``Invalid`` if the filter is invalid.
+    """
     after, before = parse_cursor(event_filter.after), parse_cursor(event_filter.before)
     for name in event_filter.types:
         if name not in EVENT_TYPES:

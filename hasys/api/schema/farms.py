@@ -1,4 +1,4 @@
-"""What a farm may have, what it runs itself, and what its seats should be. Pure. See docs/architecture/farms.md."""
+"""Validate farms and derive their per-node instances. See docs/architecture/farms.md."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ _SINGLE_NODE_KINDS = {
     "Database": "every node would start it on data of its own", "ConfigFile": "each node may have another one",
     "DnsName": "its address is the same on every node",
 }  # fmt: skip
-"""Kinds for groups that run on one node, and why."""
+"""The kinds that a farm cannot contain, each with the reason."""
 
 
 def owning_farm(ref: Ref, meta: pb.Metadata) -> str:
-    """The farm that this belongs to, which is what somebody changes; empty: to none."""
+    """Return the farm from which hasys generated the object, or "". Users must edit that farm instead."""
     group = ref.group or (ref.name if ref.kind == "Group" else "")
     return farm_of(group) if is_instance(group) else meta.owner
 
 
 def check_group(group: pb.Group, old: pb.Group | None) -> Iterator[Problem]:
-    """What does not fit to the group's mode."""
+    """Yield the problems of fields that do not fit the group's mode."""
     spec = group.spec
     weights = [node.weight for node in spec.nodes if node.HasField("weight")]
     if spec.mode != pb.GroupSpec.Farm:
@@ -48,7 +48,10 @@ def check_group(group: pb.Group, old: pb.Group | None) -> Iterator[Problem]:
 
 
 def check_instance_limit(farm: pb.Group, others: Iterable[pb.Group]) -> Iterator[Problem]:
-    """Each node tells the leader of all its farms several times a second."""
+    """Yield a problem for each node that already serves the maximum number of farms.
+
+    The limit exists because each node reports all of its farms to the leader several times a second.
+    """
     farm_counts = Counter(
         node.name for other in others if other.spec.mode == pb.GroupSpec.Farm for node in other.spec.nodes
     )
@@ -61,7 +64,7 @@ def check_instance_limit(farm: pb.Group, others: Iterable[pb.Group]) -> Iterator
 
 
 def check_member(member: Resource, group: pb.Group) -> Iterator[Problem]:
-    """What does not fit into a group of its mode."""
+    """Yield the problems of a resource that does not fit its group's mode."""
     kind, name = kind_name(member), group.metadata.name
     if group.spec.mode != pb.GroupSpec.Farm:
         if isinstance(member, pb.VirtualIP) and member.spec.HasField("way_in"):
@@ -79,13 +82,16 @@ def check_member(member: Resource, group: pb.Group) -> Iterator[Problem]:
 
 
 def _is_stopped(group: pb.Group) -> bool:
-    """No node serves it, nor will before a later command. A seat follows its farm."""
+    """Return whether no node serves the group until it is started again.
+
+    An instance follows its farm and counts as stopped.
+    """
     stopped_by_operator = group.status.assignment.stopped and group.status.phase == Phase.STOPPED.value
     return stopped_by_operator or bool(group.metadata.owner)
 
 
 def forbidden_change(old: pb.Object, new: pb.Object, level: int) -> str:
-    """The field that differs though it may not change now; empty: none. ``level``: of the cluster."""
+    """Return the path of a field that changed although it may not change now, or "". ``level`` is the cluster level."""
     if old.virtual_ip.spec.address != new.virtual_ip.spec.address:
         return "spec.address"
     if old.group.spec.mode != new.group.spec.mode:
@@ -97,8 +103,10 @@ def forbidden_change(old: pb.Object, new: pb.Object, level: int) -> str:
 
 
 def runs_directly(group: pb.Group | None, member: pb.Object | Resource) -> bool:
-    """Does the group run this member on its one node? A farm runs nothing but the relay of its addresses: all else is
-    on its seats."""
+    """Return whether the group itself runs this member on its assigned node.
+
+    A farm runs only the relay of its addresses. Its instances run everything else.
+    """
     if group is None or group.spec.mode != pb.GroupSpec.Farm:
         return True
     candidate = resource_in(member) if isinstance(member, pb.Object) else member
@@ -106,7 +114,7 @@ def runs_directly(group: pb.Group | None, member: pb.Object | Resource) -> bool:
 
 
 def instance_objects(farm: pb.Group, members: Mapping[Ref, pb.Object], node: str) -> dict[Ref, pb.Object]:
-    """The seat on this node with all that it runs and watches, the group first."""
+    """Return the farm's instance on ``node``: first the group, then its resources and monitors."""
     name, farm_spec = instance_name(farm.metadata.name, node), farm.spec
     group = pb.Object()
     group.group.metadata.CopyFrom(pb.Metadata(name=name, owner=farm.metadata.name, labels=farm.metadata.labels))
@@ -127,13 +135,16 @@ def instance_objects(farm: pb.Group, members: Mapping[Ref, pb.Object], node: str
         copied_meta = unwrap(new).metadata
         meta = pb.Metadata(name=ref.name, group=name, owner=farm.metadata.name, labels=copied_meta.labels)
         copied_meta.CopyFrom(meta)
-        unwrap(new).ClearField("status")  # type: ignore[arg-type]  # no event is a member of a group
+        unwrap(new).ClearField("status")  # type: ignore[arg-type]  # a group member is never an Event
         objects[Ref(ref.kind, name, ref.name)] = new
     return objects
 
 
 def interrupts_clients(old: pb.Object, new: pb.Object | None) -> bool:
-    """Does the change end what runs, for which clients may be connected? ``new``: None when it goes."""
+    """Return whether the change stops a running resource to which clients may be connected.
+
+    ``new`` is None if the object is deleted.
+    """
     before, after = resource_in(old), resource_in(new) if new is not None else None
     if before is None or after is None:
         return before is not None
@@ -144,7 +155,7 @@ def interrupts_clients(old: pb.Object, new: pb.Object | None) -> bool:
 
 
 def has_same_config(old: pb.Object, new: pb.Object) -> bool:
-    """Nothing that the farm says of it differs."""
+    """Return whether two objects have the same spec and labels, which are the parts that the farm determines."""
     before, after = unwrap(old), unwrap(new)
     assert not isinstance(before, pb.Event)
     assert not isinstance(after, pb.Event)

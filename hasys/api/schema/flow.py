@@ -1,4 +1,4 @@
-"""The arrows of ``after``: is the flow of a group free of circles?"""
+"""Detect cycles in a dependency graph, such as the start order that ``after`` defines."""
 
 from __future__ import annotations
 
@@ -6,8 +6,11 @@ from collections.abc import Iterable, Mapping
 
 
 def find_cycle(dependencies: Mapping[str, Iterable[str]]) -> list[str]:
-    """A circle among ``name -> names it comes after``, closed (first name again at the end), or an empty list. Names
-    without an entry are ignored. The same input always gives the same circle."""
+    """Return a cycle in the graph, with its first name repeated at the end, or an empty list if there is none.
+
+    ``dependencies`` maps each name to the names that it comes after. Names without an entry are ignored. The result is
+    deterministic.
+    """
     done: set[str] = set()
     for start in sorted(dependencies):
         path: list[str] = []

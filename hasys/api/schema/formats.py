@@ -1,4 +1,8 @@
-"""The text forms that a rule of the schema can ask for. Each check returns what is wrong and how to mend it, or ""."""
+"""The text formats that a schema rule can require.
+
+Each check returns what is wrong and how to fix it, or "" if the text is valid. The docstring of a check is the
+description of its format in docs/reference/manifests.md, so it is a noun phrase.
+"""
 
 from __future__ import annotations
 
@@ -12,20 +16,20 @@ from hasys.model.rates import parse_rate
 from hasys.v1 import rules_pb2
 
 MAX_USER_NAME_CHARS = 256
-"""Most characters of the name of a person."""
+"""The maximum length of a user's name."""
 _LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?", re.ASCII)
 _DOMAIN = re.compile(
     r"(?!.*\.\d+\.?$)([A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?\.){1,20}[A-Za-z0-9-]{2,63}\.?", re.ASCII
 )
 _MAX_DOMAIN_CHARS = 246
-"""Characters: a record beside it has a name that is longer by seven."""
+"""The limit leaves room for a companion record whose name is seven characters longer."""
 _INTERFACE = re.compile(r"[!-.0-~]{1,15}", re.ASCII)
 
 _PATH = re.compile(r"(/[\w.+@-]+)+", re.ASCII)
 _FENCE_AGENT = re.compile(r"fence_[a-z0-9_]{1,60}")
 _UNIT = re.compile(r"[A-Za-z0-9][\w.@:-]{0,190}\.service", re.ASCII)
 _MAX_DIRECTORY_CHARS = 1024
-"""Letters of a path: the guard takes no more."""
+"""The guard accepts no longer paths."""
 _RELATIVE_PATH = re.compile(r"[^/\0]{1,255}(/[^/\0]{1,255})*")
 _MODE = re.compile(r"0?[0-7]{3}", re.ASCII)
 _VOLATILE_TREES = ("/proc/", "/sys/", "/dev/", "/run/", "/tmp/", "/var/run/")  # noqa: S108
@@ -35,7 +39,7 @@ _SYSTEM_TREES = ("/proc/", "/sys/", "/dev/", "/run/", "/boot/", "/usr/", "/etc/"
 _SYSTEM_PATHS = frozenset(tree[:-1] for tree in _SYSTEM_TREES) | {
     "/var", "/var/lib", "/var/log", "/var/run", "/tmp", "/home", "/root",  # noqa: S108
 }  # fmt: skip
-"""Not to be mounted over: what is there would vanish."""
+"""The directories that must not be mounted over, because the mount would hide their contents."""
 
 
 def check_label(text: str) -> str:
@@ -48,14 +52,14 @@ def check_label(text: str) -> str:
 
 
 def check_domain(text: str) -> str:
-    """Whole name in the DNS."""
+    """Fully qualified DNS name."""
     if _DOMAIN.fullmatch(text) and len(text) <= _MAX_DOMAIN_CHARS:
         return ""
     return f"{_quote(text)} is no whole name of a service in the DNS: write it like shop.example.com"
 
 
 def check_ip_prefix(text: str) -> str:
-    """Address with prefix length, one that a host can have."""
+    """Host address with a prefix length."""
     address, slash, _ = text.partition("/")
     try:
         interface = ipaddress.ip_interface(text)
@@ -108,7 +112,7 @@ def check_absolute_path(text: str) -> str:
 
 
 def check_mount_point(text: str) -> str:
-    """Where a file system may be mounted without hiding a part of the system."""
+    """Mount point that does not hide a system directory."""
     if not _PATH.fullmatch(text) or _DOTS & set(text.split("/")):
         return f"{_quote(text)} is no plain absolute path: letters, digits and ._+@- between single '/'"
     if text in _SYSTEM_PATHS or text.startswith(_SYSTEM_TREES):
@@ -117,7 +121,7 @@ def check_mount_point(text: str) -> str:
 
 
 def check_directory(text: str) -> str:
-    """Where a directory with files of people may be: names may have spaces, and letters of any script."""
+    """Absolute path of a data directory; names may contain spaces and letters of any script."""
     first, *names = text.split("/")
     plain = text.isprintable() and "\\" not in text and len(text) <= _MAX_DIRECTORY_CHARS
     if first or not plain or any(name in ("", ".", "..") or name != name.strip() for name in names):
@@ -126,7 +130,7 @@ def check_directory(text: str) -> str:
 
 
 def check_relative_path(text: str) -> str:
-    """Path of a directory, from the one that it lies in."""
+    """Path of a subdirectory, relative to the enclosing directory."""
     if any(char in text for char in "*?["):
         return f"{_quote(text)} is a pattern: name whole directories"
     if _RELATIVE_PATH.fullmatch(text) and not _DOTS & set(text.split("/")):
@@ -135,7 +139,7 @@ def check_relative_path(text: str) -> str:
 
 
 def check_persistent_file(text: str) -> str:
-    """Absolute path of a file that is still there after a reboot."""
+    """Absolute path of a file that survives a reboot."""
     if not _PATH.fullmatch(text) or _DOTS & set(text.split("/")):
         return f"{_quote(text)} is no plain absolute path: letters, digits and ._+@- between single '/'"
     return f"{text} does not outlive a reboot: name a file of a disk" if text.startswith(_VOLATILE_TREES) else ""
@@ -147,7 +151,7 @@ def check_mode(text: str) -> str:
 
 
 def check_rate(text: str) -> str:
-    """Bytes in a second."""
+    """Bytes per second."""
     return "" if parse_rate(text) else f"{_quote(text)} is no rate, or too small: write it like 200MB/s"
 
 
@@ -159,7 +163,7 @@ def check_share_option(text: str) -> str:
 
 
 def check_service_unit(text: str) -> str:
-    """Name of a service of systemd."""
+    """Name of a systemd service."""
     if not _UNIT.fullmatch(text) and _UNIT.fullmatch(f"{text}.service"):
         return f"{_quote(text)} is no whole name of a service: write {text}.service"
     if not _UNIT.fullmatch(text):
@@ -170,19 +174,19 @@ def check_service_unit(text: str) -> str:
 
 
 def check_fence_agent(text: str) -> str:
-    """Name of a fence agent, or the path of one."""
+    """Name or absolute path of a fence agent."""
     if _FENCE_AGENT.fullmatch(text) or (text.startswith("/") and not check_absolute_path(text)):
         return ""
     return f"{_quote(text)} is no fence agent: write its name, like fence_ipmilan, or its absolute path"
 
 
 def check_fence_option(text: str) -> str:
-    """The value of one line that a fence agent reads."""
+    """Single-line value that is passed to a fence agent."""
     return "" if text.isprintable() and len(text) <= 1000 else f"{_quote(text)} is not one printable line"
 
 
 def check_network(text: str) -> str:
-    """An address range, as in pg_hba.conf."""
+    """Address range, as in pg_hba.conf."""
     try:
         parsed = ipaddress.ip_network(text, strict=False)
     except ValueError:
@@ -193,14 +197,14 @@ def check_network(text: str) -> str:
 
 
 def check_postgresql(text: str) -> str:
-    """A cluster as Debian's packages call it, or its data directory."""
+    """PostgreSQL cluster as Debian's packages name it, or its data directory."""
     if _POSTGRESQL.fullmatch(text) or (_PATH.fullmatch(text) and not _DOTS & set(text.split("/"))):
         return ""
     return f"{_quote(text)} is no PostgreSQL cluster: write it like 15/main (pg_lsclusters), or the data directory"
 
 
 def check_cgroup(text: str) -> str:
-    """Control group of one program, below the root of the hierarchy."""
+    """Control group of one program, relative to the root of the hierarchy."""
     error = cgroups.path_error(text)
     return f"{_quote(text)} {error}" if error else ""
 
@@ -211,7 +215,7 @@ def check_signal(text: str) -> str:
 
 
 def signal_number(text: str) -> int:
-    """The number of a signal in one of these spellings; 0 for none."""
+    """Return the number of a signal written like SIGTERM, TERM or 15, or 0 if there is no such signal."""
     if text.isascii() and text.isdecimal():
         number = int(text) if len(text) < 4 else 0
         return number if number in signal.valid_signals() else 0
@@ -221,7 +225,7 @@ def signal_number(text: str) -> int:
 
 
 def check_user_name(text: str) -> str:
-    """Name of a person, or of a group of a directory, as it stands in histories: one printable line."""
+    """Name of a user or of a directory service group, as shown in the history: one printable line."""
     if not text or text != text.strip() or not text.isprintable():
         return f"{text[:40]!a} is no name: one line of printable characters, without a space at either end"
     return (
@@ -232,12 +236,12 @@ def check_user_name(text: str) -> str:
 
 
 def check_group_name(text: str) -> str:
-    """Name of a group, or of a farm's part on one node: web@n1."""
+    """Name of a group, or of a farm instance such as web@n1."""
     return next(filter(None, map(check_label, text.split("@", 1))), "")
 
 
 def _pattern_check(description: str, pattern: str, error: str) -> Callable[[str], str]:
-    """``description`` stands in the reference."""
+    """Return a check that requires ``pattern``. ``description`` appears in the manifest reference."""
     regex = re.compile(pattern, re.ASCII)
 
     def check(text: str) -> str:

@@ -1,4 +1,4 @@
-"""What to write instead: how a manifest would say what its author most likely meant. Pure."""
+"""Suggest corrections for common mistakes in manifests."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from difflib import get_close_matches
 from hasys.api.schema.yamltree import scalar_type
 
 _SHELL_SYNTAX = re.compile(r"[|&;<>$`*?~()\n]")
-"""What only a shell understands."""
+"""Matches the characters that only a shell interprets."""
 _PLAIN_SCALAR = re.compile(r"[\w./@%+-][\w./@%+:=-]*", re.ASCII)
 _FOREIGN_FIELDS = {"namespace": "group", "dependsOn": "after", "requires": "after", "args": "command", "cmd": "command"}
-"""Fields of other programs, and ours."""
+"""Field names from other tools, mapped to their hasys equivalents."""
 
 
 def suggest_list(text: str, field: str) -> str:
-    """``[python3, -m, http.server, "8080"]`` for what was written as one text."""
+    """Return a YAML list, such as ``[python3, -m, http.server, "8080"]``, for a value written as one string."""
     if field != "command":
         words = [word for word in re.split(r"[,\s]+", text) if word]
     elif _SHELL_SYNTAX.search(text):
@@ -25,7 +25,7 @@ def suggest_list(text: str, field: str) -> str:
     else:
         try:
             words = shlex.split(text)
-        except ValueError:  # a quote without its end
+        except ValueError:  # unterminated quote
             words = ["sh", "-c", text]
     return f"[{', '.join(map(_quote_item, words))}]"
 
@@ -38,7 +38,10 @@ def _quote_item(word: str) -> str:
 
 
 def suggest_name(name: str, known: Collection[str]) -> str:
-    """``; did you mean 'after'?`` or, without anything close, the list of what is known."""
+    """Return a message suffix such as ``; did you mean 'after'?``.
+
+    If no known name is close, list the known names, unless there are too many.
+    """
     matches = (
         [_FOREIGN_FIELDS[name]]
         if _FOREIGN_FIELDS.get(name) in known

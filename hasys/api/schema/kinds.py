@@ -1,6 +1,6 @@
-"""The kinds of objects, once: names, spelling variants, messages, and how to reach into the envelope.
+"""The registry of object kinds, and accessors for the ``Object`` envelope.
 
-Objects are protobuf messages and are treated as immutable wherever they are shared: copy before a change.
+Objects are protobuf messages. Treat a shared object as immutable, and copy it before changing it.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ Resource: TypeAlias = (
     | pb.CommandStep
     | pb.SystemdUnit
 )
-"""What a group runs."""
+"""The message types of the resources that a group runs."""
 
 ObjectMessage: TypeAlias = (
     pb.Group
@@ -43,13 +43,13 @@ ObjectMessage: TypeAlias = (
     | pb.Access
     | pb.Manager
 )
-"""What an envelope can hold."""
+"""The message types that an envelope can hold."""
 
 API_VERSION = "hasys/v1"
 
 
 class Ref(NamedTuple):
-    """Identity of an object. ``group`` is empty for everything that is no resource of a group."""
+    """The identity of an object. ``group`` is empty for objects that do not belong to a group."""
 
     kind: str
     group: str
@@ -68,20 +68,22 @@ class Ref(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """One kind of object."""
+    """The description of one kind of object."""
 
     name: str
     field: str
-    """Its field in the envelope ``Object``."""
+    """The name of the kind's field in the ``Object`` envelope."""
     plural: str
     aliases: tuple[str, ...]
     message: type[Message]
     grouped: bool = False
-    """It belongs to a group, which its key names."""
+    """Whether objects of this kind belong to a group, which their key names."""
     is_monitor: bool = False
-    """It belongs to a group and is none of its resources: nothing of it is started, stopped or waited for."""
+    """Whether the kind belongs to a group without being a resource, so that it is never started, stopped or waited
+    for.
+    """
     user_writable: bool = False
-    """Users write it with ``apply``; the others are written by hasys itself."""
+    """Whether users write the kind with ``apply``. hasys writes the other kinds itself."""
 
 
 KINDS: dict[str, Kind] = {
@@ -178,10 +180,10 @@ KINDS: dict[str, Kind] = {
 }
 
 MEMBER_KINDS: tuple[str, ...] = tuple(kind.name for kind in KINDS.values() if kind.grouped)
-"""What belongs to a group."""
+"""The kinds that belong to a group."""
 
 RESOURCE_KINDS: tuple[str, ...] = tuple(kind.name for kind in KINDS.values() if kind.grouped and not kind.is_monitor)
-"""What a group runs."""
+"""The kinds that a group runs."""
 
 _RESOURCES = frozenset(RESOURCE_KINDS)
 _BY_FIELD = {kind.field: kind for kind in KINDS.values()}
@@ -194,7 +196,7 @@ _BY_SPELLING = {
 
 
 def find_kind(spelling: str) -> Kind | None:
-    """The kind that a user means by ``VirtualIP``, ``virtualips``, ``vip`` ... in any case; None when there is none."""
+    """Return the kind for a name, plural or alias such as ``VirtualIP``, ``virtualips`` or ``vip``, ignoring case."""
     return _BY_SPELLING.get(spelling.lower())
 
 
@@ -204,7 +206,7 @@ def kind_of(obj: pb.Object) -> Kind | None:
 
 
 def unwrap(obj: pb.Object) -> ObjectMessage:
-    """The message inside the envelope. Raises ValueError when it is empty."""
+    """Return the message inside the envelope. Raise ``ValueError`` if the envelope is empty."""
     field = obj.WhichOneof("kind")
     if field is None:
         raise ValueError("empty envelope")
@@ -213,23 +215,23 @@ def unwrap(obj: pb.Object) -> ObjectMessage:
 
 
 def metadata(obj: pb.Object) -> pb.Metadata:
-    """The metadata of an object. Raises ValueError when the envelope is empty."""
+    """Return the metadata of an object. Raise ``ValueError`` if the envelope is empty."""
     return unwrap(obj).metadata
 
 
 def has_labels(obj: pb.Object, labels: Mapping[str, str]) -> bool:
-    """All of them, with these values."""
+    """Return whether the object has all of these labels with these values."""
     return not labels or labels.items() <= metadata(obj).labels.items()
 
 
 def has_same_labels(message: ObjectMessage, other: ObjectMessage) -> bool:
-    """Most have none, and protobuf compares maps slowly."""
+    """Return whether the labels are equal. Empty labels take a shortcut, because protobuf compares maps slowly."""
     ours, theirs = message.metadata.labels, other.metadata.labels
     return not (ours or theirs) or ours == theirs
 
 
 def ref_of(obj: pb.Object) -> Ref:
-    """The identity of an object. Raises ValueError when the envelope is empty."""
+    """Return the identity of an object. Raise ``ValueError`` if the envelope is empty."""
     field = obj.WhichOneof("kind")
     if field is None:
         raise ValueError("empty envelope")
@@ -242,14 +244,14 @@ def kind_name(message: ObjectMessage) -> str:
 
 
 def wrap(message: ObjectMessage) -> pb.Object:
-    """An envelope around a copy of the message."""
+    """Return an envelope that holds a copy of the message."""
     obj = pb.Object()
     getattr(obj, KINDS[kind_name(message)].field).CopyFrom(message)
     return obj
 
 
 def executor_of(spec: pb.OperationSpec) -> str:
-    """The node whose agent carries the operation out; empty: the controllers do."""
+    """Return the node whose agent executes the operation, or "" if the controllers execute it."""
     node_types = (pb.OperationSpec.Run, pb.OperationSpec.RestartProcess)
     return spec.node if spec.type in node_types else spec.by if spec.type == pb.OperationSpec.Fence else ""
 
@@ -261,7 +263,7 @@ def copy_object(obj: pb.Object) -> pb.Object:
 
 
 def resource_in(obj: pb.Object) -> Resource | None:
-    """The resource in the envelope; None when it holds something else."""
+    """Return the resource in the envelope, or None if the envelope holds something else."""
     field = obj.WhichOneof("kind")
     if field is None or _BY_FIELD[field].name not in _RESOURCES:
         return None
@@ -270,7 +272,7 @@ def resource_in(obj: pb.Object) -> Resource | None:
 
 
 def group_of(obj: pb.Object) -> str:
-    """The group that an object is about: its own name, the group it belongs to or speaks of; empty for none."""
+    """Return the name of the group that an object is, belongs to or refers to, or "" if there is none."""
     match obj.WhichOneof("kind"):
         case "group":
             return obj.group.metadata.name

@@ -1,7 +1,9 @@
-"""Manifests: YAML to objects, with file, line and field in every message; all faults at once, and nothing half read.
+"""Parse YAML manifests into objects.
 
-The schema decides: field names are its names in lowerCamelCase, types are its types, durations carry units, enums are
-names, and a message with a ``shorthand`` may be written as a plain value or a mapping.
+All errors are reported at once, each with its file, line and field, and no partial result is returned.
+
+The protobuf schema defines the syntax. Field names are in lowerCamelCase, durations have units, enum values are written
+by name, and a message with a ``shorthand`` option may be written as a scalar or a mapping.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ from hasys.v1 import objects_pb2 as pb
 __all__ = ["InvalidManifest", "ManifestFault", "Manifests", "load", "to_json", "to_yaml"]
 
 MAX_FAULTS = 100
-"""Faults after which reading stops."""
+"""The number of faults after which parsing stops."""
 
 _INTEGER = re.compile(r"[-+]?\d+", re.ASCII)
 _RANGES = {
@@ -39,17 +41,17 @@ _RANGES = {
     FieldDescriptor.TYPE_UINT64: (0, 2**64 - 1),
 }
 _OUTPUT_ONLY_METADATA = ("uid", "generation", "created", "deleting")
-"""Metadata that is printed and, when read back, not asked for."""
+"""The metadata fields that are printed, but ignored when a manifest is read back."""
 
 
 @dataclass(frozen=True, slots=True)
 class ManifestFault:
-    """One thing that is wrong with a text."""
+    """One error in a manifest."""
 
     file: str
     line: int
     ref: Ref
-    """The object, as far as the text names it."""
+    """The object, as far as the manifest identifies it."""
     field: str
     message: str
 
@@ -58,7 +60,7 @@ class ManifestFault:
 
 
 class InvalidManifest(Refused):
-    """Texts that are no manifests: ``faults`` says where, in the order in which they were written."""
+    """The input is not a valid manifest. ``faults`` lists the errors in source order."""
 
     def __init__(self, faults: Sequence[ManifestFault]) -> None:
         more = [f"... and {len(faults) - MAX_FAULTS} more"] if len(faults) > MAX_FAULTS else []
@@ -68,14 +70,14 @@ class InvalidManifest(Refused):
 
 @dataclass(frozen=True, slots=True)
 class _Origin:
-    """Where an object was written: file, and the line of each of its fields."""
+    """The source location of an object: its file, its first line and the line of each field."""
 
     file: str
     line: int
     lines: dict[str, int]
 
     def line_of(self, path: str) -> int:
-        """The line of a field, or of the closest one around it."""
+        """Return the line of a field, or of the closest enclosing field."""
         while path:
             if path in self.lines:
                 return self.lines[path]
@@ -85,13 +87,13 @@ class _Origin:
 
 @dataclass(slots=True)
 class Manifests:
-    """Objects in the order in which they were written."""
+    """The parsed objects, in source order."""
 
     objects: list[pb.Object] = field(default_factory=list)
     _origins: dict[Ref, _Origin] = field(default_factory=dict)
 
     def format_fault(self, fault: Fault) -> str:
-        """A fault that the server found, as ``FILE:LINE: field: message``."""
+        """Format a fault that the server reported as ``FILE:LINE: field: message``."""
         origin = self._origins.get(fault.ref)
         if origin is None:
             return str(fault)
@@ -100,8 +102,11 @@ class Manifests:
 
 
 def load(sources: Sequence[tuple[str, str]], *, names_only: bool = False) -> Manifests:
-    """Read (file name, text) pairs. Raises ``InvalidManifest``, or ``Refused`` when there is nothing in them.
-    ``names_only``: for a deletion, which asks no more of an object than who it is."""
+    """Parse pairs of file name and text.
+
+    Raise :class:`InvalidManifest` on errors, and ``Refused`` if there is no object. With ``names_only``, which is meant
+    for deletions, apply the schema rules only to the metadata of each object.
+    """
     manifests = Manifests()
     faults: list[ManifestFault] = []
     for file, text in sources:
@@ -126,14 +131,14 @@ def load(sources: Sequence[tuple[str, str]], *, names_only: bool = False) -> Man
 
 
 class _Parser:
-    """Reads one file; collects its faults."""
+    """A parser for one file that collects all faults."""
 
     def __init__(self, file: str, *, names_only: bool) -> None:
         self._file, self._names_only = file, names_only
         self._lines: dict[str, int] = {}
-        """Of the object that is being read: line of each field."""
+        """The line of each field of the current object."""
         self._bad_paths: set[str] = set()
-        """Of the same object: fields that could not be read."""
+        """The fields of the current object that could not be parsed."""
         self._ref = Ref("", "", "")
         self.faults: list[ManifestFault] = []
 
@@ -142,7 +147,7 @@ class _Parser:
         self.faults.append(ManifestFault(self._file, line, self._ref, path, message))
 
     def parse_objects(self, text: str) -> Iterator[tuple[pb.Object, _Origin]]:
-        """The objects that could be read without a fault of their own."""
+        """Yield the objects that have no faults, each with its source location."""
         try:
             for document in yamltree.parse(text):
                 if not (isinstance(document, Scalar) and _is_null(document)):
@@ -191,7 +196,7 @@ class _Parser:
             yield obj, origin
 
     def _validate(self, obj: pb.Object, origin: _Origin, *, has_parse_faults: bool) -> None:
-        """The rules of the schema. Beside a field that could not be read, what follows from its absence is left out."""
+        """Apply the schema rules, omitting faults that merely follow from a field that could not be parsed."""
         for fault in check_object(obj):
             if self._names_only and not fault.field.startswith("metadata"):
                 continue
@@ -286,13 +291,13 @@ class _Parser:
                 target.append(scalar)
 
     def _parse_scalar(self, field_info: rules.FieldInfo, value: YamlValue, path: str) -> str | int | None:
-        """A value without parts; None after a fault."""
+        """Parse a scalar value. Return None after recording a fault."""
         field_type = field_info.descriptor.type
         if not isinstance(value, Scalar):
             self.add_fault(value.line, path, f"expected {_describe_expected(field_info)}, got {_describe_value(value)}")
             return None
         if field_type == FieldDescriptor.TYPE_MESSAGE:
-            return None  # a time: printed, never asked for
+            return None  # timestamps are output only
         if field_type == FieldDescriptor.TYPE_STRING:
             return self._parse_string(value, path)
         if field_type == FieldDescriptor.TYPE_BOOL:
@@ -363,7 +368,7 @@ def _is_null(value: Scalar) -> bool:
 
 
 def _describe_value(value: YamlValue) -> str:
-    """How a message names what was found."""
+    """Describe a YAML value for an error message."""
     if isinstance(value, YamlMapping):
         return "a mapping"
     if isinstance(value, YamlList):

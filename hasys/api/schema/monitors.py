@@ -1,4 +1,4 @@
-"""What the rules of the schema cannot say of a monitor: which of its settings go together. Pure."""
+"""Validate the combinations of monitor settings that the per-field rules of the schema cannot express."""
 
 from __future__ import annotations
 
@@ -10,31 +10,31 @@ from hasys.model.records import Phase
 from hasys.v1 import monitors_pb2 as mpb
 
 _FIRST_SETTING_FIELD = 30
-"""Fields from this number on are settings; those below say what is watched."""
+"""Fields from this number on are common settings. The lower numbers select what the monitor checks."""
 MONITOR_TYPES = {
     field.name: field.json_name
     for field in fields_of(mpb.MonitorSpec.DESCRIPTOR)
     if field.descriptor.number < _FIRST_SETTING_FIELD
 }  # fmt: skip
-"""What a monitor can watch: field name and spelling in manifests."""
+"""The types of monitor, as a mapping from the protobuf field name to the name in manifests."""
 MAX_PATTERN_CHARS = 1_000
-"""Most characters of a pattern of command lines."""
+"""The maximum length of a process name or command line pattern."""
 
 
 def monitor_type(spec: mpb.MonitorSpec) -> str:
-    """What a monitor watches, in manifest spelling; empty when it does not say."""
+    """Return the monitor's type as written in manifests, or "" if none is set."""
     return next((spelling for name, spelling in MONITOR_TYPES.items() if spec.HasField(name)), "")  # type: ignore[arg-type]
 
 
 def monitored_nodes(spec: mpb.MonitorSpec, nodes: Sequence[str], active: str) -> list[str]:
-    """Which of the group's nodes it looks on while ``active`` has the group; on all of them when nobody has it."""
+    """Return the nodes on which the monitor runs while ``active`` has the group. If no node has it, return all."""
     if spec.on == mpb.MonitorSpec.All or active not in nodes:
         return list(nodes)
     return [node for node in nodes if (node == active) == (spec.on == mpb.MonitorSpec.Active)]
 
 
 def check(spec: mpb.MonitorSpec) -> Iterator[Problem]:
-    """What is wrong with a spec of which every single field is right."""
+    """Yield the cross-field problems of a spec whose individual fields are valid."""
     yield from _check_action(spec)
     kind = monitor_type(spec)
     path = f"spec.{kind}"
@@ -77,7 +77,7 @@ def check(spec: mpb.MonitorSpec) -> Iterator[Problem]:
 
 
 def check_references(spec: mpb.MonitorSpec, resources: Mapping[str, str]) -> Iterator[Problem]:
-    """Names of resources (name -> kind) that the group does not have."""
+    """Yield a problem for each reference to a resource that the group lacks. ``resources`` maps names to kinds."""
     restarted = spec.restart.resource
     if restarted and restarted not in resources:
         yield "spec.restart.resource", _unknown_resource(restarted, sorted(resources))

@@ -1,4 +1,4 @@
-"""Groups that need others: every name exists, and no two wait for each other. Pure, over a read-only view."""
+"""Validate dependencies between groups (``spec.needs``): every group must exist, and there must be no cycle."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def check_needs(ref: Ref, group: pb.Group, view: StateReader, applied: Mapping[Ref, pb.Object]) -> Iterator[Fault]:
-    """What is wrong with the groups that this one needs, beside those that are applied with it."""
+    """Yield the faults in the group's dependencies, taking into account the objects that are applied with it."""
     if not group.spec.needs:
         return
     groups = {obj.group.metadata.name: obj.group for obj in view.list("Group")}
@@ -35,7 +35,7 @@ def check_needs(ref: Ref, group: pb.Group, view: StateReader, applied: Mapping[R
 
 
 def check_not_needed(ref: Ref, view: StateReader) -> list[Fault]:
-    """A group that others need stays until they need it no more."""
+    """Return a fault if other groups still depend on the group that is to be deleted."""
     dependents = [
         obj.group.metadata.name
         for obj in view.list("Group")

@@ -1,4 +1,4 @@
-"""Objects as people and scripts read them: structure and spelling of a manifest, defaults included."""
+"""Render objects as JSON or YAML, with the structure and field names of a manifest and with defaults filled in."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _Dumper: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
 
 
 class _ManifestDumper(_Dumper):  # type: ignore[misc]
-    """Text of several lines is written as a block."""
+    """A YAML dumper that writes multi-line strings in block style."""
 
 
 def _represent_text(dumper: Any, text: str) -> Any:
@@ -32,8 +32,10 @@ _ManifestDumper.add_representer(str, _represent_text)
 
 
 def to_json(obj: pb.Object, *, status: bool = True) -> dict[str, Any]:
-    """The object as plain data: integers are numbers, durations are text with units, times are RFC 3339 in UTC. Raises
-    ValueError when the envelope is empty."""
+    """Return the object as JSON-compatible data. Raise ``ValueError`` if the envelope is empty.
+
+    Integers are numbers, durations are strings with units, and times are RFC 3339 in UTC.
+    """
     kind = kind_of(obj)
     message = unwrap(copy_object(obj))
     assert kind is not None
@@ -47,12 +49,12 @@ def to_json(obj: pb.Object, *, status: bool = True) -> dict[str, Any]:
 
 
 def manifest_of(obj: pb.Object) -> dict[str, Any]:
-    """The same of what users write alone: identity, labels and spec."""
+    """Like :func:`to_json`, but return only what users write: the identity, the labels and the spec."""
     kind, message = kind_of(obj), unwrap(obj)
     assert kind is not None
     assert not isinstance(message, pb.Event), "nobody writes one"
     meta, spec = message.metadata, type(message.spec)()
-    spec.CopyFrom(message.spec)  # type: ignore[arg-type]  # both are of one kind
+    spec.CopyFrom(message.spec)  # type: ignore[arg-type]  # both have the same type
     fill_defaults(spec)
     identity = {
         "name": meta.name,
@@ -64,12 +66,12 @@ def manifest_of(obj: pb.Object) -> dict[str, Any]:
 
 
 def to_yaml(obj: pb.Object, *, status: bool = True) -> str:
-    """The same as YAML, ready to be applied again."""
+    """Return the object as YAML that can be applied again."""
     return dump_yaml(to_json(obj, status=status))
 
 
 def dump_yaml(data: Any) -> str:
-    """Plain data as YAML in the order given."""
+    """Serialize JSON-compatible data as YAML, preserving the order of keys."""
     text: str = yaml.dump(
         data, Dumper=_ManifestDumper, sort_keys=False, allow_unicode=True, width=1_000_000, default_flow_style=False
     )
@@ -77,7 +79,7 @@ def dump_yaml(data: Any) -> str:
 
 
 def message_to_json(message: Message) -> Any:
-    """A message of the schema as plain data; a shorthand is used where it says the same."""
+    """Return a message as JSON-compatible data, using its shorthand form where that is equivalent."""
     scalar, mapping = shorthand_of(message.DESCRIPTOR)
     if scalar or mapping:
         present = {descriptor.name for descriptor, _ in message.ListFields()}
@@ -102,14 +104,18 @@ _Formatter = Callable[[Any], Any]
 
 @cache
 def _field_formats(descriptor: Descriptor) -> tuple[tuple[FieldDescriptor, str, Any, _Formatter | None], ...]:
-    """Of each field its spelling, what stands for it when it is not set, and how it is shown: None as it is."""
+    """Return each field's descriptor, manifest name, value when unset, and formatter (None to leave the value as
+    is).
+    """
     return tuple((f.descriptor, f.json_name, _unset_value(f, descriptor), _formatter(f)) for f in fields_of(descriptor))
 
 
 def _unset_value(field: FieldInfo, parent: Descriptor) -> Any:
-    """None: it is left out, as empty text, lists, mappings and absent messages are; numbers, truth values and names are
-    not."""
-    is_metadata = parent is pb.Metadata.DESCRIPTOR  # no version to show yet
+    """Return the value to render for an unset field, or None to omit the field.
+
+    Empty strings, lists and mappings, and absent messages, are omitted. Numbers, booleans and enums are not.
+    """
+    is_metadata = parent is pb.Metadata.DESCRIPTOR  # an unstored object has no version yet
     is_string = field.descriptor.type == FieldDescriptor.TYPE_STRING
     omitted = field.repeated or field.descriptor.has_presence or is_metadata or is_string
     return None if omitted else field.descriptor.default_value

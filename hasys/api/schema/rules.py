@@ -1,4 +1,4 @@
-"""Interprets the rules that fields of the schema carry: defaults, checks, immutable fields. No kind is named here."""
+"""Interpret the rules attached to schema fields: defaults, validation and immutability. No kind is special-cased."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from hasys.api.schema.formats import FORMAT_CHECKS
 from hasys.v1 import rules_pb2
 
 DEFAULT_MAX_CHARS = 16 * 1024
-"""Most characters of a string without a rule of its own."""
+"""The length limit of a string whose rule sets none."""
 DEFAULT_MAX_ITEMS = 1_000
-"""Most items of a list or map without a rule of its own."""
+"""The size limit of a list or map whose rule sets none."""
 
 Problem = tuple[str, str]
-"""Field path in manifest spelling, and what is wrong with it."""
+"""The path of a field as written in a manifest, and what is wrong with the field."""
 
 _INTEGERS = (
     FieldDescriptor.TYPE_INT32, FieldDescriptor.TYPE_INT64, FieldDescriptor.TYPE_UINT32, FieldDescriptor.TYPE_UINT64,
@@ -31,30 +31,30 @@ _INTEGERS = (
 
 @dataclass(frozen=True, slots=True)
 class FieldInfo:
-    """One field of a message, with what its rule says."""
+    """One field of a message, with its rule in parsed form."""
 
     name: str
-    """Name in Python and in the schema."""
+    """The name in Python and in the schema."""
     json_name: str
-    """Name in manifests: lowerCamelCase."""
+    """The name in manifests, in lowerCamelCase."""
     descriptor: FieldDescriptor
     rule: rules_pb2.Rule
     repeated: bool
     map: bool
     duration: bool
     message: Descriptor | None
-    """Of a nested message that has fields of ours; for maps of the value."""
+    """The descriptor of a nested hasys message, or of a map's value type. None for scalars and well-known types."""
     min_duration_ns: int
     max_duration_ns: int
-    """Of a duration, in nanoseconds; ``max_duration_ns`` 0: no limit."""
+    """The bounds of a duration. A maximum of 0 means no limit."""
     check_format: Callable[[str], str] | None
-    """Checks the text form of a value; ``check_key_format`` that of a map's key."""
+    """The check for the text format of a value. ``check_key_format`` checks the keys of a map."""
     check_key_format: Callable[[str], str] | None
     required: bool
     max_length: int
-    """Characters or items; 0: the rule says nothing."""
+    """The maximum number of characters or items, or 0 if the rule sets none."""
     check_when_unset: bool
-    """Its absence may be a fault: it is looked at although it is not set."""
+    """Whether the field must be validated even if it is unset, because its absence may be an error."""
 
 
 @cache
@@ -64,13 +64,16 @@ def fields_of(descriptor: Descriptor) -> tuple[FieldInfo, ...]:
 
 @cache
 def unions_of(descriptor: Descriptor) -> tuple[tuple[tuple[str, ...], bool], ...]:
-    """Groups of fields of which one at most may be set, and whether one must."""
+    """Return the sets of mutually exclusive fields, each with a flag that says whether one of them is required."""
     return tuple((tuple(union.fields), union.required) for union in descriptor.GetOptions().Extensions[rules_pb2.union])
 
 
 @cache
 def shorthand_of(descriptor: Descriptor) -> tuple[str, str]:
-    """Fields that a plain value and a mapping stand for in manifests; empty when there is no shorthand."""
+    """Return the fields that a scalar and a mapping stand for in a manifest.
+
+    They are empty if there is no shorthand.
+    """
     option = descriptor.GetOptions().Extensions[rules_pb2.shorthand]
     return option.scalar, option.mapping
 
@@ -109,7 +112,7 @@ def _field_info(descriptor: FieldDescriptor) -> FieldInfo:
 
 @cache
 def _fields_with_defaults(descriptor: Descriptor) -> tuple[FieldInfo, ...]:
-    """The fields that have a default, or hold messages with such fields."""
+    """Return the fields that have a default or that hold messages with such fields."""
     return tuple(
         field
         for field in fields_of(descriptor)
@@ -118,7 +121,7 @@ def _fields_with_defaults(descriptor: Descriptor) -> tuple[FieldInfo, ...]:
 
 
 def fill_defaults(message: Message) -> None:
-    """Write every absent field that has a default, in this message and in those it holds."""
+    """Set every absent field that has a default, recursively."""
     present = dict(message.ListFields())
     for descriptor, field, fill in _fillers(message.DESCRIPTOR):
         value = present.get(descriptor)
@@ -136,7 +139,10 @@ def _fillers(descriptor: Descriptor) -> tuple[tuple[FieldDescriptor, FieldInfo, 
 
 
 def _filler(field: FieldInfo) -> Callable[[Message], None] | None:
-    """None: it has no default, or that is what it is without a value, as the first one of an enum."""
+    """Return a function that sets the field's default.
+
+    Return None if the field has no default, or if the default is its zero value, such as the first value of an enum.
+    """
     name, default = field.name, field.rule.default_value
     if not default:
         return None
@@ -155,12 +161,12 @@ def _filler(field: FieldInfo) -> Callable[[Message], None] | None:
 
 @cache
 def _cached_duration(default: str) -> Duration:
-    """Only to be copied."""
+    """Parse a default duration. The result is shared, so callers must only copy it."""
     return parse_duration(default)
 
 
 def seconds_of(message: Message, name: str) -> float:
-    """A duration of the message in seconds; its default when an older store or client left it out."""
+    """Return a duration field in seconds, or its default if an older store or client left it unset."""
     return seconds(getattr(message, name) if message.HasField(name) else _default_duration(message.DESCRIPTOR, name))
 
 
@@ -173,12 +179,15 @@ def _default_duration(descriptor: Descriptor, name: str) -> Duration:
 
 
 def check(message: Message, path: str) -> list[Problem]:
-    """Everything that the rules find wrong in a message at this path. Never raises."""
+    """Return every rule violation in a message that is located at ``path``. This function never raises."""
     return [(f"{path}{subpath}" if path else subpath.removeprefix("."), error) for subpath, error in _problems(message)]
 
 
 def _problems(message: Message) -> list[Problem]:
-    """Paths are those below the message, and are made for what is wrong alone: nearly everything is right."""
+    """Return the rule violations, with paths relative to the message.
+
+    Paths are built only for violations, because nearly all fields are valid.
+    """
     problems: list[Problem] = []
     present = dict(message.ListFields())
     checks, unions = _compiled_checks(message.DESCRIPTOR)
@@ -206,8 +215,8 @@ _Union = tuple[dict[FieldDescriptor, str], bool]
 def _compiled_checks(
     descriptor: Descriptor,
 ) -> tuple[list[tuple[FieldDescriptor, FieldInfo, str, _Checker]], list[_Union]]:
-    """Each field with its part of a path and what checks it; each union with the spellings of its fields."""
-    shorthand_fields = shorthand_of(descriptor)  # in a manifest their values stand where the message would
+    """Return each field with its path segment and checker, and each union with the manifest names of its fields."""
+    shorthand_fields = shorthand_of(descriptor)  # a manifest has their values in place of the message
     fields = {field.name: field for field in fields_of(descriptor)}
     checks = [
         (f.descriptor, f, "" if f.name in shorthand_fields else f".{f.json_name}", _checker_for(f))
@@ -325,7 +334,7 @@ def _check_union(present: Sequence[str], members: Iterable[str], required: bool)
 
 @cache
 def _immutable_fields(descriptor: Descriptor) -> tuple[FieldInfo, ...]:
-    """The fields that are immutable, or hold one message with such fields."""
+    """Return the fields that are immutable or that hold a single message with such fields."""
     return tuple(
         field
         for field in fields_of(descriptor)
@@ -335,7 +344,7 @@ def _immutable_fields(descriptor: Descriptor) -> tuple[FieldInfo, ...]:
 
 
 def immutable_changes(old: Message, new: Message, path: str) -> Iterator[Problem]:
-    """The immutable fields that differ between two messages of one type."""
+    """Yield a problem for each immutable field that differs between two messages of the same type."""
     for field in _immutable_fields(old.DESCRIPTOR):
         field_path = f"{path}.{field.json_name}"
         if field.rule.immutable:

@@ -1,9 +1,9 @@
-"""What happened when a group went from one node to another, put together from the recorded events. Pure.
+"""Reconstruct the timeline of a failover or move from the recorded events.
 
-Every node measures with its own monotonic clock and reports how long ago something was; the leader makes times of its
-own clock of that at the receipt (hasys/api/server/reports.py). So all marks of a timeline are of one clock, as far as
-one leader recorded them, each later than it was by the way of a report at most. ``clocks`` names more than one when
-the leadership changed in between: then the wall clocks of these leaders stand between their marks.
+Each node measures with its own monotonic clock and reports how long ago something happened. The leader converts that
+age to its own clock on receipt (hasys/api/server/reports.py). All marks that one leader recorded therefore use one
+clock, and each is late by at most the transit time of a report. ``clocks`` has several entries if leadership changed
+during the timeline; the differences between those leaders' wall clocks then affect the intervals.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ START_REASONS = {
     "GroupAssigned": "start",
     "OathAdopted": "adoption",
 }
-"""Reasons that begin an epoch, and what to call what follows."""
+"""The event reasons that start an epoch, each with the kind of transition that follows."""
 END_REASONS = ("GroupRunning", "GroupDegraded", "GroupFailed", "GroupBlocked")
-"""Reasons that end a timeline: the first one of the epoch."""
+"""The event reasons that end a timeline. The first such event of the epoch counts."""
 SERVING_REASONS = ("GroupRunning", "GroupDegraded")
 LEAD_SECONDS, TRAIL_SECONDS = 10.0, 60.0
-"""Seconds before the decision, and after the end, in which something still belongs to it."""
+"""How long before the decision, and how long after the end, an event still belongs to the timeline."""
 
 _LABELS = {
     "ResourceFailed": "{name} fails",
@@ -52,20 +52,20 @@ _NEW_EPOCH_REASONS = (
     "FirstAnswer", *END_REASONS,
 )  # fmt: skip
 _REASONS_WITH_CAUSE = ("GroupGranted", "ResourceFailed", "MonitorFailed", "StopFailed", "StopOverdue", *END_REASONS)
-"""Reasons whose cause says more than their name."""
+"""The reasons whose label is followed by the event's cause."""
 
 
 @dataclass(frozen=True, slots=True)
 class TimelineMark:
-    """One thing that happened. Seconds after the timeline's beginning."""
+    """One step of a timeline. Times are in seconds since the start of the timeline."""
 
     begin: float
     end: float
-    """Later than ``begin`` for what took time."""
+    """Later than ``begin`` if the step took time."""
     node: str
     label: str
     reason: str
-    """Of the event that it comes from; ``Detected`` for the time until the decision."""
+    """The reason of the source event, or ``Detected`` for the interval before the decision."""
 
     @property
     def duration(self) -> float:
@@ -74,41 +74,41 @@ class TimelineMark:
 
 @dataclass(frozen=True, slots=True)
 class Timeline:
-    """One assignment of one group, from the first sign of trouble to the first word that it runs."""
+    """The course of one assignment of a group, from the first sign of a failure until the group is reported running."""
 
     group: str
     epoch: int
     kind: str
-    """failover | move | restart | start | adoption."""
+    """One of ``failover``, ``move``, ``restart``, ``start`` and ``adoption``."""
     previous: str
     node: str
     cause: str
     actor: str
     start_ns: int
-    """Nanoseconds since 1970, by the leader's clock: where the marks count from."""
+    """The origin of the marks, in nanoseconds since 1970 on the leader's clock."""
     decided: float
-    """Seconds after the beginning."""
+    """The time of the decision, in seconds since the start."""
     marks: tuple[TimelineMark, ...]
     clocks: tuple[str, ...]
-    """Members whose clocks the marks are of; empty name: of the node itself."""
+    """The members whose clocks dated the marks. An empty name stands for the reporting node's own clock."""
 
     @property
     def ended(self) -> float | None:
-        """When it was known to run, or not to; None: it is under way."""
+        """The time at which the group was known to run or to have failed. None while the transition is in progress."""
         return next((mark.end for mark in self.marks if mark.reason in END_REASONS), None)
 
     @property
     def succeeded(self) -> bool:
-        """It ended with a group that serves."""
+        """Whether the timeline ended with the group serving."""
         return any(mark.reason in SERVING_REASONS for mark in self.marks if mark.reason in END_REASONS)
 
     def first_end(self, reason: str) -> float | None:
-        """When the first mark of this reason ended."""
+        """Return the end time of the first mark with this reason, or None."""
         return next((mark.end for mark in self.marks if mark.reason == reason), None)
 
 
 def build_timelines(events: Iterable[pb.Event]) -> list[Timeline]:
-    """Every assignment whose beginning is among the events, oldest first."""
+    """Return a timeline for every assignment whose starting event is among ``events``, oldest first."""
     groups: dict[str, list[pb.Event]] = {}
     for event in events:
         groups.setdefault(_group_name(event), []).append(event)
@@ -126,7 +126,7 @@ def _group_name(event: pb.Event) -> str:
 
 
 def build_timeline(begin: pb.Event, events: Sequence[pb.Event]) -> Timeline:
-    """What followed this beginning; ``events``: those of its group around it."""
+    """Return the timeline that starts with the event ``begin``. ``events`` are the group's events around that time."""
     decided = _time_ns(begin)
     old_node, _ = _previous_holder(begin, events)
     related = related_events(begin, events)
@@ -150,7 +150,7 @@ def build_timeline(begin: pb.Event, events: Sequence[pb.Event]) -> Timeline:
 
 
 def related_events(begin: pb.Event, events: Sequence[pb.Event]) -> list[pb.Event]:
-    """Those of the group's events that tell how it went on from this beginning, and what had led to it."""
+    """Return the group's events that led to the starting event ``begin`` or followed from it."""
     old_node, old_epoch = _previous_holder(begin, events)
     related = [event for event in events if _is_related(event, begin, old_node, old_epoch)]
     ended = min((_time_ns(event) for event in related if event.reason in END_REASONS), default=None)
@@ -161,7 +161,7 @@ def related_events(begin: pb.Event, events: Sequence[pb.Event]) -> list[pb.Event
 
 
 def _previous_holder(begin: pb.Event, events: Sequence[pb.Event]) -> tuple[str, int]:
-    """The node that had the group before, and its epoch: the newest earlier one that somebody speaks of."""
+    """Return the node that had the group before, and the newest earlier epoch that any event mentions."""
     earlier = [
         e for e in events if 0 < e.epoch < begin.epoch and e.node and e.reason in (*START_REASONS, *_NEW_EPOCH_REASONS)
     ]
@@ -182,7 +182,7 @@ def _is_related(event: pb.Event, begin: pb.Event, old_node: str, old_epoch: int)
 
 
 def _step_duration_ns(event: pb.Event) -> int:
-    """Nanoseconds of what is a step on the way, and is drawn as long as it took; 0 for an instant."""
+    """Return the duration of an event that is drawn as an interval, or 0 for an event that is drawn as an instant."""
     return nanoseconds(event.duration) if event.reason in ("ResourceStarted", "ResourceStopped") else 0
 
 

@@ -1,5 +1,8 @@
-"""Is an input acceptable? The rules of the schema for each object, then what only the whole can tell: names, groups,
-arrows, addresses. Pure functions over a read-only view; user input never makes them raise."""
+"""Validate the objects of an apply request.
+
+Each object is first checked against the schema rules. The input as a whole is then checked against the stored state for
+names, groups, start order and addresses. The functions are pure, and no user input makes them raise.
+"""
 
 from __future__ import annotations
 
@@ -37,13 +40,13 @@ from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 MAX_FAULTS = 100
-"""Faults after which looking for more stops."""
+"""The number of faults after which validation stops."""
 _REPLICATED_KINDS = ("PostgreSQL", "ReplicatedDirectory")
-"""Kinds of which each node has a copy that can be watched."""
+"""The kinds that have a replica on each node, which a monitor can watch."""
 
 
 def check_objects(objects: Sequence[pb.Object], view: StateReader, *, removed: Collection[Ref] = ()) -> list[Fault]:
-    """Everything wrong with applying these objects together, while the ``removed`` ones go. Empty: acceptable."""
+    """Return all faults of applying these objects together while the ``removed`` ones are deleted."""
     faults: list[Fault] = []
     for fault in _Validator(objects, view, removed).faults():
         faults.append(fault)
@@ -53,7 +56,7 @@ def check_objects(objects: Sequence[pb.Object], view: StateReader, *, removed: C
 
 
 def check_object(obj: pb.Object) -> list[Fault]:
-    """What is wrong with one object, whatever else there is."""
+    """Return the faults of one object, without regard to any other object."""
     ref, message = ref_of(obj), unwrap(obj)
     kind = KINDS[ref.kind]
     if not kind.user_writable or isinstance(message, pb.Event):
@@ -72,7 +75,7 @@ def check_object(obj: pb.Object) -> list[Fault]:
 
 
 def _cross_field_problems(message: ObjectMessage) -> Iterator[rules.Problem]:
-    """Of fields that are right by themselves."""
+    """Yield the contradictions between fields that are individually valid."""
     if isinstance(message, pb.Monitor):
         yield from monitors.check(message.spec)
     elif isinstance(message, pb.Cluster):
@@ -95,13 +98,13 @@ def _cross_field_problems(message: ObjectMessage) -> Iterator[rules.Problem]:
 
 
 _SECRET_KEYWORDS = ("passw", "secret", "token", "community")
-"""Parts of the names of options that nobody may see."""
+"""Substrings that mark the name of a fencing option as secret."""
 _DISK_KINDS = ("SharedDisk", "ReplicatedVolume", "ReplicatedDirectory")
-"""Kinds of resources that are mounted on one node at a time."""
+"""The kinds of resource that are mounted on one node at a time."""
 
 
 class _Validator:
-    """One input beside the stored state."""
+    """The validation of one input against the stored state."""
 
     def __init__(self, objects: Sequence[pb.Object], view: StateReader, removed: Collection[Ref]) -> None:
         self._objects = objects
@@ -138,7 +141,7 @@ class _Validator:
         for group in dict.fromkeys([*changed, *(ref.group for ref in self._removed)]):
             yield from self._check_start_order(group)
 
-    # ------------------------------------------------------------ beside the others
+    # ------------------------------------------------------------ checks against other objects
     def _check_against_state(self, ref: Ref, obj: pb.Object) -> Iterator[Fault]:
         message, old = unwrap(obj), self._view.get(ref)
         if old is not None and not isinstance(message, pb.Event):
@@ -180,7 +183,7 @@ class _Validator:
         yield from (*self._check_preconditions(ref, group), *needs.check_needs(ref, group, self._view, self._applied))
 
     def _check_preconditions(self, ref: Ref, group: pb.Group) -> Iterator[Fault]:
-        """A gate is a monitor of the group that looks where the group is not."""
+        """Check that each entry of ``failover.gates`` names a monitor of the group that also runs on Standby nodes."""
         for index, name in enumerate(group.spec.failover.gates):
             monitor_ref = Ref("Monitor", ref.name, name)
             obj = self._applied.get(monitor_ref) or (
@@ -246,7 +249,7 @@ class _Validator:
             yield Fault(ref, "spec.copy.database", message)
 
     def _check_member(self, ref: Ref) -> Iterator[Fault]:
-        """What holds for everything that belongs to a group."""
+        """Check the rules that apply to every object that belongs to a group."""
         group = self._group_of(ref)
         if group is None:
             yield Fault(ref, "metadata.group", f"group {ref.group!r} does not exist: apply it before or together")
@@ -258,7 +261,7 @@ class _Validator:
     def _check_unique_name(self, ref: Ref) -> Iterator[Fault]:
         first = self._names.setdefault((ref.group, ref.name), ref)
         others = [first] if first != ref else []
-        for kind in MEMBER_KINDS if self._view.get(ref) is None else ():  # what is stored has its name already
+        for kind in MEMBER_KINDS if self._view.get(ref) is None else ():  # a stored object already owns its name
             other = Ref(kind, ref.group, ref.name)
             if other != first and self._view.get(other) is not None and not self._is_going_away(other):
                 others.append(other)
@@ -295,7 +298,7 @@ class _Validator:
             yield Fault(ref, field, message + self._prune_hint(other, ref))
 
     def _check_disk(self, ref: Ref, member: Disk, group: pb.Group) -> Iterator[Fault]:
-        """No second mount: neither of the device, nor over or under another disk's mount point on the same node."""
+        """Check that no device is mounted twice, and that no mount points overlap on a node."""
         field = "spec.path" if isinstance(member, pb.ReplicatedDirectory) else "spec.mountPoint"
         for other, obj in self._objects_after_apply(*_DISK_KINDS):
             if other == ref or not share_a_node(group, self._group_of(other)):
@@ -316,7 +319,7 @@ class _Validator:
                 )  # fmt: skip
 
     def _check_postgresql(self, ref: Ref, member: pb.PostgreSQL, group: pb.Group) -> Iterator[Fault]:
-        """Each node has one copy, which one group opens for writing."""
+        """Check that only one group opens a node's replica of the database for writing."""
         yield from self._check_first_copy(ref, member.spec.first_copy, group)
         yield from self._check_exclusive(ref, member, group)
 
@@ -328,7 +331,7 @@ class _Validator:
             yield Fault(ref, "spec.firstCopy", message)
 
     def _check_exclusive(self, ref: Ref, member: Resource, group: pb.Group) -> Iterator[Fault]:
-        """Nobody else has what it claims, on the same node."""
+        """Check that no other resource that can run on the same node has the same claims."""
         for other, obj in self._objects_after_apply(ref.kind):
             theirs = resource_in(obj)
             assert theirs is not None
@@ -350,23 +353,26 @@ class _Validator:
                 yield Fault(ref, "spec.name", message + self._prune_hint(other, ref))
 
     def _objects_after_apply(self, *kinds: str) -> Iterator[tuple[Ref, pb.Object]]:
-        """All of these kinds that somebody wrote, once this is applied."""
+        """Return the user-written objects of these kinds as they will be once this input is applied."""
         listed = (obj for kind in kinds for obj in self._view.list(kind))
         stored = {ref: obj for obj in listed if not is_instance((ref := ref_of(obj)).group)}
         applied = {r: obj for r, obj in self._applied.items() if r.kind in kinds}
         return ((r, obj) for r, obj in sorted({**stored, **applied}.items()) if not self._is_going_away(r))
 
     def _prune_hint(self, other: Ref, successor: Ref) -> str:
-        """What was renamed is still there under its old name."""
+        """Return a hint to use ``--prune`` if ``other`` may be the same object under its old name."""
         renamed = other not in self._applied and other.group == successor.group
         return f"; if this takes the place of {other.name}, apply with --prune" if renamed else ""
 
     def _is_going_away(self, ref: Ref) -> bool:
         return is_going_away(ref, self._view, self._removed)
 
-    # ------------------------------------------------------------ arrows
+    # ------------------------------------------------------------ start order
     def _changes_start_order(self, ref: Ref, obj: pb.Object) -> bool:
-        """Could this object make a circle, or an arrow to nowhere? Without new arrows it cannot."""
+        """Return whether the object changes its ``after`` list.
+
+        Otherwise it cannot add a cycle or a dangling reference.
+        """
         member = resource_in(obj)
         if member is None or not member.spec.after:
             return False
@@ -389,7 +395,7 @@ class _Validator:
             yield Fault(culprit, "spec.after", f"goes round in a circle: {' -> '.join(cycle)}: take one arrow out")
 
     def _resources_after_apply(self, group: str) -> dict[Ref, Resource]:
-        """The resources that the group will have: those given first."""
+        """Return the resources that the group will have, with those of the input first."""
         members: dict[Ref, Resource] = {}
         for ref, obj in (*self._applied.items(), *self._view.members_of(group).items()):
             member = resource_in(obj)

@@ -1,4 +1,4 @@
-"""What a cluster cannot have because of who has its majority: two nodes without a witness, or an etcd."""
+"""Restrictions that follow from how a cluster forms its quorum: two nodes without a witness, or an etcd."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from hasys.api.schema.kinds import ref_of
 from hasys.v1 import objects_pb2 as pb
 
 ETCD_ELECTION_SECONDS = 2.0
-"""Seconds that an etcd with its own settings may need for a new leader. It takes no writes meanwhile."""
+"""The time that etcd with its default settings may need to elect a leader. It accepts no writes in the meantime."""
 _ALONE_ALLOWED = "alone-allowed"
-"""The policy with which both may serve."""
+"""The two-node policy under which both nodes may serve at once."""
 _DATABASE_NEEDS_WITNESS = (
     "two members cannot record which copy counts while one is away: make the cluster with a witness"
 )
@@ -24,7 +24,7 @@ _BOTH_MAY_WRITE_REQUIRED = (
 
 
 def check_voters(objects: Iterable[pb.Object], view: StateReader, policy: str) -> Iterator[Fault]:
-    """Copies need somebody who says which of them counts while a node is away."""
+    """Yield faults for replicated data in a two-node cluster, where no third voter can decide which replica counts."""
     for obj in objects:
         lacks_consent = obj.HasField("replicated_directory") and not obj.replicated_directory.spec.both_may_write
         if obj.HasField("postgresql") and _has_two_voters(view):
@@ -38,7 +38,10 @@ def _has_two_voters(view: StateReader) -> bool:
 
 
 def check_etcd(objects: Iterable[pb.Object]) -> Iterator[Fault]:
-    """Of objects that are right by themselves. With such a lease every group would stop, and no change get through."""
+    """Yield a fault if the TTL is too short for etcd. The objects must be individually valid.
+
+    With such a TTL, every group would stop during an etcd election, and no change could be committed.
+    """
     for obj in objects:
         if obj.HasField("cluster") and requested_timing(obj.cluster.spec).ttl <= ETCD_ELECTION_SECONDS:
             message = f"an election of etcd outlasts such a lease: take profile wan, or a ttl above {ETCD_ELECTION_SECONDS:g}s"

@@ -1,4 +1,7 @@
-"""YAML text as a small tree with line numbers. Bounded: no aliases, no tags, limited depth and size, no recursion."""
+"""Parse YAML into a small tree with line numbers.
+
+The parser's cost is bounded: it rejects aliases and tags, limits depth and size, and does not recurse.
+"""
 
 from __future__ import annotations
 
@@ -10,26 +13,28 @@ from typing import TypeAlias
 import yaml
 
 MAX_DEPTH = 24
-"""Deepest nesting: more than any object of ours has."""
+"""The maximum nesting depth, which exceeds that of any hasys object."""
 MAX_NODES = 200_000
-"""Most values in one text."""
+"""The maximum number of values in one input."""
 MAX_CHARS = 4 * 1024 * 1024
-"""Most characters of one text."""
+"""The maximum length of one input."""
 
 _NUMBER = re.compile(r"[-+]?(\d[\d_]*(\.\d*)?|\.\d+)([eE][-+]?\d+)?|0x[0-9a-fA-F]+|0o[0-7]+", re.ASCII)
 _NULLS = ("", "~", "null", "Null", "NULL")
 _BOOLEANS = ("true", "True", "TRUE", "false", "False", "FALSE")
 
 _INVISIBLE_CHARS = {"\u00a0": "a no-break space", "\u3000": "a full-width space", "\t": "a tab"}
-"""Characters that look like spaces and are none to YAML."""
+"""Characters that look like spaces but that YAML does not treat as spaces."""
 
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _TEXT_TAG = "tag:yaml.org,2002:str"
 
 
 def scalar_type(text: str) -> str:
-    """What a value without quotes is: ``nothing``, a ``truth`` value, a ``number`` or ``text``. Stricter than YAML 1.1
-    and 1.2 together: what either might take for a number is none of our text."""
+    """Classify an unquoted scalar as ``nothing`` (null), ``truth`` (a boolean), ``number`` or ``text``.
+
+    The rule is stricter than both YAML 1.1 and 1.2: anything that either might read as a number is not text.
+    """
     if text in _NULLS:
         return "nothing"
     if text in _BOOLEANS:
@@ -38,7 +43,7 @@ def scalar_type(text: str) -> str:
 
 
 class YamlSyntaxError(Exception):
-    """The text is no YAML of ours; ``line`` counts from 1."""
+    """The input is not in the supported subset of YAML. ``line`` counts from 1."""
 
     def __init__(self, line: int, message: str) -> None:
         super().__init__(message)
@@ -48,7 +53,7 @@ class YamlSyntaxError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Scalar:
-    """A value. ``plain``: written without quotes, so that ``5`` is a number and ``true`` a truth value."""
+    """A scalar value. ``plain`` means unquoted, so that ``5`` is a number and ``true`` is a boolean."""
 
     line: int
     text: str
@@ -57,18 +62,18 @@ class Scalar:
 
 @dataclass(frozen=True, slots=True)
 class YamlMapping:
-    """Keys with values, in order; ``duplicates`` keys are listed apart."""
+    """A mapping, in source order. Keys that occur again are listed in ``duplicates``."""
 
     line: int
     entries: dict[str, YamlValue] = field(default_factory=dict)
     lines: dict[str, int] = field(default_factory=dict)
-    """Line of each key."""
+    """The line of each key."""
     duplicates: list[tuple[str, int]] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
 class YamlList:
-    """A list."""
+    """A sequence of values."""
 
     line: int
     items: list[YamlValue] = field(default_factory=list)
@@ -79,14 +84,14 @@ YamlValue: TypeAlias = Scalar | YamlMapping | YamlList
 
 @dataclass(slots=True)
 class _OpenCollection:
-    """A list or mapping that is being read; ``key`` is the mapping's key that waits for its value."""
+    """A list or mapping that is being parsed. ``key`` is the mapping key whose value comes next."""
 
     node: YamlMapping | YamlList
     key: Scalar | None = None
 
 
 def parse(text: str) -> Iterator[YamlValue]:
-    """The documents of a text. Raises :class:`YamlSyntaxError` where it cannot go on."""
+    """Yield the documents in the text. Raise :class:`YamlSyntaxError` at the first error."""
     if len(text) > MAX_CHARS:
         raise YamlSyntaxError(1, f"more than {MAX_CHARS >> 20} MiB: split it")
     try:
@@ -101,7 +106,7 @@ def parse(text: str) -> Iterator[YamlValue]:
 
 
 def _invisible_hint(text: str, line: int) -> str:
-    """What nobody sees in the faulty line or the one before, and how to mend it; "" when there is nothing of it."""
+    """Return a hint about a Markdown fence or an invisible character in the faulty or preceding line, or ""."""
     nearby_lines = text.split("\n", line + 1)[max(0, line - 1) : line + 1]
     if nearby_lines and nearby_lines[-1].startswith("```"):
         return ": take out the line with ```"

@@ -1,4 +1,4 @@
-"""The API server inside every store process."""
+"""The API server, which runs inside every store process."""
 
 from hasys.api.server.serving import ApiServer
 

@@ -1,4 +1,4 @@
-"""What a caller may do in which groups, by the objects of kind Access and Manager that are stored now."""
+"""Look up a caller's permissions in the stored Access and Manager objects."""
 
 from __future__ import annotations
 
@@ -15,30 +15,33 @@ from hasys.store.machine import ClusterStateMachine, ObjectChange
 from hasys.v1 import objects_pb2 as pb
 
 MANAGER_EXPIRY_SECONDS = 90 * 86_400
-"""Seconds after which a manager that never asked anything is forgotten."""
+"""A manager that makes no request for this long loses its access."""
 
 
 class AccessIndex:
-    """Looks rights up, and tells who waits when some may have changed."""
+    """The source of callers' permissions, which also signals when permissions may have changed."""
 
     def __init__(self, machine: ClusterStateMachine) -> None:
         self._machine = machine
         self._inputs: dict[Ref, object] = {}
-        """What rights depend on, of each object that may say something of them."""
+        """For each object that can affect permissions, the values that they depend on."""
         self.changed_at = 0
-        """Resource version of the last change that may have changed somebody's rights."""
+        """The resource version of the last change that may have affected any permissions."""
         self.change_event = asyncio.Event()
-        """Set at the next one, and then replaced."""
+        """An event that is set, and then replaced, at the next such change."""
         self._reload()
         machine.subscribe(self._on_applied)
 
     @property
     def is_supported(self) -> bool:
-        """Does every member know these kinds? Until then persons and managers are viewers."""
+        """Whether every member supports Access and Manager objects. Until then, users and managers are viewers."""
         return self._machine.level >= level.kind_level("Access")
 
     def permissions_of(self, caller: Caller) -> Permissions:
-        """Raises :class:`Denied` for a manager that is not let in, and for somebody without any right."""
+        """Return the caller's permissions.
+
+        Raise :class:`Denied` for an unenrolled manager or a user without any role.
+        """
         ceiling = self._manager_ceiling(caller) if caller.role == MANAGER else Role.ADMINISTRATOR
         if not self.is_supported or caller.user is None:
             return Permissions(Role.VIEWER)
@@ -52,7 +55,7 @@ class AccessIndex:
         return permissions
 
     def _manager_ceiling(self, caller: Caller) -> Role:
-        """What the manager may do at most."""
+        """Return the highest role with which the manager may act."""
         if not self.is_supported:
             return Role.VIEWER
         hint = "'hasys manager invite' on a node lets it in"
@@ -68,20 +71,21 @@ class AccessIndex:
         return min(Role(manager.spec.ceiling), Role.EDITOR)
 
     def permission_labels(self) -> frozenset[str]:
-        """Keys of the labels by which somebody has rights."""
+        """Return the label keys through which any Access grants a role."""
         return frozenset(key for obj in self._machine.list("Access") for key in obj.access.spec.labels)
 
-    # ------------------------------------------------------------ news
+    # ------------------------------------------------------------ change tracking
     def _on_applied(self, index: int, changes: Sequence[ObjectChange]) -> None:
         if not changes:
             self._reload()
-        elif not sum(self._record_change(change.ref) for change in changes):  # all of them: each is remembered
+        elif not sum(self._record_change(change.ref) for change in changes):  # not any(): every change must be recorded
             return
         self.changed_at = index
         event, self.change_event = self.change_event, asyncio.Event()
         event.set()
 
     def _record_change(self, ref: Ref) -> bool:
+        """Update the stored inputs for an object, and return whether they changed."""
         if ref.kind not in _PERMISSION_KINDS:
             return False
         before, obj = self._inputs.pop(ref, None), self._machine.get(ref)
@@ -100,7 +104,7 @@ _PERMISSION_KINDS = ("Group", "Access", "Manager", "Cluster")
 
 
 def _permission_inputs(obj: pb.Object) -> object:
-    """What of an object somebody's rights depend on."""
+    """Return the values of an object that permissions depend on."""
     match obj.WhichOneof("kind"):
         case "cluster":
             return obj.cluster.status.level

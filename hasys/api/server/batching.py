@@ -1,8 +1,9 @@
-"""When many write at once, their calls are served one right after the other, and so go into the log together.
+"""Start concurrent write calls back to back, so that they are appended to the log as one batch.
 
-gRPC hands over one call in several turns of the loop and keeps the others where nobody can count them. Served as they
-come, a few at a time reach the log, and each few pay for a message to every follower and for a sync. The same code also
-runs twice as fast many times in a row as between gRPC's.
+gRPC delivers each call over several iterations of the event loop, and queues the others where they cannot be counted.
+If calls were served as they arrive, only a few would reach the log at a time, and every few would pay for a message to
+each follower and for an fsync. The same code also runs twice as fast in a tight sequence as when it is interleaved with
+gRPC's.
 """
 
 from __future__ import annotations
@@ -14,35 +15,35 @@ from math import inf
 from typing import TypeVar
 
 MAX_UNBATCHED_CALLS = 3
-"""Calls at once that never wait."""
+"""Up to this many concurrent calls are served without waiting."""
 POLL_SECONDS, MAX_IDLE_POLLS = 0.001, 3
-"""No more are expected after so many looks in a row, so many seconds apart, that found no new one."""
+"""A batch starts once this many consecutive polls, at this interval, have found no new call."""
 MAX_WAIT_SECONDS = 0.05
-"""Seconds that the first call of a batch waits at most."""
+"""The longest time that the first call of a batch waits."""
 MAX_BATCH_CALLS = 32
-"""Calls of one batch: while it is on its way to the disks, the next one gathers."""
+"""The size limit of a batch. The next batch gathers while this one is written to disk."""
 SLICE_SECONDS = 0.02
-"""Seconds for which calls are begun at a stretch: the same process sends heartbeats."""
+"""How long calls are started without yielding to the event loop, which also has to send heartbeats."""
 
 _ResponseT = TypeVar("_ResponseT")
 
 
 class WriteBatcher:
-    """Of one server."""
+    """The batching of write calls on one server."""
 
     def __init__(self) -> None:
         self._calls = 0
-        """That wait here or are being served."""
+        """The number of calls that are waiting or being served."""
         self._waiting: deque[asyncio.Future[None]] = deque()
         self._poll_timer: asyncio.TimerHandle | None = None
         self._is_busy = False
-        """The last batch was of many, who will be back."""
+        """Whether the last batch was large, in which case its callers are expected to come back."""
         self._slice_end = -inf
-        """The end of this turn's slice."""
+        """The end of the current time slice."""
         self._slice_scheduled = False
 
     async def run(self, serve: Callable[[], Awaitable[_ResponseT]]) -> _ResponseT:
-        """Its answer; it is begun now or with the next batch."""
+        """Run ``serve`` immediately or with the next batch, and return its result."""
         self._calls += 1
         try:
             if self._calls > MAX_UNBATCHED_CALLS or self._is_busy or self._waiting:
@@ -57,7 +58,7 @@ class WriteBatcher:
         self._waiting.append(started)
         if len(self._waiting) >= MAX_BATCH_CALLS:
             self._release_batch()
-            await asyncio.sleep(0)  # behind the others
+            await asyncio.sleep(0)  # run after the other calls of the batch
         elif self._poll_timer is None:
             self._poll_timer = loop.call_later(POLL_SECONDS, self._poll, loop.time() + MAX_WAIT_SECONDS, 1, 0)
         await started
@@ -84,7 +85,7 @@ class WriteBatcher:
                 started.set_result(None)
 
     def _schedule_slice(self) -> None:
-        """One for all who go on in the next turn."""
+        """Schedule one new time slice for all calls that continue in the next iteration of the event loop."""
         if not self._slice_scheduled:
             self._slice_scheduled = True
             asyncio.get_running_loop().call_soon(self._start_slice)

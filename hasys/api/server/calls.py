@@ -1,4 +1,4 @@
-"""What an RPC looks like to the services: the caller, the time left, and a way to change the replicated state."""
+"""The interface between the RPC layer and the services: the call context, and writes to the replicated state."""
 
 from __future__ import annotations
 
@@ -19,32 +19,32 @@ from hasys.store.port import ConsensusEngine
 from hasys.v1 import api_pb2, store_pb2
 
 MAX_WRITE_SECONDS = 10.0
-"""Seconds that a write may wait for a majority when the client sets no deadline or a later one."""
+"""The longest time that a write waits for a majority, even if the client's deadline is later or absent."""
 MAX_LOG_COMMAND_BYTES = 4 * 1024 * 1024
-"""Largest command in the log."""
+"""The size limit of a command in the log."""
 
 
 @dataclass(slots=True)
 class CallContext:
-    """Circumstances of one RPC."""
+    """The context of one RPC."""
 
     caller: Caller
     time_left: float | None
-    """Seconds until the client's deadline; None when it has none."""
+    """The seconds until the client's deadline, or None if there is none."""
     committed: bool = False
-    """The answer comes from the log: what it says was decided by a majority."""
+    """Whether the response comes from a committed log entry, so that a majority has confirmed it."""
     request_id: str = ""
-    """The number that the client gave this request, whichever server it is sent to; empty: none."""
+    """The ID that the client sends with every attempt of this request, to any server. Empty if there is none."""
 
     @property
     def command_id(self) -> str:
-        """The same for every sending of this request, and for no other one; empty when its client gave none."""
+        """An ID that is unique to this request and the same for all of its attempts. Empty without a request ID."""
         return f"{self.caller.actor}/{self.request_id}" if self.request_id else ""
 
 
 @dataclass(frozen=True, slots=True)
 class RpcMethod:
-    """One RPC: its path, messages, and the function that serves it on the leader."""
+    """One RPC, with its path, its message types and the handler that serves it on the leader."""
 
     path: str
     request: type[Message]
@@ -55,7 +55,9 @@ class RpcMethod:
 
 
 def service_methods(service: object, name: str) -> Iterator[RpcMethod]:
-    """The RPCs of that service of the schema; its methods serve those that are called as they are."""
+    """Yield the RPCs of the named protobuf service, each bound to the method of ``service`` with its snake_case
+    name.
+    """
     descriptor = api_pb2.DESCRIPTOR.services_by_name[name]
     for rpc in descriptor.methods:
         serve = getattr(service, re.sub(r"\B([A-Z])", r"_\1", rpc.name).lower())
@@ -65,19 +67,21 @@ def service_methods(service: object, name: str) -> Iterator[RpcMethod]:
 
 
 class CommandWriter:
-    """Proposes commands and turns their outcomes into errors."""
+    """The component that proposes commands to the log and turns failed outcomes into exceptions."""
 
     def __init__(self, engine: ConsensusEngine, name: str) -> None:
         self._engine = engine
         self.name = name
-        """Of this member."""
+        """The name of this member."""
         self._prefix = f"{name}-{secrets.token_hex(6)}"
         self._serial = 0
 
     async def write(self, call: CallContext, mutations: Sequence[store_pb2.Mutation], *, part: int = 0) -> int:
-        """Commit the mutations as one command; returns its resource version. Raises what the outcome says. ``part``:
-        of a request that may need several commands. A request that is sent again gets the outcome of its first
-        command, if that was applied: nothing is done twice."""
+        """Commit the mutations as one command and return its resource version. Raise an error if it is refused.
+
+        ``part`` distinguishes the commands of a request that needs several. A repeated request receives the outcome of
+        its first command if that was applied, so nothing is applied twice.
+        """
         self._serial += 1
         command_id = f"{call.command_id}/{part}" if call.command_id and part else call.command_id
         command = store_pb2.Command(
@@ -92,7 +96,7 @@ class CommandWriter:
 
 
 def check_outcome(encoded: bytes) -> int:
-    """The resource version of a command that was done. Raises what it was refused with."""
+    """Return the resource version of a command that succeeded. Raise the matching error if it was refused."""
     outcome = store_pb2.Outcome.FromString(encoded)
     if outcome.done:
         return outcome.resource_version

@@ -1,4 +1,4 @@
-"""Who changed which setting: with each apply and delete goes an event for every object that it changes."""
+"""Audit events for configuration changes. Every apply and delete records an event for each object that it changes."""
 
 from __future__ import annotations
 
@@ -17,26 +17,32 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 
 MAX_EVENTS = 50
-"""Most objects of one request with an event of their own: the newest 5,000 stay, and each costs a millisecond."""
+"""The number of objects per request that get their own event.
+
+Only the newest 5,000 events are retained, and each takes a millisecond to build.
+"""
 MUTATIONS_PER_YIELD, EVENTS_PER_YIELD = 50, 5
-"""Objects that are compared at a stretch, and that get their event."""
+"""The number of mutations compared, and of events built, before yielding to the event loop."""
 MAX_EVENT_BYTES = 4 * 1024
-"""Bytes of an event from which on it does without the manifest."""
+"""An event that would be larger than this omits the previous manifest."""
 MAX_VALUE_CHARS, MAX_DIFF_CHARS = 80, 800
-"""Most characters of a value, and of a whole difference."""
+"""The length limits of one value and of a whole diff."""
 _Change = tuple[Ref, pb.Object | None, pb.Object | None]
-"""An object as it was and as it will be."""
+"""An object's reference, its old value and its new value."""
 _SECRET_PATH = ".env."
-"""Where passwords stand at times; an event may be mailed."""
+"""Values below this path are not shown, because they can contain passwords and events can be sent by mail."""
 _ABSENT = object()
-"""No value at all."""
+"""A sentinel for a field without a value."""
 _COMPACT_JSON = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":"))
 
 
 async def change_events(
     mutations: Sequence[store_pb2.Mutation], machine: ClusterStateMachine, actor: str, clock: str
 ) -> list[store_pb2.Mutation]:
-    """What records these changes. Gives way to others often: the same process sends heartbeats."""
+    """Return the mutations that record events for these changes.
+
+    The function yields to the event loop often, because the same process sends heartbeats.
+    """
     changes: list[_Change] = []
     recorded: list[pb.Event] = []
     for count, mutation in enumerate(mutations, 1):
@@ -55,7 +61,7 @@ async def change_events(
 
 
 def _changes_of(mutation: store_pb2.Mutation, machine: ClusterStateMachine) -> Iterator[_Change]:
-    """Each object that the mutation changes, as it was and as it will be; a group takes its members along."""
+    """Yield each object that the mutation changes. Deleting a group also deletes its members."""
     if mutation.HasField("put_spec"):
         ref, new = ref_of(mutation.put_spec), mutation.put_spec
         old = machine.get(ref)
@@ -70,7 +76,7 @@ def _changes_of(mutation: store_pb2.Mutation, machine: ClusterStateMachine) -> I
 
 
 def has_same_spec(old: pb.Object, new: pb.Object) -> bool:
-    """Nothing that users write differs: spec and labels."""
+    """Return whether the parts that users write, the spec and the labels, are equal."""
     before, after = unwrap(old), unwrap(new)
     if isinstance(before, pb.Event) or isinstance(after, pb.Event):
         return False
@@ -103,7 +109,7 @@ def _new_event(reason: str, actor: str, **values: object) -> pb.Event:
 
 
 def describe_diff(before: dict[str, Any], after: dict[str, Any]) -> str:
-    """``spec.failover.mode: Auto -> Manual; spec.nodes[1].priority: 50 -> 60``"""
+    """Describe the differences, as in ``spec.failover.mode: Auto -> Manual; spec.nodes[1].priority: 50 -> 60``."""
     parts = []
     for field, old, new in _diff(before, after, ""):
         parts.append(
@@ -114,7 +120,7 @@ def describe_diff(before: dict[str, Any], after: dict[str, Any]) -> str:
 
 
 def _diff(old: Any, new: Any, path: str) -> Iterator[tuple[str, Any, Any]]:
-    """Path and both values, :data:`_ABSENT` where there is none."""
+    """Yield the path and both values of each difference, with :data:`_ABSENT` for a missing value."""
     if isinstance(old, dict) and isinstance(new, dict):
         for key in dict.fromkeys((*old, *new)):
             before, after = old.get(key, _ABSENT), new.get(key, _ABSENT)
@@ -131,7 +137,7 @@ def _diff(old: Any, new: Any, path: str) -> Iterator[tuple[str, Any, Any]]:
 
 
 def flatten(value: Any, path: str) -> Iterator[tuple[str, Any]]:
-    """Every value that is none of a list of values or a mapping, by its path in the manifest."""
+    """Yield each leaf value with its path in the manifest. A list that contains no mapping counts as one leaf."""
     if isinstance(value, dict):
         for key, item in value.items():
             yield from flatten(item, f"{path}.{key}" if path else key)

@@ -1,7 +1,8 @@
-"""gRPC's health service (https://github.com/grpc/grpc/blob/master/doc/health-checking.md): can calls be served here?
+"""The gRPC health service, which tells probes and load balancers whether this server can serve calls.
 
-For probes and load balancers. A member that was removed, or that has seen no leader for a while, can only tell the
-status that it knows: they should ask another one for the rest.
+A member that was removed, or that has not seen a leader for a while, can only return its last known status. Clients
+should send other calls to another member. The protocol is described at
+https://github.com/grpc/grpc/blob/master/doc/health-checking.md.
 """
 
 from __future__ import annotations
@@ -15,11 +16,11 @@ from grpc_health.v1 import health, health_pb2
 from hasys.api.client.auth import LEADER_HEALTH_SERVICE
 
 _REFRESH_SECONDS = 1.0
-"""Seconds between two looks for those who watch; who asks once is answered as of now."""
+"""The interval at which the status is refreshed for watchers. A single check always gets the current status."""
 
 
 class HealthService(health.aio.HealthServicer):  # type: ignore[misc,name-defined]  # the library is untyped
-    """``can_serve``: is there somebody who serves calls that come here? ``local_services``: services that need nobody else."""
+    """The health status of this server's gRPC services."""
 
     def __init__(
         self,
@@ -28,7 +29,11 @@ class HealthService(health.aio.HealthServicer):  # type: ignore[misc,name-define
         local_services: Sequence[str] = (),
         has_leader: Callable[[], bool] = lambda: True,
     ) -> None:
-        """``has_leader``: see :data:`hasys.api.client.auth.LEADER_HEALTH_SERVICE`."""
+        """``can_serve`` returns whether calls that arrive here are served, by this server or by the leader.
+
+        ``local_services`` need no other member and always report SERVING. For ``has_leader``, see
+        :data:`hasys.api.client.auth.LEADER_HEALTH_SERVICE`.
+        """
         super().__init__()
         self._has_leader = has_leader
         self._local_services = local_services
@@ -36,7 +41,7 @@ class HealthService(health.aio.HealthServicer):  # type: ignore[misc,name-define
         self._can_serve = can_serve
 
     async def Check(self, request: Any, context: Any) -> Any:  # noqa: N802  # the name of the RPC
-        """The answer as of now."""
+        """Return the current status of a service."""
         if request.service == LEADER_HEALTH_SERVICE:
             states = health_pb2.HealthCheckResponse
             return states(status=states.SERVING if self._has_leader() else states.NOT_SERVING)

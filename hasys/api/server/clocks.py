@@ -1,9 +1,9 @@
-"""How long a report was under way, so that what it tells is dated as it was and not as it arrived.
+"""Estimate how long a report was in transit, so that its events are dated when they happened.
 
-Sender and receiver have no common clock. But the difference between the receiver's clock at the receipt and the
-sender's at the sending is their offset plus the time under way, which is never negative: the least difference of the
-last minute is the offset, to within the fastest message of that minute. What a report takes longer than that one is its
-delay, whatever held it up: a busy machine, repetitions, an election.
+The sender and the receiver have no common clock. The difference between the receiver's clock on receipt and the
+sender's clock on sending is their offset plus the transit time, which is never negative. The smallest difference of the
+last minute therefore approximates the offset, with an error of the fastest transit in that minute. A report's delay is
+its excess over that minimum, whether a busy machine, retries or an election caused it.
 """
 
 from __future__ import annotations
@@ -12,24 +12,29 @@ from collections import deque
 from collections.abc import Callable
 
 WINDOW_SECONDS = 60.0
-"""Seconds for which a difference counts: clocks drift, and those of a paused machine jump."""
+"""How long a measurement stays valid. Clocks drift, and the clock of a paused machine jumps."""
 SLICE_SECONDS = 5.0
-"""Seconds of which the least difference is kept."""
+"""One minimum is kept for each interval of this length."""
 DEADLINE_ROUNDING_SECONDS = 0.2
-"""Seconds by which what is left of a deadline may be told too large: gRPC sends it in round figures, at each hop."""
+"""The amount by which the remaining time of a deadline may be overstated, because gRPC rounds it at each hop."""
 
 
 class DelayEstimator:
-    """One per server. ``clock`` is monotonic."""
+    """The transit time estimates of one server. ``clock`` must be monotonic."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._history: dict[str, tuple[str, deque[tuple[float, float]]]] = {}
-        """Node -> session of its reporter, and (beginning of a slice, least difference in it)."""
+        """For each node, the session of its reporter and a queue of (start of a slice, minimum difference in that
+        slice).
+        """
 
     def estimate(self, node: str, session: str, sent: float, spent: float) -> float:
-        """Seconds that a report of the node was under way. ``sent``: its sender's clock; ``spent``: what is missing of
-        its deadline, which bounds the answer when a machine was paused."""
+        """Return the number of seconds that a report from the node was in transit.
+
+        ``sent`` is the send time on the sender's clock. ``spent`` is the part of the call's deadline that has been used
+        up, which bounds the result if a machine was paused.
+        """
         now = self._clock()
         last_session, slices = self._history.get(node, ("", deque()))
         if last_session != session:

@@ -1,7 +1,8 @@
-"""Which copies of data may take over: a change that the node with their group asks for becomes a mutation.
+"""Turn a node's request to change a database's replica record into a mutation.
 
-The record lies in the group's object, beside its assignment, and both are written on condition that the object is as it
-was read. So a group never moves to a copy that is being left out, and who has lost the group changes nothing.
+The record is stored in the Group object next to the assignment, and both are written only if the object is unchanged
+since it was read. A group therefore never moves to a replica that is being excluded, and a node that has lost the group
+cannot change the record.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from hasys.v1 import objects_pb2 as pb
 def plan_record_change(
     request: api_pb2.ChangeCopiesRequest, machine: ClusterStateMachine
 ) -> tuple[store_pb2.Mutation, pb.Copies]:
-    """The write, and the record after it. Raises ``Refused``."""
+    """Return the mutation and the resulting record. Raise ``Refused`` if the change is not allowed."""
     stored = machine.get(Ref("Group", "", request.group))
     database = machine.get(Ref("PostgreSQL", request.group, request.name))
     volume = machine.get(Ref("ReplicatedVolume", request.group, request.name))
@@ -39,7 +40,8 @@ def plan_record_change(
     if not replica_record.primary and first not in ("", request.node):
         raise Refused(f"the first copy is that on {first}, not on {request.node} (spec.firstCopy)")
     if volume is not None and replica_record.system not in ("", volume.replicated_volume.metadata.uid):
-        replica_record = replace(replica_record, system="", primary="", partner="")  # of an earlier volume of that name
+        # the record is of an earlier volume with that name
+        replica_record = replace(replica_record, system="", primary="", partner="")
     updated = apply_change(replica_record, change, request.node, request.epoch, request.generation)
     new = pb.Object()
     new.CopyFrom(stored)

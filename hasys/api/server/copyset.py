@@ -1,7 +1,7 @@
-"""Which copies of a group's directories have every confirmed change: what the node that writes asks for.
+"""Turn the primary's request to change the in-sync set of a group's directories into a mutation.
 
-As in :mod:`.copies`, the record lies in the group's object beside its assignment, and is written on condition that the
-object is as it was read.
+As in :mod:`hasys.api.server.copies`, the record is stored in the Group object next to the assignment, and is written
+only if the object is unchanged since it was read.
 """
 
 from __future__ import annotations
@@ -22,8 +22,11 @@ from hasys.v1 import objects_pb2 as pb
 def plan_set_change(
     request: api_pb2.ChangeCopySetRequest, machine: ClusterStateMachine, policy: str = ""
 ) -> tuple[store_pb2.Mutation | None, api_pb2.ChangeCopySetResponse]:
-    """The write, if there is one, and the answer: the record after it, or the one for which it was refused.
-    ``policy``: of two nodes without a witness."""
+    """Return the mutation, or None if the change is refused, and the response.
+
+    The response carries the new record, or the current one after a refusal. ``policy`` is the policy of a two-node
+    cluster without a witness.
+    """
     stored = machine.get(Ref("Group", "", request.group))
     if stored is None:
         raise NotFound(f"group {request.group[:80]!r} does not exist")

@@ -1,5 +1,9 @@
-"""What an editor may change: settings of his groups that make no node run, mount or switch anything of his choice. Who
-may write a command that root runs is root on the nodes, and a web manager that was taken over must not become that."""
+"""The fields that a user with the Editor role may change.
+
+Editors may change those settings of their groups that cannot make a node run, mount or switch anything of their choice.
+Anyone who can write a command that root runs is root on the nodes, and a compromised web manager must not gain that
+power.
+"""
 
 from __future__ import annotations
 
@@ -48,17 +52,20 @@ EDITABLE_FIELDS: Mapping[str, tuple[str, ...]] = {
         "restart.then",
     ),
 }  # fmt: skip
-"""Kind -> fields below ``spec``, with all that is in them. A field that is not here is for administrators."""
+"""For each kind, the editable paths below ``spec``, including their subfields. All others need an administrator."""
 _LIST_INDEX = re.compile(r"\[\d+\]")
-"""Of an item in a list."""
+"""Matches the index of a list item in a path."""
 _ALLOWED_IF_FALSE = {"Monitor": ("volume.write",), "Group": ("failover.rebootFailedNode",)}
-"""Fields that are always written out: ``false`` changes nothing."""
+"""Fields that are always rendered, so that a value of ``false`` does not count as a change."""
 
 
 def editor_faults(
     obj: pb.Object, old: pb.Object | None, permissions: Permissions, permission_labels: Collection[str]
 ) -> Iterator[Fault]:
-    """What of this object is not an editor's to write. ``permission_labels``: labels by which somebody has rights."""
+    """Yield a fault for each change that an editor may not make.
+
+    ``permission_labels`` are the label keys through which an Access grants a role.
+    """
     ref = ref_of(obj)
     after, before = to_json(obj, status=False), to_json(old, status=False) if old is not None else {}
     new, stored = dict(flatten(after.get("spec", {}), "")), dict(flatten(before.get("spec", {}), ""))
@@ -81,7 +88,7 @@ def _may_change(kind: str, field: str, new: Mapping[str, object], stored: Mappin
         return True
     if field in _ALLOWED_IF_FALSE.get(kind, ()):
         return not new.get(field) and not stored.get(field)
-    # As whom a command runs that is not there, before and after.
+    # The user of a restart command is harmless if there is no such command, before or after the change.
     return (kind, field) == ("Monitor", "restart.user") and "restart.command" not in {**new, **stored}
 
 
@@ -95,7 +102,9 @@ def _label_faults(
 
 
 def _reference_faults(ref: Ref, references: Mapping[str, str], permissions: Permissions) -> Iterator[Fault]:
-    """Who names another group, by the field, learns how that is."""
+    """Yield a fault for each reference to a group that the editor cannot view, since it would reveal that group's
+    state.
+    """
     for field, group in references.items():
         if group and not permissions.can_view(group):
             yield Fault(ref, f"spec.{field}", f"group {group!r} does not exist, or is not yours to see")

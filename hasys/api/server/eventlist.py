@@ -1,4 +1,4 @@
-"""Events by filter and cursor: a part of many thousands, looked through in slices."""
+"""Select events by filter and cursor from a history of many thousands, without blocking the event loop."""
 
 from __future__ import annotations
 
@@ -11,13 +11,16 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 EVENTS_PER_YIELD = 250
-"""Events that are looked at in a row: this process sends heartbeats too."""
+"""The number of events examined before yielding to the event loop, which also sends heartbeats."""
 
 
 async def select_events(
     events: Sequence[pb.Object], matches: Callable[[pb.Object], bool], limit: int, *, oldest: bool
 ) -> list[pb.Object]:
-    """Those that pass, by age; of more than ``limit`` (0: none) the newest, or the oldest."""
+    """Return the matching events in chronological order.
+
+    If more than ``limit`` match, return the newest ones, or with ``oldest`` the oldest. A limit of 0 means no limit.
+    """
     selected: list[pb.Object] = []
     for count, obj in enumerate(events if oldest else reversed(events), 1):
         if matches(obj):
@@ -30,8 +33,11 @@ async def select_events(
 
 
 def count_missed(events: Sequence[pb.Object], event_filter: api.EventFilter) -> int:
-    """How many events after the cursor are not among those that are kept, which are numbered without a gap; after a
-    restore from a backup at least so many. Raises ``Invalid`` for a number that was never given here."""
+    """Return how many events after the cursor are no longer retained.
+
+    Retained events are numbered without gaps. After a restore from a backup the result is a lower bound. Raise
+    ``Invalid`` for an event number that this cluster never assigned.
+    """
     after = parse_cursor(event_filter.after)
     if not event_filter.after or not events:
         return 0

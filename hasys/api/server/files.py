@@ -1,4 +1,7 @@
-"""The text of a ConfigFile lives in its spec, and two may change it: who applies it, and who edits the file itself."""
+"""Changes to the content of a ConfigFile, which is stored in its spec.
+
+The content can be changed by applying a manifest or by editing the file on the Active node.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def keep_stored_content(obj: pb.Object, machine: ClusterStateMachine) -> None:
-    """A manifest without the text leaves it as it is."""
+    """Copy the stored content into a ConfigFile whose manifest has none, so that applying it keeps the content."""
     if obj.HasField("config_file") and not obj.config_file.spec.content:
         stored = machine.get(ref_of(obj))
         if stored is not None:
@@ -19,7 +22,7 @@ def keep_stored_content(obj: pb.Object, machine: ClusterStateMachine) -> None:
 
 
 def with_edited_content(request: api_pb2.SaveFileRequest, machine: ClusterStateMachine) -> pb.Object:
-    """The object with the new text. Raises ``Refused``: only the node with the group may say what the file says."""
+    """Return the ConfigFile with its new content. Raise ``Refused`` unless the sending node has the group."""
     stored = machine.get(Ref("ConfigFile", request.group, request.name))
     group = machine.get(Ref("Group", "", request.group))
     if stored is None or group is None:

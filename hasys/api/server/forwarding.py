@@ -1,4 +1,7 @@
-"""A follower passes every RPC on to the leader, as bytes, with its caller's identity; cut when the leader changes."""
+"""Forward RPCs from a follower to the leader, as raw bytes and with the caller's identity.
+
+Forwarded calls are cancelled when the leader changes.
+"""
 
 from __future__ import annotations
 
@@ -18,18 +21,24 @@ from hasys.model.errors import NoMajority, Unavailable
 from hasys.store.port import ConsensusEngine, site_recovery_hint
 
 LEADER_KEY = "hasys-leader"
-"""Trailing metadata: the leader's servers, ``IP:PORT`` separated by commas. A client that goes there saves the hop."""
+"""The trailing metadata key for the leader's addresses, as comma-separated ``IP:PORT``.
+
+Clients use it to skip the hop.
+"""
 
 ELECTION_WAIT_SECONDS = 0.7
-"""Seconds that a call waits for a leader before it is sent away: an election of the default profile fits."""
+"""How long a call waits for a leader before it is rejected. This covers an election with the default profile."""
 LEADERLESS_SECONDS = 2.0
-"""Seconds without a leader after which a majority counts as missing, and status is answered from what is here."""
+"""The time without a leader after which quorum counts as lost and the status is served from local state."""
 FORWARD_TIMEOUT = 15.0
-"""Seconds that a passed-on unary call may take when the client set no deadline."""
+"""The timeout in seconds of a forwarded unary call whose client set no deadline."""
 
 
 class Forwarder:
-    """Keeps channels to the leader of the moment: one, and another whenever those are full of watches."""
+    """The proxy to the current leader.
+
+    It opens an additional channel whenever the existing ones are full of watches.
+    """
 
     def __init__(self, config: NodeConfig, engine: ConsensusEngine) -> None:
         self._config = config
@@ -39,7 +48,7 @@ class Forwarder:
         self._members = {m.name: m for m in config.members}
         self._leader: str | None = None
         self._channels: dict[grpc.aio.Channel, set[Any]] = {}
-        """Each with its calls."""
+        """The open channels, each with its active calls."""
         self._leader_event = asyncio.Event()
         self._active_calls: set[Any] = set()
         self._closing: set[asyncio.Task[None]] = set()
@@ -47,18 +56,20 @@ class Forwarder:
         self._prefer_last_address = False
 
     def set_members(self, members: Iterable[Member]) -> None:
-        """Where a leader may be, from now on."""
+        """Update the members, and with them the addresses at which a leader can be found."""
         self._members = {m.name: m for m in members}
 
     def on_leader_change(self) -> None:
-        """Forget the channel to a leader that leads no longer, and cut what still waits for it."""
+        """Close the channels to a former leader and cancel the calls that still wait for it."""
         event, self._leader_event = self._leader_event, asyncio.Event()
         event.set()
         self._follow_leader()
 
     def prefer_last_address(self, enabled: bool) -> None:
-        """The way to the leader by its first address is known to be lost: do not wait until it shows. When it is back
-        what goes round stays there."""
+        """Switch addresses at once when the path to the leader's first address is known to be down.
+
+        Calls that were rerouted stay on the other path when the first one recovers.
+        """
         before, self._prefer_last_address = self._prefer_last_address, enabled
         if enabled and not before:
             self._disconnect()
@@ -85,7 +96,7 @@ class Forwarder:
 
     @contextlib.contextmanager
     def _track_call(self, channel: grpc.aio.Channel, call: Any) -> Iterator[None]:
-        """Around a call, which ends with it."""
+        """Register the call for the duration of the context, and cancel it on exit."""
         channel_calls = self._channels[channel]
         channel_calls.add(call)
         self._active_calls.add(call)
@@ -103,7 +114,7 @@ class Forwarder:
             self._leaderless_since = asyncio.get_running_loop().time()
 
     def is_leaderless(self) -> bool:
-        """No leader for so long that a majority counts as missing."""
+        """Return whether there has been no leader for so long that quorum counts as lost."""
         self._track_leaderless(self._engine.status().leader)
         since = self._leaderless_since
         return since is not None and asyncio.get_running_loop().time() - since >= LEADERLESS_SECONDS
@@ -114,11 +125,11 @@ class Forwarder:
             await channel.close(None)
 
     async def unary(self, method: str, request: bytes, caller: Caller, context: Any) -> bytes:
-        """Pass a unary RPC on and relay its answer or refusal. Raises ``Unavailable`` without a leader."""
+        """Forward a unary RPC and relay its response or error. Raise ``Unavailable`` if there is no leader."""
         remaining = context.time_remaining()
         member = await self._find_leader(caller, remaining)
         channel = self._get_channel(member)
-        remaining = context.time_remaining()  # the route may have waited; reports are dated by what is left
+        remaining = context.time_remaining()  # routing may have waited, and reports are dated by this
         request_id = get_request_id(context.invocation_metadata())
         call = channel.unary_unary(method, None, None)(
             request,
@@ -140,7 +151,7 @@ class Forwarder:
         return response
 
     async def stream(self, method: str, request: bytes, caller: Caller, context: Any) -> AsyncIterator[bytes]:
-        """Pass a streaming RPC on until either side or the leadership ends."""
+        """Forward a streaming RPC until either side closes it or the leader changes."""
         remaining = context.time_remaining()
         member = await self._find_leader(caller, remaining)
         await context.send_initial_metadata(((LEADER_KEY, ",".join(member.api_endpoints)),))
@@ -181,7 +192,7 @@ class Forwarder:
         return member
 
     def _get_channel(self, leader: Member) -> grpc.aio.Channel:
-        """One with room for another call."""
+        """Return a channel to the leader that has capacity for another call."""
         self._identity.reload()
         if self._identity_version != self._identity.version:
             self._identity_version = self._identity.version
@@ -199,7 +210,10 @@ class Forwarder:
         return channel
 
     async def _wait_for_leader(self, timeout: float) -> None:
-        """Wait until another member or, with authority, this one leads: sooner than clients would come back."""
+        """Wait until another member leads, or this one leads with a leadership proof.
+
+        That is faster than a client retry.
+        """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout):
                 while self._leader in (None, self._config.name) and self._engine.leadership_proof() is None:
@@ -214,7 +228,10 @@ def no_leader_message(engine: ConsensusEngine, name: str = "") -> str:
 
 
 def _describe_voters(engine: ConsensusEngine, name: str) -> str:
-    """``name``: of this member; empty: it votes. Copies of the log elsewhere decide nothing."""
+    """Describe which voters this member can reach. Replicas of the log without a vote are not counted.
+
+    ``name`` is this member's name. If it is empty, this member is assumed to vote.
+    """
     status = engine.status()
     connected = [name or "this one", *(other for other in status.connected if other != name)]
     connected = [member for member in connected if member in status.voters or not name]
@@ -224,7 +241,7 @@ def _describe_voters(engine: ConsensusEngine, name: str) -> str:
 
 
 def grpc_target(member: Member, *, last_first: bool = False) -> str:
-    """All addresses of one family: gRPC takes the first that answers."""
+    """Return a target with all addresses of the member's first address family. gRPC uses the first that responds."""
     family = "ipv6" if ":" in member.addresses[0] else "ipv4"
     addresses = [address for address in member.addresses if (":" in address) == (family == "ipv6")]
     if last_first:

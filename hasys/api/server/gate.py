@@ -1,7 +1,7 @@
-"""Stands before every call: may this caller make it, by the table of rights, and what may he see of the answer?
+"""Authorize each call against the permission table, and filter the response to what the caller may see.
 
-Certificates of administrators and nodes pass as they are. Rights count as they are stored at each answer, also of a
-stream that is open.
+Admin and node certificates bypass these checks. The currently stored permissions apply to every response, including
+those of a stream that is already open.
 """
 
 from __future__ import annotations
@@ -35,11 +35,11 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 
 LAST_SEEN_INTERVAL = 3600.0
-"""Seconds between two notes that a manager asked something."""
+"""The minimum number of seconds between two updates of a manager's last-seen time."""
 
 
 class Authorizer:
-    """Of one server."""
+    """The authorization layer of one server."""
 
     def __init__(self, machine: ClusterStateMachine, writer: CommandWriter, is_leader: Callable[[], bool]) -> None:
         self._machine = machine
@@ -49,7 +49,7 @@ class Authorizer:
         self._last_seen_writes: dict[str, asyncio.Task[None]] = {}
 
     def wrap(self, method: RpcMethod) -> RpcMethod:
-        """The same RPC for those who may make it."""
+        """Return the RPC with authorization applied to its handler."""
         name = method.path.removeprefix("/hasys.v1.")
         serve, stream = method.serve, method.stream
 
@@ -57,7 +57,7 @@ class Authorizer:
             assert serve is not None
             if _bypasses_authorizer(call.caller):
                 return await serve(request, call)
-            request.DiscardUnknownFields()  # a later version may know them, and run what they say
+            request.DiscardUnknownFields()  # a later version might know these fields and act on them
             response_filter = self._authorize(name, request, call.caller)
             call.caller = replace(call.caller, authorized=True)
             if response_filter.permissions.global_role >= Role.ADMINISTRATOR:
@@ -78,7 +78,10 @@ class Authorizer:
         return replace(method, serve=serve_authorized if serve else None, stream=stream_authorized if stream else None)
 
     async def _stream(self, name: str, stream: Any, request: Any, call: CallContext) -> AsyncIterator[Any]:
-        """Ends as soon as the rights do; a watch is listed anew when they have changed."""
+        """Yield a stream's filtered responses until the caller loses access.
+
+        If the caller's permissions change, an incremental watch must list again.
+        """
         caller, is_watch = call.caller, isinstance(request, api.WatchRequest)
         is_incremental = is_watch or getattr(request, "changes_only", False)
         response_filter, change_event = self._authorize(name, request, caller), self._accesses.change_event
@@ -95,10 +98,8 @@ class Authorizer:
                     await asyncio.wait((next_response, change_wait), return_when=asyncio.FIRST_COMPLETED)
                 finally:
                     change_wait.cancel()
-                previous, change_event = (
-                    response_filter,
-                    self._accesses.change_event,
-                )  # also what changes while the caller reads
+                # also catches changes while the caller reads
+                previous, change_event = response_filter, self._accesses.change_event
                 response_filter = self._authorize(name, request, caller)
                 if is_incremental and response_filter.permissions != previous.permissions:
                     raise Relist("your rights have changed: list again")
@@ -120,8 +121,11 @@ class Authorizer:
             await responses.aclose()
 
     def needs_own_identity(self, path: str, caller: Caller) -> bool:
-        """Does a leader of an older version, which knows neither persons nor managers, get this call from this member
-        itself? Raises :class:`Denied` for more than a look."""
+        """Return whether this member must forward the call under its own identity.
+
+        That is necessary while the leader may be too old to know users and managers. Raise :class:`Denied` if the call
+        needs more than the Viewer role.
+        """
         if _bypasses_authorizer(caller) or self._accesses.is_supported:
             return False
         rule = rule_of(path.removeprefix("/hasys.v1."))
@@ -130,7 +134,7 @@ class Authorizer:
         return True
 
     def denial_reason(self, operation: pb.Operation) -> str:
-        """Why who asked for it may not do so any more; empty: he may."""
+        """Return why the operation's requester is no longer authorized for it, or "" if they still are."""
         try:
             request = api.CreateOperationRequest(spec=operation.spec)
             self._authorize("Operations/Create", request, Caller.from_author(operation.spec.author), is_live_call=False)
@@ -138,10 +142,13 @@ class Authorizer:
             return str(error)
         return ""
 
-    # ------------------------------------------------------------ rights
+    # ------------------------------------------------------------ permissions
     def _authorize(self, name: str, request: Message, caller: Caller, *, is_live_call: bool = True) -> ResponseFilter:
-        """Raises :class:`Denied`, ``Invalid`` for what only administrators write, ``NotFound`` for a group that he does
-        not see, there or not."""
+        """Check the caller's permissions for the request, and return the filter for its response.
+
+        Raise :class:`Denied` if the role is insufficient, and ``Invalid`` for fields that only administrators may
+        write. Raise ``NotFound`` for a group that the caller cannot view, whether or not it exists.
+        """
         permissions = self._accesses.permissions_of(caller)
         if caller.role == MANAGER and is_live_call:
             self._touch_manager(caller.name)
@@ -168,12 +175,12 @@ class Authorizer:
         if not self._accesses.is_supported:
             return Denied(level.unsupported_message("more than a look", level.kind_level("Access")))
         scope = f"group {group}" if group and rule.scope is Scope.GROUP else "all groups"
-        if rule.scope in (Scope.NODE, Scope.ONE):  # whose names are not for everybody
+        if rule.scope in (Scope.NODE, Scope.ONE):  # the names of those groups may be confidential
             scope = f"{'each' if rule.scope is Scope.NODE else 'a'} group that can run there"
         return Denied(f"{caller.actor} may not {rule.action}: it takes the role {rule.role} in {scope}")
 
     def _subjects(self, name: str, request: Any) -> Iterator[tuple[str, tuple[str, ...]]]:
-        """Subjects of the table, each with the groups that it is about."""
+        """Yield the request's subjects in the permission table, each with the groups that it concerns."""
         match request:
             case api.ApplyRequest():
                 refs = [ref_of(obj) if kind_of(obj) else Ref("", "", "") for obj in request.objects]
@@ -204,7 +211,10 @@ class Authorizer:
         return type_value.name if type_value is not None else "", self._groups_on(spec.node)
 
     def _groups_on(self, node: str) -> tuple[str, ...]:
-        """All that can run there; an empty name, which stands for what belongs to none, when there are none."""
+        """Return the groups that can run on the node.
+
+        If there are none, return the empty name, which means no group.
+        """
         groups = [obj.group for obj in self._machine.list("Group")]
         names = [
             group.metadata.name for group in groups if any(candidate.name == node for candidate in group.spec.nodes)
@@ -212,7 +222,9 @@ class Authorizer:
         return tuple(names) or ("",)
 
     def _check_edit(self, request: api.ApplyRequest, permissions: Permissions) -> None:
-        """What is looked at here must be what is replaced, whoever else writes meanwhile."""
+        """Check an editor's changes, and pin each object's version so that a concurrent write cannot evade the
+        check.
+        """
         problems: list[Fault] = []
         permission_labels = self._accesses.permission_labels()
         for obj in request.objects:
@@ -227,7 +239,7 @@ class Authorizer:
 
     # ------------------------------------------------------------ managers
     def _touch_manager(self, name: str) -> None:
-        """That the manager was here, so that its time begins anew."""
+        """Update the manager's last-seen time, which restarts its expiry period."""
         obj = self._machine.get(Ref("Manager", "", name))
         if obj is None or name in self._last_seen_writes or not self._is_leader():
             return
@@ -244,7 +256,7 @@ class Authorizer:
 
 
 def _bypasses_authorizer(caller: Caller) -> bool:
-    """Rights that the certificate alone gives: the services look at them."""
+    """Return whether the certificate alone determines the caller's permissions. The services then check them."""
     return caller.role == NODE or (caller.role == ADMIN and caller.user is None)
 
 
@@ -253,7 +265,7 @@ def _group_name(ref: Ref) -> str:
 
 
 def _without_limit(request: Any) -> Any:
-    """The same request without a limit, which counts what is left in the end."""
+    """Return the request without its limit, which must be applied after filtering."""
     if not getattr(request, "limit", 0):
         return request
     unlimited = type(request)()
@@ -263,7 +275,10 @@ def _without_limit(request: Any) -> Any:
 
 
 def _apply_limit(response: Any, request: Any) -> Any:
-    """To the limit of the request: the newest of events and operations, or the next after a cursor."""
+    """Truncate a filtered response to the request's limit.
+
+    Keep the newest events and operations, or the events that directly follow a cursor.
+    """
     limit = getattr(request, "limit", 0)
     if limit and isinstance(response, api.ListOperationsResponse):
         del response.operations[limit:]

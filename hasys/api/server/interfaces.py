@@ -1,7 +1,8 @@
-"""Virtual addresses beside those that the nodes have themselves, as they told lately.
+"""Check virtual IPs against the addresses that the nodes recently reported as their own.
 
-One that names no interface gets the one on which each server has an own address of the same network; one that a server
-has as its own is refused: it would be taken from that server."""
+A virtual IP that names no interface gets, on each node, the interface that has an address in the same network. A
+virtual IP that a node already has as its own address is refused, because it would be taken from that node.
+"""
 
 from __future__ import annotations
 
@@ -20,13 +21,13 @@ from hasys.v1 import objects_pb2 as pb
 def infer_interfaces(
     objects: Iterable[pb.Object], machine: ClusterStateMachine, metrics: StoreMetrics
 ) -> Iterator[Fault]:
-    """Write it into the objects, by what the nodes told lately. What is stored already stays."""
+    """Fill in missing interfaces from the nodes' reports, and yield the faults. A stored interface is kept."""
     for obj, nodes in _without_interface(objects, machine):
         yield from _choose_interface(ref_of(obj), obj.virtual_ip, nodes, metrics)
 
 
 def unreported_nodes(objects: Iterable[pb.Object], machine: ClusterStateMachine, metrics: StoreMetrics) -> set[str]:
-    """Nodes that are well and whose interfaces are asked for, but that told a new leader nothing yet."""
+    """Return the ready nodes whose interfaces are needed but that have not reported to a new leader yet."""
     missing = {node for _, nodes in _without_interface(objects, machine) for node in nodes if metrics.get(node) is None}
     return {
         node.node.metadata.name
@@ -38,7 +39,10 @@ def unreported_nodes(objects: Iterable[pb.Object], machine: ClusterStateMachine,
 def _without_interface(
     objects: Iterable[pb.Object], machine: ClusterStateMachine
 ) -> Iterator[tuple[pb.Object, list[str]]]:
-    """Virtual addresses without an interface, and the nodes that need one. What is stored is taken over."""
+    """Yield each virtual IP that lacks an interface, with the nodes that need one.
+
+    If the stored object has a sufficient interface, copy that into the new object instead.
+    """
     objects = list(objects)
     groups = {obj.group.metadata.name: obj.group for obj in objects if obj.HasField("group")}
     for obj in objects:
@@ -59,7 +63,7 @@ def _choose_interface(ref: Ref, vip: pb.VirtualIP, nodes: Iterable[str], metrics
     try:
         network = ipaddress.ip_interface(vip.spec.address).network
     except ValueError:
-        return  # told as what it is when the fields are checked
+        return  # field validation reports this
     chosen: dict[str, str] = {}
     for node in nodes:
         report = metrics.get(node)
@@ -82,14 +86,17 @@ def _choose_interface(ref: Ref, vip: pb.VirtualIP, nodes: Iterable[str], metrics
 
 
 def _interfaces_in(network: ipaddress.IPv4Network | ipaddress.IPv6Network, addresses: Mapping[str, str]) -> set[str]:
-    """Interfaces with an own address of the network."""
+    """Return the interfaces that have an address in the network."""
     return {interface for address, interface in addresses.items() if ipaddress.ip_address(address) in network}
 
 
 def check_address_conflicts(
     objects: Iterable[pb.Object], machine: ClusterStateMachine, metrics: StoreMetrics
 ) -> Iterator[Fault]:
-    """As the nodes told lately; what they did not tell yet they refuse themselves."""
+    """Yield a fault for each virtual IP that a node reported as its own address.
+
+    A conflict that has not been reported yet is caught by the node itself.
+    """
     new = list(_new_addresses(objects, machine))
     owners: dict[str, tuple[str, str]] = {}
     for node in machine.list("Node") if new else ():
@@ -104,7 +111,7 @@ def check_address_conflicts(
 
 
 def _new_addresses(objects: Iterable[pb.Object], machine: ClusterStateMachine) -> Iterator[tuple[Ref, str, str]]:
-    """Virtual addresses that come to a node which may not have known them."""
+    """Yield the virtual IPs that this input brings to a node for the first time."""
     for obj in objects:
         ref = ref_of(obj)
         old = machine.get(ref)

@@ -1,7 +1,7 @@
-"""Adds the groups that run on this node to a status that was built without a majority.
+"""Add the groups that run on this node to a status that was built without a majority.
 
-Without a leader, the stored state cannot show whether a group still serves. It does under a two-node policy and after
-``hasys failover --force``, and only the guard and the agent of the node know that.
+Without a leader, the stored state cannot show whether a group still serves. It can do so under a two-node policy and
+after ``hasys failover --force``, and only the node's guard and agent know whether it does.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class HeldGroup:
 
 
 class LocalGroups:
-    """Queries the guard of this node on behalf of the status service."""
+    """The status service's access to the guard of this node."""
 
     def __init__(self, config: NodeConfig, machine: ClusterStateMachine) -> None:
         self._config, self._machine = config, machine
@@ -50,9 +50,9 @@ class LocalGroups:
         self._held: Mapping[str, HeldGroup] | None = None
 
     async def add_to(self, status: api.StatusResponse, only: str = "") -> None:
-        """Fill in the groups that serve here. ``cluster.member`` stays empty if the guard does not answer.
+        """Fill in the groups that serve on this node. ``cluster.member`` stays empty if the guard does not respond.
 
-        ``only`` is the name of a group if the status is limited to it.
+        ``only`` is the name of a group if the status is limited to that group.
         """
         held = await self._held_groups()
         if held is None:

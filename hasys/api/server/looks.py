@@ -1,7 +1,7 @@
-"""What one look at the status saw, part by part, so that each watcher is told only what is new for him.
+"""Track which parts of the status changed, so that each watcher receives only what is new to it.
 
-All streams share one record: it numbers the looks, and knows of each part since which look it is as it is. A stream
-remembers the number of the last look that it told, and the names that it told of.
+All streams share one :class:`StatusSnapshot`. It numbers the successive statuses and records the number at which each
+part last changed. Each stream remembers the number of the last status that it sent, and the names that it has sent.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ MessageT = TypeVar("MessageT", bound=Message)
 
 
 class VersionedPart(NamedTuple, Generic[MessageT]):
-    """A node, its figures, or a group."""
+    """A node, a node's metrics or a group, with the number of the status in which it last changed."""
 
     since: int
     view: MessageT
 
 
 class StatusSnapshot:
-    """The newest look."""
+    """The latest status, split into versioned parts."""
 
     def __init__(self) -> None:
         self.number = 0
@@ -35,7 +35,7 @@ class StatusSnapshot:
         self.groups: Mapping[str, VersionedPart[api.GroupView]] = {}
 
     def update(self, status: api.StatusResponse) -> None:
-        """Note a look, unless it is noted already."""
+        """Record a new status, unless it is the one that is already recorded."""
         if status is self.status:
             return
         self.status = status
@@ -53,14 +53,14 @@ class StatusSnapshot:
             part = before.get(name)
             if part is None or part.view != view:
                 copied = type(view)()
-                copied.CopyFrom(view)  # a part of the answer would keep all of it in memory
+                copied.CopyFrom(view)  # a reference would keep the whole response in memory
                 part = VersionedPart(self.number, copied)
             parts[name] = part
         return parts
 
 
 def _without_volatile(node: api.NodeView) -> api.NodeView:
-    """Without what is different at each look."""
+    """Return a copy of the node without the fields that differ in every status."""
     stable = api.NodeView()
     stable.CopyFrom(node)
     stable.ClearField("figures")
@@ -72,7 +72,7 @@ def _without_volatile(node: api.NodeView) -> api.NodeView:
 
 
 class StatusDiffer:
-    """What one stream that asked for changes was told."""
+    """The state of one stream that requested only changes."""
 
     def __init__(self, request: api.StatusRequest) -> None:
         self._requested = requested_groups(request)
@@ -82,7 +82,7 @@ class StatusDiffer:
         self._groups = set(self._requested)
 
     def next_response(self, snapshot: StatusSnapshot) -> api.StatusResponse:
-        """What is new in the record's look; the cluster's view is always there."""
+        """Return what changed since the previous response. The cluster view is always included."""
         last = self._number
         response = api.StatusResponse(
             cluster=snapshot.status.cluster, resource_version=snapshot.status.resource_version, changes=last > 0
@@ -102,12 +102,12 @@ class StatusDiffer:
 
 
 def requested_groups(request: api.StatusRequest) -> list[str]:
-    """The groups that a request names; none: all."""
+    """Return the groups that the request names. An empty list means all groups."""
     return sorted({*request.groups, *([request.group] if request.group else [])})
 
 
 def select_groups(status: api.StatusResponse, names: list[str]) -> api.StatusResponse:
-    """The same answer, or one with these groups alone."""
+    """Return the status limited to the named groups, or unchanged if ``names`` is empty."""
     if not names:
         return status
     selected = api.StatusResponse(

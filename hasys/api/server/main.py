@@ -1,6 +1,7 @@
-"""The store process: consensus, API, grants and controllers in one event loop. A witness runs exactly this.
+"""The store process, which runs consensus, the API, the lease server and the controllers in one event loop.
 
-Any part that ends, ends the process: half a store would look alive and do nothing. The supervisor starts it anew.
+A witness runs only this process. If any component ends, the process exits, because a partial store would look alive
+while doing nothing. The supervisor then restarts it.
 """
 
 from __future__ import annotations
@@ -48,18 +49,20 @@ from hasys.store.watch import WatchHub
 log = logging.getLogger("hasys.store")
 
 HANDOVER_SECONDS = 1.0
-"""Seconds that a stopping leader waits for another member to lead."""
+"""How long a leader that is shutting down waits for another member to take over."""
 GC_THRESHOLD = 5_000
-"""Allocations between two young collections. gRPC leaves a circle of objects behind with each call, with the caller's
-metadata in it: with 50,000 these grew to 20 MB before anybody looked. Half a millisecond, three times a second at most.
+"""The number of allocations between two collections of the youngest generation.
+
+gRPC leaves a reference cycle behind for every call, which includes the caller's metadata. With a threshold of 50,000,
+these grew to 20 MB between collections. A collection takes half a millisecond and runs at most three times a second.
 """
 
 NICE = -10
-"""Leases and heartbeats are due within milliseconds, and cost little: before ordinary work, where that is allowed."""
+"""Leases and heartbeats are due within milliseconds and are cheap, so they run before ordinary work where permitted."""
 
 
 class Store:
-    """The parts of the process and how they know of each other."""
+    """The components of the store process, wired together."""
 
     def __init__(self, config: NodeConfig) -> None:
         self.config = config
@@ -104,7 +107,7 @@ class Store:
         self.leases.on_change(self._on_lease_change)
 
     def components(self) -> dict[str, Callable[[], Awaitable[None]]]:
-        """What runs, by the name that logs and errors use."""
+        """Return the long-running tasks, by the name used in logs and errors."""
         return {
             "consensus": self.engine.run,
             "leases": self.leases.run,
@@ -116,13 +119,13 @@ class Store:
         }
 
     async def _notify_liveness(self) -> None:
-        """To systemd or our supervisor: it serves, and this loop turns."""
+        """Tell systemd or the supervisor that the API is ready, and then that the event loop is still running."""
         notifier = Notifier.from_environment()
         await self.api.listening.wait()
         await notifier.run_pings(asyncio.sleep)
         await asyncio.Event().wait()
 
-    # ------------------------------------------------------------ what one part tells the others
+    # ------------------------------------------------------------ notifications between components
     def _on_lease_change(self) -> None:
         self._update_watchdogs()
         self.controllers.wake()
@@ -136,13 +139,16 @@ class Store:
         yield from service_methods(WhatIfService(self.machine, self.status, self._clock), "WhatIf")
 
     def _on_members_change(self) -> None:
-        """Grants, API and controllers know the new ones; consensus knew before."""
+        """Pass the new members to the lease server, the API and the controllers. Consensus already knows them."""
         self.leases.set_members(self.directory.members)
         self.api.set_members(self.directory.members)
         self.controllers.wake()
 
     def _on_cluster_change(self, index: int, changes: Sequence[ObjectChange]) -> None:
-        """Every part uses the replicated timing. Raises ``Refused`` for a level that this version does not have."""
+        """Apply the replicated timing to all components.
+
+        Raise ``Refused`` if this version lacks the cluster's level.
+        """
         if changes and all(change.ref.kind != "Cluster" for change in changes):
             return
         level.check_supported(self.machine.level)
@@ -158,8 +164,10 @@ class Store:
         self.leases.set_timing(timing, ttl_max)
 
     async def _take_over(self) -> None:
-        """Begins the next history, once the log here says so on the disk too: the next process reads it there. Raises
-        :class:`TakeOverAsSite`."""
+        """Raise ``TakeOverAsSite`` once the log names this member as the successor.
+
+        The entry must be on disk first, because the next process reads it there to start the next cluster generation.
+        """
         await self._is_successor.wait()
         await self.engine.wait_durable()
         raise TakeOverAsSite(f"all goes on at this site: {self.config.name} begins the next history")
@@ -168,7 +176,7 @@ class Store:
         return self._watchdogs.get(node, 0.0)
 
     def _update_watchdogs(self) -> None:
-        """Armed watchdogs delay a takeover: the grants must know them."""
+        """Refresh the timeouts of armed watchdogs. They delay a takeover, so the grantor must know them."""
         watchdogs = self.leases.grantor.watchdog_timeouts()
         if watchdogs != self._watchdogs:
             self._watchdogs = watchdogs
@@ -176,7 +184,7 @@ class Store:
 
 
 def _create_engine(config: NodeConfig, timing: Timing, machine: ClusterStateMachine) -> RaftEngine | EtcdEngine:
-    """The one that node.yaml names."""
+    """Create the consensus engine that node.yaml selects."""
     if config.etcd is not None:
         engine = EtcdEngine(config, timing, machine)
         engine.is_leader_stranded = lambda leader, unreachable: is_stranded(machine, leader, config.name, unreachable)
@@ -185,9 +193,10 @@ def _create_engine(config: NodeConfig, timing: Timing, machine: ClusterStateMach
 
 
 async def serve(config: NodeConfig, stop: asyncio.Event) -> None:
-    """Run every part until ``stop`` is set; a leader hands over first. Raises what ended a part.
+    """Run all components until ``stop`` is set. A leader then transfers leadership first.
 
-    asyncio's own task group: it cancels a part once, so that each can still await its orderly end.
+    Raise the error that ended a component. This uses asyncio's own task group, which cancels a task only once, so that
+    each component can still await its graceful shutdown.
     """
     store = Store(config)
     with memory.freeze_survivors(lambda: store.engine.status().leader == config.name):
@@ -209,7 +218,7 @@ async def _serve_until_signal(config: NodeConfig) -> None:
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     gc.collect()
-    gc.freeze()  # what was imported stays for ever: no collection needs to look at it again
+    gc.freeze()  # imported objects live forever, so collections can skip them
     for signum in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(signum, stop.set)
     await serve(config, stop)
@@ -217,13 +226,11 @@ async def _serve_until_signal(config: NodeConfig) -> None:
 
 
 def run(config: NodeConfig) -> None:
-    """The process. Ends with exit status 1 and one line when a part fails."""
+    """Run the store process. If a component fails, log one line and exit with status 1."""
     log_to_stderr(config.log.format, "store", config.name)
     _raise_priority()
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(
-        resource.RLIMIT_NOFILE, (hard_limit, hard_limit)
-    )  # each node of a large cluster has a connection
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))  # a large cluster has a connection per node
     try:
         memory.lock(on_fault=True)
     except OSError as e:
@@ -240,7 +247,7 @@ def run(config: NodeConfig) -> None:
 
 
 def _report_failure(config: NodeConfig, failed: Sequence[BaseException]) -> None:
-    """To people, to the guard, and to the next process of this store."""
+    """Report the errors to the log, to the guard and to the next process of this store."""
     for error in failed:
         log.critical("%s", error)
         if isinstance(error, YieldToSite):
@@ -255,17 +262,22 @@ def _report_failure(config: NodeConfig, failed: Sequence[BaseException]) -> None
 
 
 def _raise_priority() -> None:
-    """Priority, where it is allowed. With ``sched(7)``'s autogroups a nice value only counts within a session, and the
-    session's among all; a store in a session of its own sets both."""
+    """Raise the scheduling priority, if that is permitted.
+
+    With the autogroups of ``sched(7)``, a nice value counts only within a session, and the session's own value counts
+    between sessions. A store that leads its own session sets both.
+    """
     with contextlib.suppress(PermissionError):
         os.setpriority(os.PRIO_PROCESS, 0, NICE)
     if os.getsid(0) == os.getpid():
-        with contextlib.suppress(OSError):  # there are none, or it is not allowed
+        with contextlib.suppress(OSError):  # autogroups are disabled, or this is not permitted
             Path("/proc/self/autogroup").write_text(str(NICE))
 
 
 def _write_failure_note(config: NodeConfig, text: str) -> None:
-    """For the guard, which goes on and says it to the others: status then tells why this store does not answer."""
+    """Leave the reason for the guard, which keeps running and reports it, so that the status shows why the store is
+    down.
+    """
     with contextlib.suppress(OSError):
         config.store_error_file.write_text(f"{text}\n", "utf-8")
 

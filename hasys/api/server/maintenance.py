@@ -1,4 +1,4 @@
-"""The Maintenance service: members of the cluster, backup. For administrators."""
+"""The Maintenance service, with which administrators manage members, sites and backups."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 
 MEMBER_CHANGE_TIMEOUT = 10.0
-"""Seconds that a change of the members may wait for a majority."""
+"""The seconds that a membership change may wait for a majority."""
 CONFIRM_TIMEOUT = 2.0
-"""Seconds that a backup waits for a majority's word that this member leads."""
+"""The seconds that a backup waits for a majority to confirm that this member leads."""
 BACKUP_CHUNK_BYTES = 256 * 1024
-"""Bytes of one message of a backup."""
+"""The size of one data message of a backup."""
 
 
 class MaintenanceService:
-    """Serves on the leader alone."""
+    """The handlers of the Maintenance service. They run only on the leader."""
 
     def __init__(
         self, config: NodeConfig, machine: ClusterStateMachine, engine: ReconfigurableEngine, directory: MemberDirectory, writer: CommandWriter,
@@ -51,7 +51,7 @@ class MaintenanceService:
         return api_pb2.ListMembersResponse(members=self._member_views(), cluster_id=self._config.cluster_id)
 
     async def add_member(self, request: api_pb2.AddMemberRequest, call: CallContext) -> api_pb2.ChangeMemberResponse:
-        """Take a member in, or change its addresses. Raises ``Invalid``, ``Refused``."""
+        """Add a member or change its addresses. Raise ``Invalid`` or ``Refused`` if that is not possible."""
         call.caller.require_admin("change the members")
         member = self._validated_member(request)
         if self._directory.get(member.name) is None:
@@ -75,11 +75,11 @@ class MaintenanceService:
     async def remove_member(
         self, request: api_pb2.RemoveMemberRequest, call: CallContext
     ) -> api_pb2.ChangeMemberResponse:
-        """Let a member go. A leader hands over first, and the caller is asked to come again."""
+        """Remove a member. If it is the leader, it transfers leadership first and the caller must retry."""
         call.caller.require_admin("change the members")
         member = self._directory.get(request.name)
         if member is None:
-            if not self._engine.is_membership_committed():  # it may be this very removal, which its caller sent again
+            if not self._engine.is_membership_committed():  # this may be a retry of the pending removal
                 raise Unavailable("a change of the members is not committed yet: ask again")
             raise NotFound(f"{request.name[:80]!r} is no member of this cluster")
         self._check_no_two_node_policy()
@@ -96,7 +96,7 @@ class MaintenanceService:
 
     async def _step_down(self) -> None:
         name = self._config.name
-        self._engine.check_removal(name)  # before anything moves
+        self._engine.check_removal(name)  # before leadership moves
         await self._engine.transfer_leadership()
         raise Unavailable(f"{name} led and hands over: ask the new leader")
 
@@ -155,7 +155,9 @@ class MaintenanceService:
                     raise Refused(f"{other.name} uses {address} with one of these ports already")
 
     def _check_no_two_node_policy(self) -> None:
-        """Every guard and every store must follow the same rules, at every instant."""
+        """Refuse membership changes under a two-node policy, because all guards and stores must always follow the same
+        rules.
+        """
         if self._config.policy:
             raise Refused(
                 f"policy {self._config.policy} is for two nodes, these two: for others stop both, make a new cluster"
@@ -197,24 +199,24 @@ class MaintenanceService:
 
     # ------------------------------------------------------------ sites
     async def confirm_site(self, request: api_pb2.ConfirmSiteRequest, call: CallContext) -> api_pb2.ConfirmSiteResponse:
-        """Groups that could run elsewhere may begin. Raises ``Refused`` when another site serves."""
+        """Allow groups that could also run at another site to start. Raise ``Refused`` if another site is serving."""
         call.caller.require_admin("say that no other site serves")
         return api_pb2.ConfirmSiteResponse(silent=self._engine.confirm_no_takeover())
 
     async def yield_site(self, request: api_pb2.YieldSiteRequest, call: CallContext) -> api_pb2.YieldSiteResponse:
-        """This site ends. Raises ``Refused`` when no other one serves."""
+        """Make this site yield to another one. Raise ``Refused`` if no other site is serving."""
         call.caller.require_admin("end a site")
         if self._machine.level < level.SITE_TAKEOVER:
             raise Refused(level.unsupported_message("the end of a site", level.SITE_TAKEOVER))
         return api_pb2.YieldSiteResponse(to=self._engine.yield_to_site())
 
     async def move_site(self, request: api_pb2.MoveSiteRequest, call: CallContext) -> api_pb2.MoveSiteResponse:
-        """All goes on with that member at its site. Raises ``Refused`` when it cannot lead there."""
+        """Switch over to the site of the given member. Raise ``Refused`` if the member cannot lead there."""
         call.caller.require_admin("move everything to another site")
         if self._machine.level < level.SITE_SWITCHOVER:
             raise Refused(level.unsupported_message("a move to another site", level.SITE_SWITCHOVER))
         if self._machine.successor == request.to and not request.check:
-            return api_pb2.MoveSiteResponse()  # asked again: the first answer was lost
+            return api_pb2.MoveSiteResponse()  # a retry after a lost response
         member, view = self._directory.get(request.to), self._view()
         if member is None:
             raise NotFound(f"{request.to[:80]!r} is no member of this cluster")
@@ -231,7 +233,7 @@ class MaintenanceService:
         obstacles = list(handover.list_blockers(member.site, view, groups_run=request.check, prepared=assume_prepared))
         if member.name not in (self._config.name, *engine_status.connected):
             obstacles.insert(0, f"the store of {member.name} is not reached")
-        if engine_status.competitor:  # a site that has handed over serves nothing, and would make room for it
+        if engine_status.competitor:  # after the switchover, this site would serve nothing and yield to it
             obstacles.insert(0, f"{engine_status.competitor} has taken over and serves too: hasys site yield")
         if request.check:
             response = api_pb2.MoveSiteResponse(
@@ -249,7 +251,7 @@ class MaintenanceService:
 
     # ------------------------------------------------------------ backup
     async def backup(self, request: api_pb2.BackupRequest, call: CallContext) -> AsyncIterator[api_pb2.BackupResponse]:
-        """The state after the last command, as one consistent piece. One at a time: each holds a copy in memory."""
+        """Stream a consistent snapshot of the state. Backups run one at a time, because each holds a copy in memory."""
         call.caller.require_admin("read a backup")
         if self._active_backups:
             raise Refused("another backup is being read: one at a time")
@@ -271,7 +273,10 @@ class MaintenanceService:
 
 
 async def _join_and_hash(parts: Iterator[bytes]) -> tuple[bytes, bytes]:
-    """All of it, and its SHA-256. Others have their turn between two pieces: leases are renewed by this very loop."""
+    """Return the concatenated parts and their SHA-256.
+
+    Yield to the event loop between parts, because the same loop renews leases.
+    """
     chunks, hasher = [], hashlib.sha256()
     for part in parts:
         chunks.append(part)

@@ -1,7 +1,7 @@
-"""The Nodes service: what one machine has, and what hasys's own processes there write.
+"""The Nodes service, which returns a machine's inventory, one-off monitor results and the logs of its hasys processes.
 
-Each store answers for its own machine, through a process of its own that may hang without harm; of others it passes the
-call on. No leader is needed for it: these are the questions of somebody who looks for a fault.
+Each store answers for its own machine through a helper process, which can hang without harming the store. Calls for
+other machines are forwarded. No leader is needed, because these calls are used for troubleshooting.
 """
 
 from __future__ import annotations
@@ -30,24 +30,24 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 HELPER_COMMAND = (sys.executable, "-P", "-m", "hasys.cli.tell")
-"""The program that looks."""
+"""The helper program that inspects the machine."""
 MAX_PATHS = 100
-"""Most paths of one question."""
+"""The maximum number of paths in one inventory request."""
 DEFAULT_LOG_LINES = 100
-"""Of a log, when nothing is said."""
+"""The number of log lines returned if the request does not specify one."""
 MAX_LOG_LINES = 100_000
 INVENTORY_TIMEOUT = 12.0
-"""Seconds for an inventory."""
+"""The timeout of an inventory, in seconds."""
 TRY_MONITOR_TIMEOUT = 18.0
-"""The same for a monitor that is tried, which may take eight of them."""
+"""The timeout of a one-off monitor check, in seconds. The check itself may take eight of them."""
 MAX_CONCURRENT_HELPERS = 2
-"""Inventories that are made side by side; more wait."""
+"""The number of inventories and monitor checks that run concurrently. Further requests wait."""
 LOG_CHUNK_BYTES = 64 * 1024
-"""Bytes of a log in one answer."""
+"""The amount of log text read for one response."""
 
 
 class NodesService:
-    """Of this machine."""
+    """The handlers of the Nodes service for this machine."""
 
     def __init__(self, config: NodeConfig, streams: StreamLimiter, machine: ClusterStateMachine) -> None:
         self._config = config
@@ -56,7 +56,7 @@ class NodesService:
         self._helper_slots = asyncio.Semaphore(MAX_CONCURRENT_HELPERS)
 
     async def inventory(self, request: api.InventoryRequest, call: CallContext) -> api.InventoryResponse:
-        """What it has now. Raises ``Refused`` when that cannot be found out soon."""
+        """Return the machine's current inventory. Raise ``Refused`` if it cannot be collected in time."""
         call.caller.require_admin("look into machines")
         invalid = [path for path in request.paths if not path.startswith("/") or "\0" in path]
         if invalid or len(request.paths) > MAX_PATHS:
@@ -75,7 +75,10 @@ class NodesService:
                 raise Refused(f"{self._config.name} could not say within {INVENTORY_TIMEOUT:g} s what it has") from None
 
     async def try_monitor(self, request: api.TryMonitorRequest, call: CallContext) -> api.TryMonitorResponse:
-        """What it sees here now. Raises ``Invalid`` for one that could not be stored, ``NotFound``, ``Refused``."""
+        """Run a monitor's check once on this machine.
+
+        Raise ``Invalid`` for a spec that could not be stored, ``NotFound`` for an unknown monitor, or ``Refused``.
+        """
         call.caller.require_admin("try monitors")
         objects = api.ListResponse(objects=self._monitor_inputs(request)).SerializeToString()
         async with (
@@ -92,7 +95,7 @@ class NodesService:
                 ) from None
 
     def _monitor_inputs(self, request: api.TryMonitorRequest) -> list[pb.Object]:
-        """The monitor, its group with all that belongs to it, and the group that it asks about."""
+        """Return the monitor, its group with all members, and the group that the monitor watches, if any."""
         stored = self._machine.get(Ref("Monitor", request.group, request.name))
         if request.HasField("spec"):
             monitor = requested_monitor(request)
@@ -112,7 +115,7 @@ class NodesService:
         return [monitor, *groups, *self._machine.members_of(request.group).values()]
 
     async def logs(self, request: api.LogsRequest, call: CallContext) -> AsyncIterator[api.LogsResponse]:
-        """Whole lines, the newest of them first in one piece; as fast as they are read."""
+        """Stream the log in whole lines, starting with the most recent ones, as fast as the client reads them."""
         call.caller.require_admin("read logs")
         lines = str(min(request.lines or DEFAULT_LOG_LINES, MAX_LOG_LINES))
         follow = ["--follow"] if request.follow else []
@@ -129,7 +132,7 @@ class NodesService:
 
     @contextlib.asynccontextmanager
     async def _run_helper(self, *args: str, with_stdin: bool = False) -> AsyncIterator[asyncio.subprocess.Process]:
-        """A process of ``hasys.cli.tell``, which ends with the question. ``with_stdin``: it reads more of that."""
+        """Run ``hasys.cli.tell`` for the duration of the context. With ``with_stdin``, its input is a pipe."""
         devnull, pipe = asyncio.subprocess.DEVNULL, asyncio.subprocess.PIPE
         child = await asyncio.create_subprocess_exec(
             *HELPER_COMMAND, *args, stdin=pipe if with_stdin else devnull, stdout=pipe, stderr=devnull
@@ -142,7 +145,7 @@ class NodesService:
 
 
 class NodesRouter:
-    """Handlers of that service on every member, whoever leads: answered here, or passed on to the node."""
+    """The gRPC handlers of the Nodes service on every member, which serve a call locally or forward it to its node."""
 
     def __init__(
         self,
@@ -223,7 +226,7 @@ class NodesRouter:
         return handle
 
     def _is_local(self, node: str) -> bool:
-        """Raises ``NotFound`` for a name that is no member's."""
+        """Return whether the call is for this node. Raise ``NotFound`` if the name is not a member's."""
         if node in ("", self._config.name):
             return True
         if node not in self._members:
@@ -232,7 +235,7 @@ class NodesRouter:
 
     @contextlib.asynccontextmanager
     async def _channel(self, node: str) -> AsyncIterator[grpc.aio.Channel]:
-        """For one call: these are rare."""
+        """Open a channel to the node for a single call. These calls are too rare to justify keeping it."""
         self._identity.reload()
         options = [*CHANNEL_OPTIONS, ("grpc.ssl_target_name_override", node)]
         async with grpc.aio.secure_channel(
@@ -242,7 +245,7 @@ class NodesRouter:
 
 
 def requested_monitor(request: api.TryMonitorRequest) -> pb.Object:
-    """The object that it would be."""
+    """Return the Monitor object that the request describes."""
     metadata = pb.Metadata(name=request.name, group=request.group)
     return pb.Object(monitor=pb.Monitor(metadata=metadata, spec=request.spec))
 
@@ -255,7 +258,11 @@ def _parse_request(method: RpcMethod, raw: bytes) -> Any:
 
 
 def _forwarding_error(node: str, error: grpc.aio.AioRpcError) -> HasysError:
-    """What the node refused is its word; a broken connection is a refusal too: trying elsewhere would not mend it."""
+    """Convert the error of a forwarded call.
+
+    The node's own refusals are passed on. A broken connection becomes a refusal too, because a retry through another
+    server would not help.
+    """
     if error.code() is grpc.StatusCode.UNIMPLEMENTED:
         return Refused(f"{node} runs a version that cannot say this: finish the upgrade first")
     converted = from_status(error)

@@ -1,4 +1,4 @@
-"""The Operations service: every command of the operator is an object with an end state."""
+"""The Operations service. Every operator command is stored as an object that eventually reaches a final state."""
 
 from __future__ import annotations
 
@@ -17,26 +17,26 @@ from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 
 _ALPHABET = "bcdfghjklmnpqrstvwxz2456789"
-"""For generated names: no vowels, no look-alikes."""
+"""The alphabet of generated names. It has no vowels and no easily confused characters."""
 _NEEDS_HUMAN_JUDGMENT = (pb.OperationSpec.FenceConfirm, pb.OperationSpec.Resolve)
-"""What only people can know: that a node is off, whose data count."""
+"""The operations that assert what only a person can know: that a node is off, or whose data is authoritative."""
 PAST_TOLERANCE_SECONDS = 60
-"""Seconds by which a time may be over: clocks differ, and so do the minutes that people read."""
+"""How far in the past a requested time may be. Clocks differ, and users specify times to the minute."""
 MAX_FUTURE_SECONDS = 366 * 86_400
-"""Seconds from now."""
+"""How far in the future a requested time may be."""
 MAX_LISTED = 1_000
-"""Most operations of one answer."""
+"""The maximum number of operations in one response."""
 
 
 class OperationsService:
-    """Serves on the leader alone."""
+    """The handlers of the Operations service. They run only on the leader."""
 
     def __init__(self, machine: ClusterStateMachine, writer: CommandWriter) -> None:
         self._machine = machine
         self._writer = writer
 
     async def create(self, request: api_pb2.CreateOperationRequest, call: CallContext) -> pb.Operation:
-        """Store it as Pending; the controllers carry it out. The same request id again returns the first one."""
+        """Store the operation as Pending for the controllers to execute. A repeated request ID returns the original."""
         spec = pb.OperationSpec()
         spec.CopyFrom(request.spec)
         spec.actor = call.caller.actor
@@ -81,14 +81,14 @@ class OperationsService:
         return self._find(request.name)
 
     async def list(self, request: api_pb2.ListOperationsRequest, call: CallContext) -> api_pb2.ListOperationsResponse:
-        """The newest operations, newest first; all groups when none is named."""
+        """Return the latest operations, newest first, for one group or for all groups."""
         operations = [obj.operation for obj in self._machine.list("Operation", request.group)]
         operations.sort(key=lambda operation: int(operation.metadata.uid.partition("-")[0], 16), reverse=True)
         limit = min(request.limit or MAX_LISTED, MAX_LISTED)
         return api_pb2.ListOperationsResponse(operations=operations[:limit])
 
     def _check_cancel_target(self, ref: Ref, spec: pb.OperationSpec) -> None:
-        """Raises ``Invalid`` unless that operation is about the group for which the caller has rights."""
+        """Raise ``Invalid`` unless the operation to cancel belongs to the group for which the caller was authorized."""
         target = self._machine.get(Ref("Operation", "", spec.cancels))
         if target is None or target.operation.spec.group != spec.group:
             raise Invalid([Fault(ref, "spec.cancels", f"{spec.group} has no operation {spec.cancels!r}")])
@@ -101,7 +101,7 @@ class OperationsService:
 
 
 def validate_operation(ref: Ref, spec: pb.OperationSpec, machine: ClusterStateMachine) -> None:
-    """Raises ``Invalid`` for what nobody could carry out, or not every member yet."""
+    """Raise ``Invalid`` if the operation is invalid or is not yet supported by every member."""
     faults = check_operation(ref, spec, machine)
     if not faults:
         kind = pb.OperationSpec.Type.Name(spec.type)
@@ -119,7 +119,10 @@ def validate_operation(ref: Ref, spec: pb.OperationSpec, machine: ClusterStateMa
 
 
 def resolve_times(ref: Ref, spec: pb.OperationSpec) -> None:
-    """By this server's clock, to the second. Raises ``Invalid`` for a time that is over, or in another year."""
+    """Convert the operation's times to whole seconds on this server's clock.
+
+    Raise ``Invalid`` for a time in the past or more than a year ahead.
+    """
     now_seconds = now().seconds
     if spec.HasField("lasts"):
         spec.until.seconds = now_seconds + max(1, spec.lasts.seconds)
@@ -135,7 +138,7 @@ def resolve_times(ref: Ref, spec: pb.OperationSpec) -> None:
 
 
 def operation_name(kind: pb.OperationSpec.Type.ValueType, request_id: str) -> str:
-    """``switchover-x7k2qz``: the same for the same request id, random without one."""
+    """Return a name such as ``switchover-x7k2qzb``, derived from the request ID or random if there is none."""
     try:
         prefix = pb.OperationSpec.Type.Name(kind)
     except ValueError:

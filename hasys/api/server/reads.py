@@ -1,11 +1,12 @@
-"""Linearizable reads, and cheap ones.
+"""Linearizable and stale reads.
 
-An answer that does not come from the log (a read, a refusal, "unchanged") was true of this member's state. It leaves
-only after a majority has confirmed that this member still led *after* the state was looked at: then nobody else can
-have committed anything that the answer lacks. That costs one round between the voters, shared by all that wait. No
-clock is trusted for it: an election after a closed connection or a hand-over does not wait for the old leader's time.
+A response that does not come from the log (a read, a refusal or "unchanged") reflects this member's state. It is sent
+only after a majority has confirmed that this member still led *after* the state was read, so that no other leader can
+have committed anything that the response lacks. This costs one round trip among the voters, which all waiting calls
+share. It relies on no clock, because an election after a closed connection or a leadership transfer does not wait for
+the old leader's timeout.
 
-A client that asks for ``Stale`` gets what the asked member has applied, without a leader, majority or round.
+A client that requests ``Stale`` consistency gets whatever the member has applied, without a leader or a majority.
 """
 
 from __future__ import annotations
@@ -20,13 +21,13 @@ from hasys.store.port import ConsensusEngine
 from hasys.v1 import api_pb2
 
 STALE_READS = ("/hasys.v1.Resources/Get", "/hasys.v1.Resources/List")
-"""RPCs whose request may ask for a stale answer."""
+"""The RPCs whose request can ask for stale consistency."""
 CONFIRM_TIMEOUT = 2.0
-"""Seconds that an answer waits for its confirmation at most: beyond this the leader has lost its majority."""
+"""The seconds that a response waits for its confirmation. After that, the leader has lost its majority."""
 
 
 def parse_stale_request(method: RpcMethod, raw: bytes) -> Message | None:
-    """The request, if it asks for a stale answer; None when the leader must be asked, also when it cannot be read."""
+    """Return the parsed request if it asks for a stale read. Return None if it does not, or if it is malformed."""
     if method.path not in STALE_READS:
         return None
     try:
@@ -37,22 +38,28 @@ def parse_stale_request(method: RpcMethod, raw: bytes) -> Message | None:
 
 
 def accepts_stale(request: Message) -> bool:
-    """Does this request ask for what the member has, however old?"""
+    """Return whether the request accepts this member's local state, however old it is."""
     return isinstance(request, api_pb2.GetRequest | api_pb2.ListRequest) and request.consistency == api_pb2.Stale
 
 
 def is_metrics_only_report(request: Message) -> bool:
-    """A report of nothing but figures: they are kept in memory alone, and the answer promises nothing."""
+    """Return whether the request is a report of metrics only.
+
+    They are kept in memory, so the response needs no quorum.
+    """
     if not isinstance(request, api_pb2.ReportRequest):
         return False
     return not (request.statuses or request.events or request.monitors or request.runs)
 
 
 async def await_confirmed(engine: ConsensusEngine, pending: Awaitable[Message], call: CallContext) -> Message:
-    """The answer, or refusal, once it is known to be no deposed leader's. Raises ``Unavailable`` otherwise."""
+    """Return the response, or raise its refusal, once a majority has confirmed that this member still leads.
+
+    Raise ``Unavailable`` if the confirmation fails.
+    """
     try:
         response = await pending
-    except Unknown:  # tells nothing of the state; a refused confirmation would promise that nothing changed
+    except Unknown:  # a failed confirmation would wrongly promise that nothing changed
         raise
     except HasysError:
         await _confirm(engine, call)

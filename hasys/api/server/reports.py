@@ -1,4 +1,4 @@
-"""What an agent reports becomes mutations, item by item: a stale one is refused and the rest goes on."""
+"""Turn an agent's report into mutations. Each item is judged separately, so a stale one does not block the rest."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 MAX_REPORT_ITEMS = 5_000
-"""Most statuses, and most events, of one report."""
+"""The maximum number of items of each type in one report."""
 MAX_OUTPUT_CHARS = 4 * 1024
-"""Most characters kept of a program's output."""
+"""The amount of a program's output that is stored."""
 MAX_MESSAGE_CHARS = 1_024
-"""Most characters of a message."""
+"""The length to which messages are truncated."""
 MAX_AGE_SECONDS = 7 * 86_400.0
-"""Most seconds that a report may say something happened ago."""
+"""The largest age that a report may give for an event."""
 MAX_DRILL_STEPS = 1_000
-"""Most steps that are kept of a drill."""
+"""The number of steps of a drill that are stored."""
 MONITOR_STATES = ("Waiting", "Ok", "Restarting", "Failed", "Idle")
 MONITOR_ACTIONS = ("", "Alert", "Failover", "Stop", "Prefer")
 RESOURCE_STATES = ("Stopped", "Starting", "Running", "Stopping", "Failed", "Unknown")
@@ -35,23 +35,23 @@ DATABASE_STATES = (
 )  # fmt: skip
 DIRECTORY_STATES = ("Receiving", "Beginning", "Writing", "Broken")
 ReplicatedResource = pb.PostgreSQL | pb.ReplicatedDirectory
-"""What has a copy on each node, of which each tells."""
+"""The kinds of resource that have a replica on each node, about which each node reports."""
 
 
 @dataclass(frozen=True, slots=True)
 class Receipt:
-    """When and by whom a report was received."""
+    """The circumstances in which a report was received."""
 
     clock: str = ""
-    """The member that leads."""
+    """The leader that received the report, whose clock dates the events."""
     delay: float = 0.0
-    """Seconds that the report was under way."""
+    """The seconds that the report was in transit."""
 
 
 def plan_report(
     request: api_pb2.ReportRequest, caller: Caller, machine: ClusterStateMachine, receipt: Receipt = Receipt()
 ) -> tuple[list[str], list[store_pb2.Mutation]]:
-    """The refused items, one line each, and the mutations for the others. Raises ``TooLarge``."""
+    """Return one line for each refused item, and the mutations for the other items. May raise ``TooLarge``."""
     items = request.statuses, request.events, request.monitors, request.copies, request.runs
     if any(len(entries) > MAX_REPORT_ITEMS for entries in items):
         raise TooLarge(f"a report of more than {MAX_REPORT_ITEMS} items: split it")
@@ -95,7 +95,7 @@ def plan_report(
     if request.HasField("certificate_ends") and node is not None:
         new = copy_object(node)
         new.node.status.certificate_ends.CopyFrom(request.certificate_ends)
-        if new != node:  # its controllers write there too
+        if new != node:  # the controllers write this status too
             version = node.node.metadata.resource_version
             mutations.append(store_pb2.Mutation(put_status=new, expect_version=version))
     received = event_time()
@@ -112,8 +112,10 @@ def plan_report(
 
 
 def _set_event_time(event: pb.Event, received: Timestamp, receipt: Receipt) -> None:
-    """The times of all nodes become times of one clock, the leader's: its receipt, less how long ago the reporter's
-    monotonic clock says that it was. What no network or wall clock can falsify but by the time under way."""
+    """Date an event on the leader's clock, as the time of receipt minus the age that the reporter measured.
+
+    The age comes from a monotonic clock, so wall clocks have no effect and the only error is the transit time.
+    """
     event.clock = ""
     if event.HasField("age"):
         age = min(max(0.0, seconds(event.age)), MAX_AGE_SECONDS) + receipt.delay
@@ -126,7 +128,7 @@ def _set_event_time(event: pb.Event, received: Timestamp, receipt: Receipt) -> N
 
 
 def _status_refusal(node: str, status: pb.ResourceStatus, old: pb.Object | None, machine: ClusterStateMachine) -> str:
-    """Why this status is refused; empty when it is welcome."""
+    """Return why a resource status is refused, or "" if it is accepted."""
     member = resource_in(old) if old is not None else None
     if member is None:
         return "does not exist"
@@ -156,7 +158,7 @@ def _status_refusal(node: str, status: pb.ResourceStatus, old: pb.Object | None,
 
 
 def _result_refusal(node: str, result: mpb.MonitorResult, old: pb.Object | None, machine: ClusterStateMachine) -> str:
-    """Why this result of a monitor is refused; empty when it is welcome."""
+    """Return why a monitor result is refused, or "" if it is accepted."""
     if old is None or not old.HasField("monitor"):
         return "does not exist"
     if result.state not in MONITOR_STATES:
@@ -174,19 +176,19 @@ def _result_refusal(node: str, result: mpb.MonitorResult, old: pb.Object | None,
 def _result_mutations(
     old: pb.Object, node: str, result: mpb.MonitorResult, machine: ClusterStateMachine
 ) -> Iterator[store_pb2.Mutation]:
-    """The write that puts one node's result beside those of the others; nothing when that is what there is."""
+    """Yield the mutation that stores one node's result next to those of the other nodes, unless it is unchanged."""
     new = copy_object(old)
     nodes = new.monitor.status.nodes
     nodes[node].CopyFrom(result)
     nodes[node].message = one_line(result.message)[:MAX_MESSAGE_CHARS]
     for name in set(nodes) - _nodes_of(old.monitor.metadata.group, machine):
         del nodes[name]
-    if new != old:  # two nodes may report at once: the second one reads the first one's result and writes both
+    if new != old:  # on a conflict with another node, the report is planned again
         yield store_pb2.Mutation(put_status=new, expect_version=old.monitor.metadata.resource_version)
 
 
 def _replica_refusal(node: str, status: pb.CopyStatus, old: pb.Object | None, machine: ClusterStateMachine) -> str:
-    """Why this word about a copy is refused; empty when it is welcome."""
+    """Return why a replica status is refused, or "" if it is accepted."""
     replicated = _as_replicated(old)
     if replicated is None:
         return "does not exist"
@@ -204,8 +206,10 @@ def _as_replicated(obj: pb.Object | None) -> ReplicatedResource | None:
 def _add_replica_status(
     mutations: list[store_pb2.Mutation], old: pb.Object, node: str, status: pb.CopyStatus, machine: ClusterStateMachine
 ) -> None:
-    """Put what one node says of its copy beside the word of the others; into the write of the resource's status, if
-    the same report has one."""
+    """Store one node's replica status next to those of the other nodes.
+
+    If the same report already updates the resource's status, extend that mutation instead of adding one.
+    """
     ref = ref_of(old)
     pending = next((m.put_status for m in mutations if m.HasField("put_status") and ref_of(m.put_status) == ref), None)
     new = copy_object(old) if pending is None else pending
@@ -221,7 +225,9 @@ def _add_replica_status(
 
 
 def _expected_version(old: pb.Object) -> int:
-    """Where two nodes write into one status, the second reads what the first one wrote and writes both."""
+    """Return the version to expect for a status that several nodes write, so that none overwrites another, or else
+    0.
+    """
     replicated = _as_replicated(old)
     return replicated.metadata.resource_version if replicated is not None else 0
 
@@ -232,7 +238,10 @@ def _nodes_of(group: str, machine: ClusterStateMachine) -> set[str]:
 
 
 def _run_result(node: str, run: api_pb2.RunReport, machine: ClusterStateMachine) -> tuple[str, pb.Object | None]:
-    """Why this result of ``hasys run`` is refused, or the operation that holds it; the controllers end it."""
+    """Return either why a result of ``hasys run`` is refused, or the operation with the result added.
+
+    The controllers then finish the operation.
+    """
     old = machine.get(Ref("Operation", "", run.operation))
     if old is None:
         return "does not exist", None
@@ -250,7 +259,7 @@ def _run_result(node: str, run: api_pb2.RunReport, machine: ClusterStateMachine)
 
 
 def _drill_mutations(node: str, drill: pb.DrillReport, machine: ClusterStateMachine) -> Iterator[store_pb2.Mutation]:
-    """Each of its groups remembers it; one that was deleted meanwhile needs no memory."""
+    """Yield the mutations that record the drill in each of its groups, skipping groups that have been deleted."""
     report = pb.DrillReport()
     report.CopyFrom(drill)
     report.node, report.trouble = node, one_line(drill.trouble)[:MAX_MESSAGE_CHARS]
@@ -266,7 +275,7 @@ def _drill_mutations(node: str, drill: pb.DrillReport, machine: ClusterStateMach
 
 
 def _with_status(old: pb.Object, status: pb.ResourceStatus) -> pb.Object | None:
-    """The object with the new status; None when that is what it has."""
+    """Return the object with the new status, or None if the status is unchanged."""
     new = copy_object(old)
     member, before = resource_in(new), resource_in(old)
     assert member is not None

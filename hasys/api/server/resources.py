@@ -1,4 +1,4 @@
-"""The Resources service: apply, get, list, watch, delete, report."""
+"""The Resources service: apply, get, list, watch, delete and report."""
 
 from __future__ import annotations
 
@@ -37,16 +37,16 @@ from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 MAX_APPLY_OBJECTS = 5_000
-"""Most objects of one apply."""
+"""The maximum number of objects in one apply request."""
 REPORT_WAIT_SECONDS = 3.5
-"""Seconds in which every node that is well has told a new leader its interfaces."""
+"""The time within which every healthy node has reported its interfaces to a new leader."""
 MAX_CONFLICT_ATTEMPTS = 5
-"""How often something is worked out anew because the state changed in between."""
+"""How often a write is attempted if the state keeps changing between the read and the commit."""
 _ResponseT = TypeVar("_ResponseT")
 
 
 class ResourcesService:
-    """Serves on the leader alone; knows nothing of gRPC."""
+    """The handlers of the Resources service. They run only on the leader and are independent of gRPC."""
 
     def __init__(
         self,
@@ -60,7 +60,7 @@ class ResourcesService:
         *,
         in_etcd: bool = False,
     ) -> None:
-        """``policy``: of two nodes without a witness."""
+        """``policy`` is the policy of a two-node cluster without a witness."""
         self._machine = machine
         self._hub = hub
         self._node_watches = node_watches
@@ -76,11 +76,11 @@ class ResourcesService:
         return self._find(Ref.of_key(request.key))
 
     async def list(self, request: api_pb2.ListRequest, call: CallContext) -> api_pb2.ListResponse:
-        """Objects of a kind and group, and the version to watch from."""
+        """Return the objects of a kind and group, and the version from which to watch."""
         if request.kind and request.kind not in KINDS:
             raise Invalid((), f"kind {request.kind[:40]!r} is unknown: use one of {', '.join(KINDS)}")
         version = self._machine.revision
-        if request.labels:  # which no event has
+        if request.labels:  # events have no labels
             candidates = self._machine.list(request.kind, request.group)
             objects = [obj for obj in candidates if has_labels(obj, request.labels)][: request.limit or None]
             return api_pb2.ListResponse(objects=objects, resource_version=version)
@@ -98,12 +98,12 @@ class ResourcesService:
         return api_pb2.ListResponse(objects=[*others, *events], resource_version=version, missed_events=missed_count)
 
     async def watch(self, request: api_pb2.WatchRequest, call: CallContext) -> AsyncIterator[api_pb2.WatchResponse]:
-        """Changes as they are committed. Raises ``Relist`` when the version is out of reach."""
+        """Stream changes as they are committed. Raise ``Relist`` if the requested version is no longer available."""
         for kind in request.kinds:
             if kind not in KINDS:
                 raise Invalid((), f"kind {kind[:40]!r} is unknown: use one of {', '.join(KINDS)}")
-        start = getattr(request, "from")  # a keyword of Python
-        filtered = any(field.name != "after" for field, _ in request.events.ListFields())  # that one only resumes
+        start = getattr(request, "from")  # "from" is a Python keyword
+        filtered = any(field.name != "after" for field, _ in request.events.ListFields())  # "after" only resumes
         if request.node and (request.group or request.labels or filtered):
             raise Invalid((), "a watch for a node's agent takes kinds, and no other filter")
         if request.node and self._node_watches.is_needed:
@@ -135,8 +135,10 @@ class ResourcesService:
 
     # ------------------------------------------------------------ apply and delete
     async def apply(self, request: api_pb2.ApplyRequest, call: CallContext) -> api_pb2.ApplyResponse:
-        """Put all objects or none. Raises ``Invalid`` with every fault, ``Conflict`` when an object that named its
-        resource version changed."""
+        """Store all objects or none.
+
+        Raise ``Invalid`` with all faults, or ``Conflict`` if an object names a resource version that has changed.
+        """
         call.caller.require_admin("apply objects")
         if len(request.objects) > MAX_APPLY_OBJECTS:
             raise TooLarge(f"{len(request.objects)} objects at once: at most {MAX_APPLY_OBJECTS}")
@@ -161,8 +163,11 @@ class ResourcesService:
         return response
 
     def _previous_outcome(self, call: CallContext) -> int | None:
-        """The resource version by which this very request was done when it was sent before: its answer was lost, and
-        what others have changed since then stays. Raises what it was refused with."""
+        """Return the resource version at which an earlier attempt of this request was applied, or None.
+
+        The response to that attempt was lost, and later changes by others must not be overwritten. If the attempt was
+        refused, raise the same error.
+        """
         outcome = self._machine.cached_outcome(call.command_id)
         if outcome is None:
             return None
@@ -206,12 +211,12 @@ class ResourcesService:
             response.results.add(key=ref.key(), action=action)
             if action != "unchanged":
                 mutations.append(mutation)
-            elif mutation.expect_version:  # changes nothing, but must still hold when the others are committed
+            elif mutation.expect_version:  # a no-op, but its version must still hold at the commit
                 conditions.append(mutation)
         if mutations:
             mutations += conditions
-        mutations.sort(key=lambda entry: not entry.put_spec.HasField("group"))  # before what goes into them
-        # Who has the group sees to both at once, so nobody need confirm that the old one is gone.
+        mutations.sort(key=lambda entry: not entry.put_spec.HasField("group"))  # groups before their members
+        # The node that has the group replaces the old object with the new one, so the deletion needs no confirmation.
         superseded = find_replaced(objects, self._machine, pruned)
         mutations[:0] = [store_pb2.Mutation(delete=ref.key(), purge=True) for ref in superseded]
         mutations += [store_pb2.Mutation(delete=ref.key()) for ref in pruned if ref not in superseded]
@@ -225,8 +230,11 @@ class ResourcesService:
         return response, mutations
 
     def _plan_put(self, ref: Ref, obj: pb.Object) -> tuple[str, store_pb2.Mutation]:
-        """What happens to one object. Only a version that the client names makes the write conditional: what must hold
-        between two that race, the state machine checks anyway."""
+        """Return the action and the mutation for one object.
+
+        The write is conditional only if the client names a version. The state machine itself checks the invariants that
+        racing writes could violate.
+        """
         old = self._machine.get(ref)
         expected_version = unwrap(obj).metadata.resource_version
         if old is None:
@@ -247,7 +255,7 @@ class ResourcesService:
         return action, store_pb2.Mutation(put_spec=obj, expect_version=expected_version)
 
     def _refs_to_prune(self, request: api_pb2.ApplyRequest) -> Sequence[Ref]:
-        """Resources of the groups that the input names as ``Group``, which the input does not name."""
+        """Return the members of the input's Group objects that the input does not contain."""
         named = {ref_of(obj) for obj in request.objects if obj.WhichOneof("kind")}
         return sorted(
             member
@@ -258,7 +266,7 @@ class ResourcesService:
         )
 
     async def delete(self, request: api_pb2.DeleteRequest, call: CallContext) -> api_pb2.DeleteResponse:
-        """Ask for deletion; the object goes when no node can have it any more."""
+        """Request a deletion. The object is removed once no node can still hold it."""
         call.caller.require_admin("delete objects")
         if (version := self._previous_outcome(call)) is not None:
             return api_pb2.DeleteResponse(resource_version=version)
@@ -277,7 +285,7 @@ class ResourcesService:
 
     # ------------------------------------------------------------ report
     async def report(self, request: api_pb2.ReportRequest, call: CallContext) -> api_pb2.ReportResponse:
-        """Record what a node sees. Stale items are refused one by one; the rest is stored."""
+        """Record a node's observations. Stale items are refused individually, and the rest are stored."""
         call.caller.require_node(request.node, "report")
         if request.HasField("figures") and self._machine.node(request.node) is not None:
             self._metrics.put(request.node, request.figures)
@@ -295,7 +303,7 @@ class ResourcesService:
         return response
 
     async def change_copies(self, request: api_pb2.ChangeCopiesRequest, call: CallContext) -> pb.Copies:
-        """Change which copies of a database may take over, unless the group has moved on meanwhile."""
+        """Change the replica record of a database, unless the group has been reassigned in the meantime."""
         call.caller.require_node(request.node, "change copies")
         if self._previous_outcome(call) is not None and (group := self._machine.group(request.group)) is not None:
             return group.status.copies[request.name]
@@ -310,7 +318,7 @@ class ResourcesService:
     async def change_copy_set(
         self, request: api_pb2.ChangeCopySetRequest, call: CallContext
     ) -> api_pb2.ChangeCopySetResponse:
-        """Change which copies of a group's directories have everything, unless that was changed meanwhile."""
+        """Change the in-sync set of a group's directories, unless it has changed in the meantime."""
         call.caller.require_node(request.node, "change copies")
         if self._previous_outcome(call) is not None and (group := self._machine.group(request.group)) is not None:
             return api_pb2.ChangeCopySetResponse(copies=group.status.directories)
@@ -324,7 +332,7 @@ class ResourcesService:
         return await _retry_on_change(write, Conflict)
 
     async def save_file(self, request: api_pb2.SaveFileRequest, call: CallContext) -> api_pb2.SaveFileResponse:
-        """The text of a ConfigFile, edited on the node that runs its group."""
+        """Store the content of a ConfigFile that was edited on the node that runs its group."""
         call.caller.require_node(request.node, "save files")
         if (version := self._previous_outcome(call)) is not None:
             return api_pb2.SaveFileResponse(resource_version=version)
@@ -350,7 +358,10 @@ class ResourcesService:
 
 
 async def _retry_on_change(write: Callable[[int], Awaitable[_ResponseT]], *retryable: type[HasysError]) -> _ResponseT:
-    """What ``write`` answers, which gets the number of its attempt and reads the state anew each time."""
+    """Call ``write`` with the attempt number, and retry on the given errors.
+
+    ``write`` must reread the state each time.
+    """
     for attempt in range(MAX_CONFLICT_ATTEMPTS - 1):
         with suppress(*retryable):
             return await write(attempt)
@@ -358,7 +369,7 @@ async def _retry_on_change(write: Callable[[int], Awaitable[_ResponseT]], *retry
 
 
 def _required_level(obj: pb.Object) -> tuple[str, int]:
-    """What of it is new, and from which level on it may be stored."""
+    """Return a description of the object's newest feature, and the cluster level that it requires."""
     kind = ref_of(obj).kind
     match kind:
         case "Monitor" if obj.monitor.spec.HasField("copy") or obj.monitor.spec.action == mpb.MonitorSpec.Prefer:

@@ -1,5 +1,8 @@
-"""Who may make which call: one table. The gate goes by it, docs/reference/access.md and a test of every cell are made
-from it. What is not in it is for administrators alone."""
+"""The permission table, which says who may make each call.
+
+The authorizer enforces the table, and docs/reference/access.md and a test of every entry are generated from it. Any
+call that is not listed is for administrators only.
+"""
 
 from __future__ import annotations
 
@@ -10,20 +13,20 @@ from hasys.api.schema.access import Role
 
 
 class Scope(Enum):
-    """Where somebody must have the role."""
+    """The groups in which the caller must have the role."""
 
     ANY = "any group"
-    """The answer shows what concerns his groups."""
+    """Any group. The response shows only what concerns the caller's groups."""
     GROUP = "the group"
     NODE = "its groups"
-    """All that can run on the node."""
+    """Every group that can run on the node."""
     ONE = "one of its groups"
-    """Of those that can run on the node."""
+    """At least one group that can run on the node."""
     ALL = "all groups"
 
 
 class NodeAccess(Enum):
-    """What a node's certificate may ask for."""
+    """Whether a node's certificate may make a call."""
 
     YES = "yes"
     ITSELF = "about itself"
@@ -32,13 +35,13 @@ class NodeAccess(Enum):
 
 @dataclass(frozen=True, slots=True)
 class PermissionRule:
-    """Who may make one call."""
+    """The requirements for one call."""
 
     role: Role
     scope: Scope
     node: NodeAccess
     action: str
-    """In refusals: "kim may not ..."."""
+    """The verb phrase for a refusal, as in "kim may not ..."."""
 
 
 _READ = PermissionRule(Role.VIEWER, Scope.ANY, NodeAccess.YES, "look at this")
@@ -57,15 +60,15 @@ def _admin_rule(action: str, node: NodeAccess = NodeAccess.NO) -> PermissionRule
 
 
 FORCED = "with force"
-"""Subject of an operation that may lose data, whatever its type."""
+"""The subject for an operation of any type that may lose data."""
 DRILL = "Run of a drill"
-"""Subject of a command that drills groups. It can do nothing else."""
+"""The subject for a command that drills groups and can do nothing else."""
 DEFAULT_RULE = _admin_rule("ask for this")
-"""For what the table does not name."""
+"""The rule for calls that the table does not list."""
 UNSTORED_MONITOR = "not stored yet"
-"""Subject of a monitor that is tried before it is saved."""
+"""The subject for a monitor that is tried before it is stored."""
 _CLUSTER_KINDS = ("Access", "Manager", "Cluster", "Fencing")
-"""Kinds that concern more than groups."""
+"""The kinds whose effect is not limited to a group."""
 
 PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
     ("Resources/Get", ""): _READ,
@@ -115,7 +118,10 @@ PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
     ("Maintenance/YieldSite", ""): _admin_rule("end a site"),
     ("Maintenance/MoveSite", ""): _admin_rule("move everything to another site"),
 }
-"""(Service/Call, subject) -> rule. The subject is a kind, or the type of an operation; empty: every other one."""
+"""The rule for each pair of ``Service/Method`` and subject.
+
+A subject is a kind or an operation type. The empty subject covers all others.
+"""
 
 
 def rule_of(call: str, subject: str = "") -> PermissionRule:

@@ -1,7 +1,7 @@
-"""What a person sees of an answer: what concerns his groups. Nothing else may show, not even in the words of a refusal.
+"""Filter responses so that a user sees only what concerns their groups.
 
-Somebody with a role in all groups sees everything but the commands that root ran: those are for administrators, who get
-every answer as it is.
+Nothing else may be revealed, not even in an error message. A user with a role in all groups sees everything except the
+commands that root ran. Only administrators see those, and their responses are not filtered.
 """
 
 from __future__ import annotations
@@ -25,45 +25,51 @@ from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 _ROOT_OPERATIONS = (pb.OperationSpec.Run, pb.OperationSpec.Fence)
-"""Operations whose output only administrators read."""
+"""The operations whose output only administrators may read."""
 _NAME = re.compile(r"(?<![\w-])[a-z0-9](?:[a-z0-9-]*[a-z0-9])?(?![\w-])")
 HIDDEN = "(hidden)"
 
 
 @dataclass
 class ResponseFilter:
-    """Of one caller, with his rights of this moment."""
+    """The filter for one caller, based on the caller's current permissions."""
 
     caller: Caller
     permissions: Permissions
     machine: ClusterStateMachine
 
     def apply(self, response: Any) -> Any:
-        """The same answer without what he may not see. Raises ``NotFound`` when nothing is left, and :class:`Denied`
-        for one that nobody has thought about."""
+        """Return the response without the parts that the caller may not see.
+
+        Raise ``NotFound`` if nothing remains, and :class:`Denied` for a response type that has no filter.
+        """
         filter_function = _FILTERS.get(type(response))
         if filter_function is None:
             raise Denied(f"{self.caller.actor} may not read this: it takes an administrator")
         return filter_function(self, response)
 
     def can_view(self, obj: pb.Object) -> bool:
-        """Everybody sees the nodes and what happens to them; else what belongs to no group is for those who see all."""
+        """Return whether the caller may see the object.
+
+        Everyone sees the nodes and their events. Other objects outside any group require a role in all groups.
+        """
         match obj.WhichOneof("kind"):
             case "node" | "cluster":
                 return True
-            case "event" if obj.event.regarding.kind == "Node":  # found by its words: those of others must not be in it
+            case "event" if obj.event.regarding.kind == "Node":  # searchable by text, so it must name no hidden group
                 event_text = f"{obj.event.message} {obj.event.cause}"
                 return self.redact(event_text) == event_text
             case "operation" if obj.operation.spec.type in _ROOT_OPERATIONS:
                 return False
-            case "operation" if obj.operation.spec.actor == self.caller.actor:  # of a node whose groups are all his
+            case "operation" if obj.operation.spec.actor == self.caller.actor:
+                # e.g. on a node whose groups are all the caller's
                 return True
             case "access" if (user := self.caller.user) is not None and applies_to(obj.access, user.name, user.groups):
                 return True
         return self.permissions.can_view(group_of(obj))
 
     def redact_object(self, obj: pb.Object) -> pb.Object:
-        """What is left of one that he sees."""
+        """Return a visible object without the fields that could reveal hidden groups."""
         if not self._sees_all and obj.HasField("node"):
             obj = copy_object(obj)
             obj.node.status.ClearField("reboot")
@@ -74,9 +80,9 @@ class ResponseFilter:
     def _sees_all(self) -> bool:
         return self.permissions.global_role >= Role.VIEWER
 
-    # ------------------------------------------------------------ words
+    # ------------------------------------------------------------ text
     def redact(self, text: str) -> str:
-        """Without the names of groups that he does not see, and of what belongs to them."""
+        """Return the text with the names of hidden groups and of their members replaced."""
         if self._sees_all or not text:
             return text
         return _NAME.sub(lambda match: HIDDEN if match[0] in self._hidden_names else match[0], text)
@@ -93,7 +99,7 @@ class ResponseFilter:
         return frozenset(by_visibility[False] - by_visibility[True])
 
     def redact_error(self, error: HasysError) -> HasysError:
-        """A refusal in words that he may read."""
+        """Return the error with hidden names removed from its messages."""
         if self._sees_all:
             return error
         if isinstance(error, Invalid):
@@ -105,7 +111,7 @@ class ResponseFilter:
         return Fault(fault.ref, fault.field, self.redact(fault.message))
 
 
-# ---------------------------------------------------------------- one function for each kind of answer
+# ---------------------------------------------------------------- one filter for each response type
 def _filter_object(response_filter: ResponseFilter, obj: pb.Object) -> pb.Object:
     if not response_filter.can_view(obj):
         ref = ref_of(obj)
@@ -188,7 +194,7 @@ def _filter_apply(response_filter: ResponseFilter, response: api.ApplyResponse) 
 
 
 def _filter_inventory(response_filter: ResponseFilter, response: api.InventoryResponse) -> api.InventoryResponse:
-    """What an editor has to choose from: interfaces. The others are of all who use the machine."""
+    """Keep only the interfaces, from which an editor has to choose. The rest concerns all users of the machine."""
     interfaces = [
         api.InterfaceFacts(name=entry.name, link=entry.link, speed=entry.speed) for entry in response.interfaces
     ]

@@ -1,4 +1,7 @@
-"""gRPC around the services: a server per own address, mutual TLS, every RPC served here (leader) or passed on."""
+"""The gRPC server. It listens on each of the node's addresses with mutual TLS, and serves or forwards every RPC.
+
+The leader serves calls itself. A follower forwards them to the leader.
+"""
 
 from __future__ import annotations
 
@@ -44,19 +47,19 @@ from hasys.v1 import objects_pb2 as pb
 
 SERVICES = tuple(f"hasys.v1.{name}" for name in ("Resources", "Operations", "Status", "WhatIf", "Nodes", "Maintenance"))
 STATUS_GET, STATUS_WATCH = "/hasys.v1.Status/Get", "/hasys.v1.Status/Watch"
-"""Answered by any member when there is no leader to ask."""
+"""The RPCs that any member serves from local state when there is no leader."""
 BATCHED_METHODS = tuple(f"/hasys.v1.Resources/{name}" for name in ("Apply", "Delete", "Report"))
-"""What many may write at once."""
+"""The RPCs with which many clients may write at once."""
 BIND_RETRY_SECONDS = 1.0
-"""Seconds between attempts to listen on an address that this machine does not have yet."""
+"""The interval between attempts to listen on an address that this machine does not have yet."""
 MAX_CONCURRENT_CALLS = 5_000
-"""Most calls at once; more are refused before they are read."""
+"""Calls beyond this limit are refused before they are read."""
 STOP_GRACE_SECONDS = 0.5
-"""Seconds that running calls get when the server stops."""
+"""The time that running calls get to finish when the server stops."""
 
 
 class ApiServer:
-    """The API of one store process. ``run`` serves until cancelled."""
+    """The API server of one store process. :meth:`run` serves until it is cancelled."""
 
     def __init__(
         self,
@@ -68,8 +71,10 @@ class ApiServer:
         extra_methods: Callable[[CommandWriter], Iterable[RpcMethod]] = lambda _: (),
         metrics: StoreMetrics | None = None,
     ) -> None:
-        """``extra_methods``: further RPCs, which the rest of the process provides; ``metrics`` takes what nodes
-        tell beside the replicated state (None: it is not kept)."""
+        """``extra_methods`` supplies the RPCs that other parts of the process implement.
+
+        ``metrics`` receives the node reports that are not part of the replicated state. With None, they are discarded.
+        """
         self._config = config
         self._engine = engine
         self._hub = hub
@@ -105,34 +110,36 @@ class ApiServer:
         self._batcher = WriteBatcher()
         self._was_leader = False
         self.bound: dict[str, int] = {}
-        """Address -> port, of what is listened on."""
+        """The port on which the server listens, by address."""
         self.listening = asyncio.Event()
-        """Set once there is one on every own address that this machine has."""
+        """Set once the server listens on all configured addresses that this machine currently has."""
         engine.on_change(self._on_engine_change)
         self._machine = machine
         machine.subscribe(self._on_applied)
 
     def set_members(self, members: Sequence[Member]) -> None:
-        """Believe and reach these members from now on."""
+        """Replace the set of members that are trusted and to which calls can be forwarded."""
         removed = self._members - {m.name for m in members}
         self._members = {m.name for m in members}
         self._auth.set_members({m.name: m.has_store for m in members})
         self._forwarder.set_members(members)
         self._nodes.set_members(members)
-        if removed:  # a watch asks who it is for at its beginning alone
+        if removed:  # a watch is authenticated only when it starts
             self._end_watches("a member was removed: ask again")
 
     def denial_reason(self, operation: pb.Operation) -> str:
-        """Why who asked for it may not do so any more."""
+        """Return why the operation's requester is no longer authorized for it, or "" if they still are."""
         return self._authorizer.denial_reason(operation)
 
     def notify_status_change(self) -> None:
-        """Tell watchers of the status at once about a change outside the replicated state (leases)."""
+        """Notify status watchers immediately of a change outside the replicated state, such as a lease."""
         self._status.notify_change()
 
     async def run(self) -> None:
-        """Listen on every own address; one that is missing on this machine is tried again quietly. Raises ``Refused``
-        when the port is taken."""
+        """Listen on all of the node's addresses, and silently retry those that the machine does not have yet.
+
+        Raise ``Refused`` if the port is in use.
+        """
         servers: dict[str, grpc.aio.Server] = {}
         health_task = asyncio.get_running_loop().create_task(self._health.run())
         try:
@@ -152,7 +159,8 @@ class ApiServer:
             await self._forwarder.close()
 
     async def _listen(self, address: str) -> grpc.aio.Server:
-        # Credentials of its own for each: gRPC asks for the first certificate once, and tells one server of a renewal.
+        # Each server needs its own credentials: gRPC fetches the first certificate once and tells only one server of a
+        # renewal.
         credentials = TlsIdentity(self._config.ca, self._config.certificate, self._config.key).server_credentials()
         server = grpc.aio.server(options=list(SERVER_OPTIONS), maximum_concurrent_rpcs=MAX_CONCURRENT_CALLS)
         server.add_generic_rpc_handlers((self._router,))
@@ -167,9 +175,11 @@ class ApiServer:
         self.bound[address] = port
         return server
 
-    # ------------------------------------------------------------ leading or not
+    # ------------------------------------------------------------ leadership
     def is_leader(self) -> bool:
-        """May this member answer from its own state? Only with evidence of a majority, and of its own term."""
+        """Return whether this member may respond from its own state, which needs a leadership proof for its own
+        term.
+        """
         return self._engine.leadership_proof() is not None
 
     def _on_engine_change(self) -> None:
@@ -191,14 +201,17 @@ class ApiServer:
             self._update_route()
 
     def _update_route(self) -> None:
-        """A node that lost an interface is recorded within milliseconds; the silence of a connection takes a second.
-        One that carries small packets alone would come back for ever."""
+        """Prefer the leader's other address if the stored state shows that the first path is down.
+
+        The loss of an interface is recorded within milliseconds, whereas a dead connection takes a second to notice. A
+        path that carries only small packets would be reconnected forever.
+        """
         endpoints = (self._config.name, self._engine.status().leader or "")
         nodes = [self._machine.get(Ref("Node", "", name)) for name in endpoints]
         self._forwarder.prefer_last_address(any(node is not None and _is_first_path_down(node.node) for node in nodes))
 
     def _is_isolated(self) -> bool:
-        """Is there nobody to ask, so that this member tells the status that it knows?"""
+        """Return whether there is no leader to forward to, so that this member serves its last known status."""
         return self._forwarder.is_leaderless() or not self._is_member()
 
     def _responds_locally(self, status_request: bytes) -> bool:
@@ -208,15 +221,18 @@ class ApiServer:
         return self._engine.status().leader is None and api_pb2.StatusRequest.FromString(status_request).no_wait
 
     def _is_member(self) -> bool:
-        """Who leads is one, on the word of a majority; the others ask their engine, which costs more."""
+        """Return whether this is still a member.
+
+        A leader is one by its majority; the check in the engine costs more.
+        """
         return self.is_leader() or self._engine.status().is_member
 
     def _check_member(self) -> None:
-        """Raises ``Unavailable`` on a member that was removed: what it has grows old, and nobody may go by it."""
+        """Raise ``Unavailable`` if this member was removed, because its state is outdated and must not be relied on."""
         if not self._is_member():
             raise Unavailable(f"{self._config.name} is no member of the cluster any more: ask another server")
 
-    # ------------------------------------------------------------ one call
+    # ------------------------------------------------------------ handlers
     def authenticate(self, context: Any) -> Caller:
         auth_context, metadata = context.auth_context(), dict(context.invocation_metadata() or ())
         subject, pem = (auth_context.get(key, (None,))[0] for key in ("x509_subject", "x509_pem_cert"))
@@ -229,12 +245,12 @@ class ApiServer:
         )
 
     def _forwarded_caller(self, path: str, context: Any) -> Caller:
-        """For whom the leader is asked: for this member itself, while the leader may know no persons."""
+        """Return the identity to forward under, which is this member's own while the leader may not know users."""
         caller = self.authenticate(context)
         return Caller(NODE, self._config.name) if self._authorizer.needs_own_identity(path, caller) else caller
 
     def unary_handler(self, method: RpcMethod) -> Callable[[Message, Any], Any]:
-        """The handler of a unary RPC on the leader."""
+        """Return the handler of a unary RPC on the leader."""
         serve, batched = method.serve, method.path in BATCHED_METHODS
         assert serve is not None
 
@@ -257,7 +273,7 @@ class ApiServer:
         return handle
 
     def stream_handler(self, method: RpcMethod) -> Callable[[Message, Any], Any]:
-        """The handler of a streaming RPC on the leader."""
+        """Return the handler of a streaming RPC on the leader."""
         stream = method.stream
         assert stream is not None
 
@@ -272,7 +288,7 @@ class ApiServer:
         return handle
 
     def forward_unary(self, method: RpcMethod) -> Callable[[bytes, Any], Any]:
-        """The handler of a unary RPC on a follower. What may be stale is answered here."""
+        """Return the handler of a unary RPC on a follower. Stale reads are served locally."""
         path, serve = method.path, method.serve
         assert serve is not None
 
@@ -281,7 +297,7 @@ class ApiServer:
                 if path == STATUS_GET and self._responds_locally(request):
                     call = CallContext(self.authenticate(context), context.time_remaining())
                     status = await serve(api_pb2.StatusRequest.FromString(request), call)
-                    if self._responds_locally(request):  # Otherwise a leader has appeared while the status was built.
+                    if self._responds_locally(request):  # otherwise a leader has appeared in the meantime
                         return status.SerializeToString()
                 self._check_member()
                 if (stale := parse_stale_request(method, request)) is not None:
@@ -295,7 +311,7 @@ class ApiServer:
         return handle
 
     def forward_stream(self, path: str) -> Callable[[bytes, Any], Any]:
-        """The handler of a streaming RPC on a follower."""
+        """Return the handler of a streaming RPC on a follower."""
 
         async def handle(request: bytes, context: Any) -> AsyncIterator[bytes]:
             try:
@@ -303,7 +319,7 @@ class ApiServer:
                     call = CallContext(self.authenticate(context), context.time_remaining())
                     assert self._local_status.stream is not None
                     async for response in self._local_status.stream(api_pb2.StatusRequest.FromString(request), call):
-                        if not self._is_isolated():  # This answer would show a majority and no group that runs.
+                        if not self._is_isolated():  # this response would show quorum but no running group
                             raise Unavailable("there is a leader again: ask anew")
                         yield response.SerializeToString()
                 self._check_member()
@@ -316,7 +332,9 @@ class ApiServer:
 
 
 def _is_first_path_down(node: pb.Node) -> bool:
-    """Is the node, by the leader's record, not reached at its first address, or not with large packets?"""
+    """Return whether, by the leader's record, the node's first address is unreachable, or unreachable for large
+    packets.
+    """
     first = node.spec.addresses[0] if node.spec.addresses else ""
     return bool(node.status.networks) or any(
         entry in (first, f"{first} {LARGE_PACKETS_SUFFIX}") for entry in node.status.cut
@@ -324,7 +342,7 @@ def _is_first_path_down(node: pb.Node) -> bool:
 
 
 def is_local_address(address: str, port: int) -> bool:
-    """Does this machine have the address? Raises ``Refused`` when it has, but the port is taken."""
+    """Return whether this machine has the address. Raise ``Refused`` if it does but the port is in use."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -340,11 +358,11 @@ def is_local_address(address: str, port: int) -> bool:
     return True
 
 
-class _Router(grpc.GenericRpcHandler):  # type: ignore[type-arg]  # generic in the stubs alone
-    """Chooses per call: served here, or passed on without even parsing it."""
+class _Router(grpc.GenericRpcHandler):  # type: ignore[type-arg]  # generic only in the stubs
+    """The dispatcher that decides for each call whether to serve it here or to forward it unparsed."""
 
     def __init__(self, server: ApiServer, methods: Iterable[RpcMethod], self_routing: Mapping[str, Any]) -> None:
-        """``self_routing``: handlers that find their way themselves."""
+        """``self_routing`` holds the handlers that do their own routing, on the leader and on followers alike."""
         self._is_leader = server.is_leader
         self._leader_handlers = dict(self_routing)
         self._follower_handlers = dict(self_routing)

@@ -1,4 +1,4 @@
-"""The Status service: what ``hasys status`` shows, once or as a stream."""
+"""The Status service, which returns what ``hasys status`` shows, once or as a stream."""
 
 from __future__ import annotations
 
@@ -16,31 +16,34 @@ from hasys.store.machine import ClusterStateMachine
 from hasys.v1 import api_pb2
 
 StatusBuilder = Callable[[api_pb2.StatusResponse, str], Iterator[None]]
-"""Fills in the status of a group (empty: all), in steps; built on the leader."""
+"""A generator function that fills in the status of one group, or of all for an empty name, step by step."""
 
 IDLE_INTERVAL_SECONDS = 1.0
-"""Seconds between two answers of a stream when nothing changes."""
+"""The interval between two responses of a stream when nothing changes."""
 MIN_INTERVAL_SECONDS = 0.05
-"""Shortest time in seconds between two looks, which all streams share: a burst of changes is one answer. Never shorter
-than the last one took, so that a large cluster leaves half of the processor to the rest."""
+"""The minimum interval between two samples, which all streams share, so that a burst of changes yields one response.
+
+The interval is also at least as long as the last sample took, so that a large cluster leaves half of the CPU for other
+work.
+"""
 SLICE_SECONDS = 0.005
-"""Seconds for which an answer is worked out at a stretch: the same process sends heartbeats."""
+"""How long the status is built without yielding to the event loop, which also sends heartbeats."""
 
 
 @dataclass(frozen=True, slots=True)
 class StatusSample:
-    """The whole status; each part as of the moment when it was read."""
+    """The full status. Each part reflects the moment at which it was read."""
 
     status: api_pb2.StatusResponse
-    """Nobody changes it."""
+    """The status is shared and must not be modified."""
     changed: asyncio.Event
-    """Set when something has changed since it was begun."""
+    """Set when anything has changed since the sample was started."""
     started: float
     finished: float
 
 
 class StatusService:
-    """Serves on the leader alone."""
+    """The handlers of the Status service. They run on the leader, or on any member while there is no leader."""
 
     def __init__(
         self,
@@ -63,7 +66,7 @@ class StatusService:
         machine.subscribe(lambda index, changes: self.notify_change())
 
     def end_all(self, reason: str) -> None:
-        """End every present stream; new ones may begin at once."""
+        """End all open streams. New streams may start immediately."""
         self._generation += 1
         self._end_reason = reason
         self.notify_change()
@@ -75,7 +78,10 @@ class StatusService:
         return await self._with_instances(status, request)
 
     async def watch(self, request: api_pb2.StatusRequest, call: CallContext) -> AsyncIterator[api_pb2.StatusResponse]:
-        """The status now, after each change, and at least each second; with ``changes_only`` what is new in it."""
+        """Stream the status now, after each change and at least once a second.
+
+        With ``changes_only``, send differences.
+        """
         with self._streams.track(call.caller):
             generation, differ = self._generation, StatusDiffer(request)
             while True:
@@ -92,7 +98,10 @@ class StatusService:
     async def watch_local(
         self, request: api_pb2.StatusRequest, call: CallContext | None = None
     ) -> AsyncIterator[api_pb2.StatusResponse]:
-        """As ``watch``, from what this member has stored, while there is no leader; the caller ends it."""
+        """Like :meth:`watch`, but from this member's stored state while there is no leader.
+
+        The caller ends the stream.
+        """
         differ = StatusDiffer(request)
         while True:
             yield self._response_for(await self._sample(), request, differ)
@@ -110,7 +119,7 @@ class StatusService:
     async def _with_instances(
         self, status: api_pb2.StatusResponse, request: api_pb2.StatusRequest
     ) -> api_pb2.StatusResponse:
-        """The whole status tells of a farm as one; who names a part of it is told of that too."""
+        """Add the farm instances that the request names. The full status shows only the farm as a whole."""
         present = {group.name for group in status.groups}
         for name in requested_groups(request) if not request.changes_only else ():
             if is_instance(name) and name not in present:
@@ -122,7 +131,10 @@ class StatusService:
             raise NotFound(f"Group {request.group[:80]!r} does not exist")
 
     async def _sample(self) -> StatusSample:
-        """The last look, if nothing has changed since and it is fresh; else another one. However many ask."""
+        """Return the last sample if it is recent and nothing has changed, or else a new one.
+
+        Concurrent callers share it.
+        """
         loop = asyncio.get_running_loop()
         async with self._sample_lock:
             last = self._last_sample
@@ -146,6 +158,9 @@ class StatusService:
         return status
 
     def notify_change(self) -> None:
-        """Something changed, maybe outside the replicated state (a lease, a leader): look again."""
+        """Invalidate the last sample and wake the streams.
+
+        The change may be outside the replicated state, such as a lease.
+        """
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()

@@ -1,4 +1,4 @@
-"""How many streams a server keeps open: in all, and for one caller, so that no client keeps the others out."""
+"""Limit the number of open streams, in total and per caller, so that no client can lock the others out."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from hasys.api.client.auth import Caller
 from hasys.api.schema.errors import TooLarge
 
 MAX_STREAMS = 1_500
-"""Most watches at once, of objects and of the status; below the server's limit of calls, so that writes always fit."""
+"""The limit for object and status watches together. It is below the server's call limit, so that writes always fit."""
 MAX_STREAMS_PER_CALLER = 1_024
-"""Most of one caller (role and name in the certificate)."""
+"""A caller is identified by the role and name in its certificate."""
 MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT = 2_500, 16
-"""Beside them, in a large cluster: of agents, which have two each."""
+"""The separate limits for the watches of agents in a large cluster. Each agent normally has two."""
 
 
 class StreamLimiter:
-    """Counts what is open."""
+    """A count of the open streams of each caller."""
 
     def __init__(self, total: int = MAX_STREAMS, per_caller: int = MAX_STREAMS_PER_CALLER) -> None:
         self._total = total
@@ -27,7 +27,7 @@ class StreamLimiter:
 
     @contextmanager
     def track(self, caller: Caller) -> Iterator[None]:
-        """Around one stream. Raises ``TooLarge`` when there are too many."""
+        """Count one stream for the duration of the context. Raise ``TooLarge`` if a limit has been reached."""
         key = caller.role, caller.name
         if self._open.total() >= self._total:
             raise TooLarge(f"{self._total} watches are open: close some")

@@ -1,4 +1,4 @@
-"""The WhatIf service: what an operation, or the loss of a node, would do now. Reads alone."""
+"""The WhatIf service, which predicts the effect of an operation or of the loss of a node without changing anything."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ from hasys.v1 import objects_pb2 as pb
 _EventT = TypeVar("_EventT")
 _ResultT = TypeVar("_ResultT")
 _MOVE, _FAILOVER = "MoveStarted", "FailoverStarted"
-"""Events that begin a move in order, and one by force."""
+"""The event reasons that start a graceful move and a forced one."""
 
 
 class WhatIfService:
-    """Serves on the leader alone."""
+    """The handlers of the WhatIf service. They run only on the leader."""
 
     def __init__(self, machine: ClusterStateMachine, status: StatusBuilder, clock: Callable[[], float]) -> None:
         self._machine = machine
@@ -38,7 +38,7 @@ class WhatIfService:
         self._lock = asyncio.Lock()
 
     async def ask(self, request: api.WhatIfRequest, call: CallContext) -> api.WhatIfResponse:
-        """A new leader first hears every node, which takes it a moment."""
+        """Return the prediction. A new leader first waits briefly until it has heard from every node."""
         if request.WhichOneof("event") == "operation":
             return await self._predict_operation(request.operation, call.caller.actor, await self._settled_view())
         node = request.lost or request.unplugged.node or request.site_of
@@ -58,7 +58,10 @@ class WhatIfService:
         return response
 
     def _is_only_link(self, node: str, interface: str) -> bool:
-        """Do the other members reach the node by this interface alone? Raises ``NotFound`` when it has none such."""
+        """Return whether the other members reach the node only through this interface.
+
+        Raise ``NotFound`` if the node has no such interface.
+        """
         report, stored = self._status.metrics.get(node), self._machine.node(node)
         addresses = dict(report.addresses) if report is not None else {}
         if interface not in addresses.values():
@@ -78,13 +81,16 @@ class WhatIfService:
     async def _simulate(
         self, simulate: Callable[[_EventT, ClusterView], _ResultT], event: _EventT, view: ClusterView
     ) -> _ResultT:
-        """With a thousand groups it takes a second, and this process sends heartbeats: in a thread, one at a time."""
+        """Run a simulation in a thread, one at a time.
+
+        With a thousand groups it takes a second, and the event loop has to send heartbeats.
+        """
         async with self._lock:
             return await asyncio.to_thread(simulate, event, view)
 
     async def _predict_operation(self, spec: pb.OperationSpec, actor: str, view: ClusterView) -> api.WhatIfResponse:
         operation = pb.Operation(spec=spec)
-        operation.spec.ClearField("at")  # as if it began now
+        operation.spec.ClearField("at")  # as if it started now
         operation.metadata.name, operation.spec.actor = "what-if", actor
         validate_operation(Ref("Operation", "", operation.metadata.name), spec, self._machine)
         requested = operation_of(operation, view.now)
@@ -100,10 +106,10 @@ class WhatIfService:
     ) -> None:
         durations = last_move_durations(obj.event for obj in reversed(self._machine.list("Event"))) if outcomes else {}
         for name, outcome in sorted(outcomes.items()):
-            await asyncio.sleep(0)  # there may be many
+            await asyncio.sleep(0)  # there may be many groups
             group = view.groups[name]
             if group.owner and not outcome.is_graceful:
-                continue  # the other nodes of its farm serve
+                continue  # the farm's other nodes keep serving
             entry = response.groups.add(
                 name=name,
                 node=outcome.current_node,
@@ -126,15 +132,20 @@ class WhatIfService:
                 entry.longest.CopyFrom(duration(round(longest, 3)))
 
     def _max_duration(self, group: Group, outcome: whatif.Prediction, view: ClusterView) -> float:
-        """By the settings. Of two nodes only a move in order has a bound that the leader knows."""
+        """Return the upper bound that follows from the settings.
+
+        With two nodes, the leader knows one only for a graceful move.
+        """
         if outcome.is_graceful:
             return group.stop_timeout + self._status.failover_bound(group, view)
         return math.inf if view.by_tokens or outcome.reason else self._status.failover_bound(group, view)
 
 
 def last_move_durations(newest_first: Iterable[pb.Event]) -> dict[tuple[str, bool], float]:
-    """(group, in order) -> seconds that its last such move took: from its beginning, or the first sign of a fault,
-    until it ran again."""
+    """Return the seconds that the last move of each group took, keyed by the group and whether it was graceful.
+
+    A duration runs from the start of the move, or the first sign of a fault, until the group ran again.
+    """
     start_durations: dict[tuple[str, int], float] = {}
     durations: dict[tuple[str, bool], float] = {}
     for event in newest_first:
