@@ -1,6 +1,7 @@
-"""Drills: a group's steps on a node that does not have the group, behind walls, with a clone of its data.
+"""Drills, which run a group in a sandbox with a clone of its data, on a node that does not hold the group.
 
-:mod:`.plan` says what of a group can be drilled, :mod:`.clone` copies its directories, :mod:`.walls` makes the place,
-:mod:`.inside` runs the steps there. Each is a process of its own (:mod:`.__main__`), started by the agent, whose
-:mod:`hasys.reconciler.drills` leads the whole and throws everything away.
+:mod:`hasys.resources.rehearsal` defines which resources can be drilled, :mod:`hasys.drill.clone` copies the
+directories, :mod:`hasys.drill.walls` builds the sandbox, and :mod:`hasys.drill.inside` runs the steps in it. The work
+is done in separate processes (see :mod:`hasys.drill.__main__`). The agent starts them from
+:mod:`hasys.reconciler.drills`, which coordinates the drill and discards everything afterwards.
 """

@@ -1,11 +1,14 @@
-"""The processes of a drill, started by the agent:
+"""The entry point of the drill processes that the agent starts.
 
-``clone DIRECTORY... --last A,B``: clones them, one pass for each line on its input, what is named A and B at the end.
-``play DIRECTORY... --node NAME --groups A,B``: runs the steps; its input is a length, the objects, and then silence:
-when it ends, so does the drill. ``--systemd``: there are units of systemd among them.
-``remove DIRECTORY...``: takes the clones away.
+``clone DIRECTORY... --last A,B``
+    Clone the directories, with one pass for each line on standard input. The files A and B are cloned last.
+``play DIRECTORY... --node NAME --groups A,B [--systemd]``
+    Run the steps. Standard input carries a length and then the objects, and closing it ends the drill.
+    ``--systemd`` says that the groups contain systemd units.
+``remove DIRECTORY...``
+    Remove the clones.
 
-Each has ``--cgroup``, where it lives, and ``--folder``, an empty one for its mounts.
+Every command takes ``--cgroup``, the cgroup to run in, and ``--folder``, an empty directory for its mounts.
 """
 
 from __future__ import annotations
@@ -27,16 +30,16 @@ from hasys.drill.report import Cloned, Over, Trouble
 from hasys.model.errors import HasysError
 
 MIN_FREE_FRACTION = 0.05
-"""Part of the memory, or of a directory's disk, below which a drill makes way."""
+"""The drill is aborted if less than this fraction of the memory, or of a directory's disk, is free."""
 POLL_SECONDS = 1.0
-"""Seconds between two looks at these."""
+"""The interval between checks of free memory and disk space."""
 _SETUP_NAMESPACES = kernel.NEWNS | kernel.NEWCGROUP | kernel.NEWNET | kernel.NEWIPC | kernel.NEWUTS
 _USER_NAMESPACES = kernel.NEWUSER | kernel.NEWNS | kernel.NEWNET | kernel.NEWIPC | kernel.NEWUTS
-"""What belongs to a user namespace may be changed by who is root in it: its network, not the mounts from before."""
+"""The namespaces that the drill's user namespace owns. Its root can change its network, but not earlier mounts."""
 
 
 def main() -> int:
-    """Exit status 1: one line says why."""
+    """Run the command. Exit status 1 means that it failed, and one line of output says why."""
     parser = argparse.ArgumentParser(prog="hasys.drill")
     parser.add_argument("do", choices=("clone", "play", "inside", "remove"))
     for option in ("--cgroup", "--folder", "--node", "--groups", "--last"):
@@ -48,7 +51,7 @@ def main() -> int:
         return {"clone": _clone, "play": _run_sandbox, "inside": _run_steps, "remove": _remove}[args.do](args)
     except (HasysError, OSError) as e:
         _send(Trouble(_format_error(e)))
-    except Exception as e:  # the agent shows it; what is behind it goes to the log
+    except Exception as e:  # The agent shows the message, and the traceback goes to the log.
         traceback.print_exc()
         _send(Trouble(f"internal error: {type(e).__name__}: {e}"))
     return 1
@@ -76,9 +79,9 @@ def _remove(args: argparse.Namespace) -> int:
     return 0
 
 
-# ------------------------------------------------------------ outside of the walls
+# ------------------------------------------------------------ outside the sandbox
 def _run_sandbox(args: argparse.Namespace) -> int:
-    """Starts the first process behind the walls, and ends it with whoever started this one."""
+    """Start the sandbox's init process and supervise it. It is killed when the agent closes standard input."""
     stdin = sys.stdin.buffer
     objects_fd = syscalls.memfd_create("objects")
     with os.fdopen(os.dup(objects_fd), "wb") as file:
@@ -101,7 +104,7 @@ def _run_sandbox(args: argparse.Namespace) -> int:
         ready = select.select([init_pidfd, steps_alive[0], sys.stdin], [], [], POLL_SECONDS)[0]
         if init_pidfd in ready:
             return os.waitstatus_to_exitcode(os.waitpid(init_pid, 0)[1])
-        if steps_alive[0] in ready:  # nobody plays any more: systemd would stay
+        if steps_alive[0] in ready:  # The steps have ended, but systemd would keep running.
             os.kill(init_pid, signal.SIGKILL)
             os.waitpid(init_pid, 0)
             return 0
@@ -114,18 +117,18 @@ def _run_sandbox(args: argparse.Namespace) -> int:
 
 
 def _lower_priority(cgroup: Path) -> None:
-    """Into a control group of its own, behind everything else of this machine."""
+    """Move this process into the drill's cgroup, and give it the lowest priority on the machine."""
     cgroup.mkdir(parents=True, exist_ok=True)
     (cgroup / "cgroup.procs").write_text("0")
     for weight in ("cpu.weight", "io.weight"):
-        with suppress(OSError):  # the controller is not used there
+        with suppress(OSError):  # The controller is not enabled.
             (cgroup / weight).write_text("1")
     os.setpriority(os.PRIO_PROCESS, 0, syscalls.LOWEST_PRIORITY)
     Path("/proc/self/oom_score_adj").write_text("1000")
 
 
 def _map_all_ids(pid: int) -> None:
-    """In the new user namespace everybody has the number that he has here: files keep their owners."""
+    """Map every user and group ID to itself in the new user namespace, so that files keep their owners."""
     for kind in ("uid_map", "gid_map"):
         ranges = [line.split() for line in Path(f"/proc/self/{kind}").read_text().splitlines()]
         Path(f"/proc/{pid}/{kind}").write_text(
@@ -134,7 +137,7 @@ def _map_all_ids(pid: int) -> None:
 
 
 def _find_shortage(directories: Sequence[str]) -> str:
-    """What there is too little of."""
+    """Return a message if memory or disk space is running out, otherwise ""."""
     meminfo = dict(line.split(":") for line in Path("/proc/meminfo").read_text().splitlines())
     memory = [int(meminfo[name].split()[0]) for name in ("MemAvailable", "MemTotal")]
     if memory[0] < memory[1] * MIN_FREE_FRACTION:
@@ -146,10 +149,12 @@ def _find_shortage(directories: Sequence[str]) -> str:
     return ""
 
 
-# ------------------------------------------------------------ behind them
+# ------------------------------------------------------------ inside the sandbox
 def _run_init(args: argparse.Namespace, objects_fd: int, request_fd: int, reply_fd: int, alive_fd: int) -> None:
-    """Process 1: makes the walls, starts the steps, and reaps what they leave, or becomes systemd, which does. Does not
-    return. ``alive_fd``: open as long as the steps run."""
+    """Run as PID 1: build the sandbox, start the steps, and reap orphans or become systemd, which reaps them.
+
+    This function does not return. ``alive_fd`` stays open for as long as the steps run.
+    """
     from hasys.drill import init, walls
 
     status = 1
@@ -170,7 +175,8 @@ def _run_init(args: argparse.Namespace, objects_fd: int, request_fd: int, reply_
             argv = ("inside", "--node", args.node, "--groups", args.groups, *(["--systemd"] * args.systemd))
             if not os.path.exists(sys.executable):
                 raise HasysError(f"{sys.executable} is not seen in a drill: its disk must stand in /etc/fstab")
-            os.execv(sys.executable, (sys.executable, "-P", "-m", "hasys.drill", *argv))  # noqa: S606  this very program
+            # Our own interpreter.
+            os.execv(sys.executable, (sys.executable, "-P", "-m", "hasys.drill", *argv))  # noqa: S606
         if args.systemd:
             init.exec_systemd()
         while (reaped := os.wait())[0] != steps_pid:
@@ -196,7 +202,7 @@ def _run_steps(args: argparse.Namespace) -> int:
 
 
 def _format_error(error: HasysError | OSError) -> str:
-    """In one line."""
+    """Describe an error in one line."""
     prefix = f"{error.filename}: " if isinstance(error, OSError) and error.filename else ""
     return f"{prefix}{error.strerror}" if isinstance(error, OSError) and error.strerror else str(error)
 

@@ -1,7 +1,7 @@
-"""Clones a directory that others go on changing: pass after pass, each with what changed since the one before.
+"""Clone a directory that keeps changing, in passes that each copy what changed since the previous one.
 
-The last pass needs the directory to stand still, and is short: where the file system can (XFS, btrfs) a file is cloned
-without copying its bytes. Files are told apart by their change time, which no program can set.
+The final pass requires the directory to be frozen, and is short. On file systems with reflinks (XFS, btrfs), files are
+cloned without copying their data. Changes are detected by ctime, which no program can set.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ from hasys.model.errors import Refused
 from hasys.model.rates import format_bytes
 
 CLONE_SUBDIR = f"{METADATA_DIR}/drill"
-"""Where the clone lies, in the directory itself: hidden, and on the same file system."""
+"""The location of the clone inside the directory itself, where it is hidden and on the same file system."""
 RESERVED_FRACTION = 0.1
-"""Part of a file system that a copy leaves free."""
+"""The fraction of a file system that a full copy must leave free."""
 _FICLONE, _GET_FLAGS, _SET_FLAGS, _NO_COW = 0x40049409, 0x80086601, 0x40086602, 0x00800000
-"""Of linux/fs.h."""
+"""Constants from linux/fs.h."""
 _UNSUPPORTED_ERRNOS = (errno.EOPNOTSUPP, errno.ENOTTY, errno.EXDEV, errno.EINVAL, errno.ENOSYS)
 _CTIME_MARGIN_NS = 100_000_000
-"""Nanoseconds: a file that changed so lately may change again with the same time."""
+"""A file that changed within this time may change again without getting a different ctime."""
 _SKIPPED_TYPES = (stat.S_IFSOCK, stat.S_IFBLK, stat.S_IFCHR)
-"""Left out: a socket has nobody behind it, a device is the machine's."""
+"""File types that are not cloned. A cloned socket would have no listener, and devices belong to the machine."""
 
 
 @dataclass(frozen=True, slots=True)
 class _FileVersion:
-    """A file or directory as it was when it was cloned."""
+    """The identity of a file or directory at the time it was cloned."""
 
     inode: int
     ctime_ns: int
@@ -44,10 +44,13 @@ class _FileVersion:
 
 
 class DirectoryClone:
-    """Of one directory, in its folder :data:`CLONE_SUBDIR`."""
+    """The clone of one directory, kept in its subdirectory :data:`CLONE_SUBDIR`."""
 
     def __init__(self, path: str, last: Sequence[str] = ()) -> None:
-        """Throws an earlier clone away. ``last``: what is cloned after all else, in this order. Raises ``OSError``."""
+        """Create an empty clone, discarding any earlier one.
+
+        ``last`` names the files to clone after all others, in that order. Raises ``OSError``.
+        """
         self.path = path
         self._last = last
         self.clone_path = f"{path}/{CLONE_SUBDIR}"
@@ -56,11 +59,11 @@ class DirectoryClone:
         _enable_cow(self.clone_path)
         self._cloned: dict[str, _FileVersion] = {}
         self._hard_links: dict[int, str] = {}
-        """Inode -> its first name, for files with several."""
+        """Maps the inode of each file with several hard links to its first name."""
         self._has_reflinks: bool | None = None
 
     def run_pass(self) -> int:
-        """One pass. Returns how many files were cloned. Raises :class:`Refused`, ``OSError``."""
+        """Run one pass and return the number of files cloned. Raises :class:`Refused` or ``OSError``."""
         self._hard_links.clear()
         count = self._clone_directory("", os.lstat(self.path))
         for name in self._last:
@@ -72,7 +75,7 @@ class DirectoryClone:
         source, target, count = f"{self.path}/{prefix}", f"{self.clone_path}/{prefix}", 0
         version = _FileVersion(info.st_ino, info.st_ctime_ns, info.st_size)
         has_changed = self._cloned.get(prefix) != version
-        with suppress(FileNotFoundError):  # removed meanwhile: the next pass removes it here
+        with suppress(FileNotFoundError):  # If it was removed meanwhile, the next pass removes the clone.
             entries = {entry.name: entry for entry in os.scandir(source) if prefix or entry.name != METADATA_DIR}
             for name in set(os.listdir(target)) - entries.keys() if has_changed else ():
                 _remove(f"{target}{name}")
@@ -118,7 +121,7 @@ class DirectoryClone:
         return 1
 
     def _remember(self, name: str, version: _FileVersion) -> None:
-        """A directory's name ends with a slash."""
+        """Record the cloned version of a file, unless it changed too recently. Directory names end with a slash."""
         if time.time_ns() - version.ctime_ns > _CTIME_MARGIN_NS:
             self._cloned[name] = version
         else:
@@ -157,7 +160,7 @@ class DirectoryClone:
         return False
 
     def _check_free_space(self) -> None:
-        """For a copy of every byte. Raises :class:`Refused`."""
+        """Raise :class:`Refused` if there is not enough free space for a full copy."""
         needed, disk = sum(_allocated_sizes(self.path)), os.statvfs(self.path)
         free = disk.f_bavail * disk.f_frsize - int(disk.f_blocks * disk.f_frsize * RESERVED_FRACTION)
         if needed > free:
@@ -168,9 +171,9 @@ class DirectoryClone:
 
 
 def remove_clone(path: str) -> None:
-    """The clone of a directory; none is fine. Raises ``OSError``."""
+    """Remove the clone of a directory, if there is one. Raises ``OSError``."""
     _remove(f"{path}/{CLONE_SUBDIR}")
-    with suppress(OSError):  # a replicated directory has more in it
+    with suppress(OSError):  # A replicated directory keeps other files there.
         os.rmdir(f"{path}/{METADATA_DIR}")
 
 
@@ -194,7 +197,7 @@ def _allocated_sizes(path: str) -> Iterator[int]:
 
 
 def _copy_sparse(source_fd: int, target_fd: int) -> None:
-    """Bytes and holes."""
+    """Copy the data of a file, preserving its holes."""
     size, offset = os.fstat(source_fd).st_size, 0
     os.ftruncate(target_fd, 0)
     os.ftruncate(target_fd, size)
@@ -202,41 +205,44 @@ def _copy_sparse(source_fd: int, target_fd: int) -> None:
         try:
             start = os.lseek(source_fd, offset, os.SEEK_DATA)
         except OSError as e:
-            if e.errno == errno.ENXIO:  # nothing but a hole is left
+            if e.errno == errno.ENXIO:  # Only a hole is left.
                 return
             raise
         offset = os.lseek(source_fd, start, os.SEEK_HOLE)
         while start < offset:
             copied = os.copy_file_range(source_fd, target_fd, offset - start, start, start)
-            if not copied:  # it became shorter: the next pass copies it again
+            if not copied:  # The file has shrunk. The next pass copies it again.
                 return
             start += copied
 
 
 def _copy_attributes(source: str, target: str, info: os.stat_result) -> None:
-    """Owner, mode, access lists and times. The owner comes first: a change of it takes bits off the mode."""
+    """Copy the owner, mode, ACLs and times. The owner is set first, because changing it clears mode bits."""
     os.chown(target, info.st_uid, info.st_gid, follow_symlinks=False)
     shutil.copystat(source, target, follow_symlinks=False)
 
 
 def _match_cow_flag(source_fd: int, target_fd: int) -> bool:
-    """btrfs clones between files that are both written in place, or both not."""
+    """Give the target the source's no-copy-on-write flag, and return whether it changed.
+
+    btrfs creates a reflink only between files that agree on this flag.
+    """
     try:
         source_flags, target_flags = (_get_flags(fd) for fd in (source_fd, target_fd))
         if (source_flags ^ target_flags) & _NO_COW:
             _set_flags(target_fd, target_flags ^ _NO_COW)
             return True
-    except OSError:  # it knows no such flag
+    except OSError:  # The file system has no such flag.
         return False
     return False
 
 
 def _enable_cow(directory: str) -> None:
-    """New files in the folder are not written in place, unlike those beside it."""
+    """Make new files in the directory copy-on-write, even if the files around it are written in place."""
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         _set_flags(fd, _get_flags(fd) & ~_NO_COW)
-    except OSError:  # it knows no such flag
+    except OSError:  # The file system has no such flag.
         return
     finally:
         os.close(fd)

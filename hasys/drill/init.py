@@ -1,6 +1,7 @@
-"""Units of systemd in a drill: process 1 behind the walls is a systemd of the drill's own.
+"""Run systemd units in a drill, using a private systemd as PID 1 of the sandbox.
 
-It knows the units of the machine, and starts none of them by itself. The machine's systemd cannot be reached.
+That systemd knows the machine's units but starts none of them by itself. The machine's own systemd is not reachable
+from the sandbox.
 """
 
 from __future__ import annotations
@@ -16,14 +17,14 @@ from hasys.resources.port import TemporaryError
 from hasys.resources.systemctl import QUERY_TIMEOUT_SECONDS, Systemctl
 
 BOOT_TIMEOUT_SECONDS = 60.0
-"""Seconds for its start, on a machine that is busy."""
+"""The time that systemd may take to start on a busy machine."""
 MIN_CALL_TIMEOUT_SECONDS = 30.0
-"""Seconds for an answer: a drill is behind everything else on its machine."""
+"""The shortest timeout for a call to systemctl. It is long because a drill runs at the lowest priority."""
 _SYSTEMD_PATHS = ("/usr/lib/systemd/systemd", "/lib/systemd/systemd")
 _UNIT_DIRECTORY = Path("/run/systemd/system")
 _TARGET = "hasys-drill.target"
 _NO_DEFAULT_DEPENDENCIES = "[Unit]\nDefaultDependencies=no\n"
-"""Else a service that a socket starts would bring the boot of a whole machine with it."""
+"""Without this, a socket-activated service would pull in the boot sequence of a whole machine."""
 _UNIT_FILES = {
     _TARGET: f"{_NO_DEFAULT_DEPENDENCIES}Wants=systemd-journald.service systemd-journald-dev-log.socket\n",
     "service.d/00-hasys-drill.conf": f"{_NO_DEFAULT_DEPENDENCIES}[Service]\nEnvironment=HASYS_DRILL=1\n",
@@ -32,7 +33,7 @@ _UNIT_FILES = {
 
 
 def exec_systemd() -> NoReturn:
-    """This process, the first one behind the walls. Raises :class:`Refused`, ``OSError``."""
+    """Replace this process, PID 1 of the sandbox, with systemd. Raises :class:`Refused` or ``OSError``."""
     program = next(filter(os.path.exists, _SYSTEMD_PATHS), None)
     if program is None:
         raise Refused("a SystemdUnit needs systemd, which is not installed on this node")
@@ -40,18 +41,21 @@ def exec_systemd() -> NoReturn:
         (_UNIT_DIRECTORY / name).parent.mkdir(parents=True, exist_ok=True)
         (_UNIT_DIRECTORY / name).write_text(text)
     null_fd = os.open("/dev/null", os.O_RDWR)
-    for fd in range(3):  # what it says is not for the agent
+    for fd in range(3):  # Its output must not reach the agent.
         os.dup2(null_fd, fd)
     argv = (program, f"--unit={_TARGET}", "--log-target=null", "--show-status=no")
-    os.execve(program, argv, {"container": "hasys", "PATH": os.environ["PATH"]})  # noqa: S606  that very program
+    os.execve(program, argv, {"container": "hasys", "PATH": os.environ["PATH"]})  # noqa: S606  # A fixed path.
 
 
 class SandboxSystemctl(Systemctl):
-    """The systemd of a drill. It starts a unit and the services and sockets that this one requires, and leaves out the
-    rest: the network is there, and no disk will come."""
+    """Controls the systemd of a drill.
+
+    Starting a unit also starts the services and sockets that it requires, but no other dependencies, because the
+    network is already up and no disk will ever appear.
+    """
 
     async def wait_for_boot(self) -> None:
-        """Wait for it. Raises ``TemporaryError``."""
+        """Wait until systemd has started. Raises ``TemporaryError`` on a timeout."""
         with anyio.move_on_after(BOOT_TIMEOUT_SECONDS):
             while True:
                 try:
@@ -66,7 +70,7 @@ class SandboxSystemctl(Systemctl):
         raise TemporaryError(f"systemd did not start behind the walls within {BOOT_TIMEOUT_SECONDS:g} s")
 
     async def call(self, *words: str, timeout: float = QUERY_TIMEOUT_SECONDS) -> tuple[int, str]:
-        """See :class:`Systemctl`."""
+        """Run systemctl, starting the required units one by one for ``start``. See :class:`Systemctl`."""
         if words[0] != "start":
             return await super().call(*words, timeout=timeout)
         order: dict[str, None] = {}
@@ -82,7 +86,7 @@ class SandboxSystemctl(Systemctl):
         return await super()._run(max(timeout, MIN_CALL_TIMEOUT_SECONDS), *words)
 
     async def _add_with_requirements(self, unit: str, visited: set[str], order: dict[str, None]) -> None:
-        """Put it behind what it requires."""
+        """Append the unit to ``order`` after the services and sockets that it requires."""
         if unit in visited:
             return
         visited.add(unit)

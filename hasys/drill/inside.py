@@ -1,4 +1,4 @@
-"""The steps of a drill, behind its walls: resources in the order of ``after``, then the monitors judge."""
+"""Run the steps of a drill inside the sandbox: start the resources in order, and then run the monitors."""
 
 from __future__ import annotations
 
@@ -41,16 +41,16 @@ from hasys.v1 import objects_pb2 as pb
 
 RUN_DIR = Path("/run/hasys-drill")
 MIN_UPTIME_SECONDS = 3.0
-"""Seconds that everything must stay up: a program that dies at once is seen to by then."""
+"""The time for which all resources must stay up, which is long enough to notice a program that exits at once."""
 _LOOPBACK_INDEX = 1
-"""The number of the only interface."""
+"""The index of the only interface in the sandbox."""
 _DRILLED_CHECKS = ("process", "process_count", "tcp", "http", "script")
-"""Monitors of what a group runs itself; the others watch the machine, its networks or other groups."""
+"""The kinds of check that test the group itself. The others watch the machine, its networks or other groups."""
 _PROGRESS_BY_STATE = {State.RUNNING: Progress.UP, State.FAILED: Progress.FAILED}
 
 
 class _DrillRunner:
-    """One resource."""
+    """Runs one resource in the drill."""
 
     def __init__(self, resource: Resource, paths: ServicePaths, changes: _ChangeSignal, systemctl: Systemctl) -> None:
         self.resource = resource
@@ -64,7 +64,7 @@ class _DrillRunner:
 
     @property
     def step(self) -> flow.Step:
-        """For the flow. What is left out holds nobody up."""
+        """The resource's step in the start order. A resource that drills skip counts as up."""
         spec, progress = self.resource.spec, Progress.UP
         if self.driver is not None:
             progress = (
@@ -91,7 +91,7 @@ class _DrillRunner:
         self._changes.notify()
 
     def to_report(self, runners: Sequence[_DrillRunner]) -> Step:
-        """For the report."""
+        """Return the resource's entry in the drill report."""
         outcome, message = Outcome.LEFT_OUT, ""
         if self.driver is not None:
             condition = self.driver.condition
@@ -104,13 +104,13 @@ class _DrillRunner:
 
 
 def _describe_failure(condition: ResourceCondition) -> str:
-    """With its own words: nobody can look at its log later."""
+    """Describe a failure including the program's own output, because its log is discarded with the sandbox."""
     detail = best_error_line(condition.output)
     return condition.message if detail in condition.message else f"{condition.message}: {detail}"
 
 
 class _ChangeSignal:
-    """Something changed since somebody waited last."""
+    """Wakes a waiter if something has changed since the last wait."""
 
     def __init__(self) -> None:
         self._event = anyio.Event()
@@ -124,8 +124,11 @@ class _ChangeSignal:
 
 
 async def run_drill(node: str, groups: Sequence[str], objects: Iterable[pb.Object], has_systemd: bool) -> float:
-    """All of it; the steps are told at the end: what came up must stay up. ``has_systemd``: systemd is process 1 here.
-    Returns how many seconds it took, without that."""
+    """Run the drill and return its duration in seconds, excluding the final wait.
+
+    The steps are reported only at the end, because resources that came up must also stay up. ``has_systemd`` says that
+    systemd is PID 1 of the sandbox.
+    """
     systemctl = SandboxSystemctl()
     if has_systemd:
         await systemctl.wait_for_boot()
@@ -174,7 +177,7 @@ async def run_drill(node: str, groups: Sequence[str], objects: Iterable[pb.Objec
 
 
 async def _start_group(runners: Sequence[_DrillRunner], changes: _ChangeSignal, tasks: TaskGroup) -> bool:
-    """A group; returns whether it came up."""
+    """Start the resources of one group in order, and return whether the group came up."""
     while True:
         steps = [runner.step for runner in runners]
         ready = set(flow.startable(steps))
@@ -189,9 +192,10 @@ async def _start_group(runners: Sequence[_DrillRunner], changes: _ChangeSignal, 
 async def _run_monitor(
     monitor: pb.Monitor, node: str, resources: Mapping[str, Mapping[str, Resource]], base: Path
 ) -> Step:
-    """It may look as often as it would before it raises an alarm, and is content with one good look."""
+    """Run a monitor until one check succeeds, for at most as many checks as its failure threshold."""
     spec, group, name = with_defaults(monitor.spec), monitor.metadata.group, monitor.metadata.name
-    is_drilled = any(spec.HasField(kind) for kind in _DRILLED_CHECKS)  # type: ignore[arg-type]  # each is a field of it
+    # Each kind is a field of the spec.
+    is_drilled = any(spec.HasField(kind) for kind in _DRILLED_CHECKS)  # type: ignore[arg-type]
     if not is_drilled or spec.on == mpb.MonitorSpec.Standby:
         return _make_step(monitor, Outcome.LEFT_OUT)
     environment = {"HASYS_NODE": node, "HASYS_GROUP": group, "HASYS_MONITOR": name, "HASYS_DRILL": "1"}
@@ -225,7 +229,7 @@ def _make_step(member: Resource | pb.Monitor, outcome: Outcome, duration: float 
 
 
 def _add_addresses(resources: Mapping[str, Mapping[str, Resource]], node: str) -> None:
-    """Those that the groups would have on this node, where nobody else is."""
+    """Add the addresses that the groups would have on this node to the sandbox's isolated loopback interface."""
     kernel, addresses = netlink.Netlink(), _virtual_ips(resources, node)
     try:
         kernel.change([netlink.link_up_request(_LOOPBACK_INDEX)])
@@ -246,10 +250,10 @@ def _virtual_ips(resources: Mapping[str, Mapping[str, Resource]], node: str) -> 
 
 
 async def _always_permitted() -> None:
-    """Nobody outside could notice."""
+    """Permit every action immediately, because nothing in the sandbox is visible outside it."""
 
 
 def send(message: DrillMessage) -> None:
-    """To the agent."""
+    """Send a message to the agent."""
     sys.stdout.buffer.write(forms.encode(message) + b"\n")
     sys.stdout.buffer.flush()

@@ -1,4 +1,4 @@
-"""Calls of Linux that make walls: namespaces and mounts. Each raises ``OSError``."""
+"""Wrappers for the Linux namespace and mount calls that build the sandbox. All of them raise ``OSError``."""
 
 from __future__ import annotations
 
@@ -8,28 +8,28 @@ import os
 NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET = (
     0x20000, 0x2000000, 0x4000000, 0x8000000, 0x10000000, 0x20000000, 0x40000000,
 )  # fmt: skip
-"""Of linux/sched.h."""
+"""The ``CLONE_*`` flags from linux/sched.h."""
 READONLY, NOSUID, NODEV, NOEXEC, REMOUNT, BIND = 1, 2, 4, 8, 32, 4096
 _REC, _SLAVE = 0x4000, 0x80000
 _DETACH, _NOFOLLOW = 2, 8
 _PR_SET_PDEATHSIG = 1
 _PIVOT_ROOT_NUMBERS = {"x86_64": 155, "aarch64": 41, "riscv64": 41, "ppc64le": 203, "s390x": 217}
-"""The number of the call: the C library offers none."""
+"""The system call number for each architecture. The C library has no wrapper for pivot_root."""
 
 
 def unshare(flags: int) -> None:
-    """What this process shares with others becomes its own; with :data:`NEWPID`, that of its next children."""
+    """Move this process into new namespaces. :data:`NEWPID` applies to its future children instead."""
     _call("unshare", flags)
 
 
 def unshare_mounts() -> None:
-    """A mount table of this process's own. What the machine unmounts goes here too, so that nothing stays in use."""
+    """Give this process its own mount table. The host's unmounts propagate to it, so it keeps no disk busy."""
     unshare(NEWNS)
     mount("none", "/", "", _REC | _SLAVE)
 
 
 def mount(source: str, mount_point: str, type: str, flags: int = 0, options: str = "") -> None:
-    """As mount(2)."""
+    """Call mount(2)."""
     arguments = (
         os.fsencode(source),
         os.fsencode(mount_point),
@@ -41,19 +41,19 @@ def mount(source: str, mount_point: str, type: str, flags: int = 0, options: str
 
 
 def bind(source: str, mount_point: str, flags: int = 0) -> None:
-    """``source`` is seen at ``mount_point`` too, without what is mounted below it, and with these limits."""
+    """Bind-mount ``source`` at ``mount_point`` without its submounts, and apply the restrictions in ``flags``."""
     mount(source, mount_point, "", BIND)
     if flags:
         mount("none", mount_point, "", BIND | REMOUNT | flags)
 
 
 def unmount(mount_point: str) -> None:
-    """Out of this table at once; who has it open goes on."""
+    """Detach a mount from this mount table immediately. Files that are open in it remain usable."""
     _call("umount2", os.fsencode(mount_point), _DETACH | _NOFOLLOW, filename=mount_point)
 
 
 def pivot_root(directory: str) -> None:
-    """This mount is the root from now on, and everything else is out of the table."""
+    """Make the mount at ``directory`` the root, and detach all other mounts."""
     os.chdir(directory)
     number = _PIVOT_ROOT_NUMBERS.get(os.uname().machine)
     if number is None:
@@ -64,7 +64,7 @@ def pivot_root(directory: str) -> None:
 
 
 def set_parent_death_signal(signal: int) -> None:
-    """Also when it is killed."""
+    """Have the kernel send ``signal`` to this process when its parent exits or is killed."""
     _call("prctl", _PR_SET_PDEATHSIG, signal, 0, 0, 0)
 
 

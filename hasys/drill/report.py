@@ -1,4 +1,7 @@
-"""What the processes of a drill tell the agent: one JSON object a line."""
+"""The messages that drill processes send to the agent, as one JSON object per line.
+
+The names of the message classes and their fields are part of that format.
+"""
 
 from __future__ import annotations
 
@@ -8,49 +11,49 @@ from typing import TypeAlias
 
 
 class Outcome(StrEnum):
-    """Of one step."""
+    """The outcome of one step."""
 
     OK = "Ok"
     FAILED = "Failed"
     LEFT_OUT = "LeftOut"
-    """Drills do not do it."""
+    """Drills skip this kind of step."""
     NOT_REACHED = "NotReached"
-    """What it comes after did not come up."""
+    """A step that it depends on did not come up."""
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One resource or monitor."""
+    """The result of one resource or monitor."""
 
     group: str
     kind: str
     name: str
     outcome: str
-    """An :class:`Outcome`."""
+    """A value of :class:`Outcome`."""
     seconds: float = 0.0
     message: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Cloned:
-    """A pass over the directories is done."""
+    """A clone pass has finished."""
 
     files: int
 
 
 @dataclass(frozen=True, slots=True)
 class Trouble:
-    """It ends here: one line for people."""
+    """The process has failed. ``text`` is a one-line error message for the user."""
 
     text: str
 
 
 @dataclass(frozen=True, slots=True)
 class Over:
-    """Every step was told."""
+    """The drill has finished, and all steps have been reported."""
 
     took: float
-    """Seconds from the first step to the last monitor's word."""
+    """The seconds from the first step until the result of the last monitor."""
 
 
 DrillMessage: TypeAlias = Step | Cloned | Trouble | Over

@@ -1,9 +1,9 @@
-"""The place of a drill: what its programs see is thrown away, and what they do reaches nobody.
+"""Build the sandbox of a drill, in which all changes are discarded and nothing reaches the outside.
 
-The machine's own files are seen through a layer in memory (overlayfs), which takes what is written; a socket of the
-machine cannot be reached through it. /run, /tmp, /var/spool, /dev and /proc are new, and the group's directories are
-clones. Then a user namespace begins: who is root in it may neither change these mounts, nor mount a disk, nor set the
-clock of the machine.
+The machine's files are visible through an in-memory overlay (overlayfs), which receives all writes and through which
+the machine's sockets cannot be reached. /run, /tmp, /var/spool, /dev and /proc are new, and the group's directories are
+clones. The drill then enters a user namespace, whose root cannot change these mounts, mount a disk, or set the
+machine's clock.
 """
 
 from __future__ import annotations
@@ -23,19 +23,21 @@ from hasys.drill.kernel import NODEV, NOEXEC, NOSUID, READONLY
 from hasys.model import mounts
 from hasys.model.errors import Refused
 
-FRESH_DIRECTORIES = {"/run": 3, "/tmp": 0, "/var/spool": 3}  # noqa: S108  they are new in each drill
-"""Have the directories of the machine down to this depth, and none of its files."""
+FRESH_DIRECTORIES = {"/run": 3, "/tmp": 0, "/var/spool": 3}  # noqa: S108  # New in each drill.
+"""The directories that start without files, each with the depth to which the machine's subdirectories are recreated."""
 _PRIVATE_PATHS = ("/dev", "/proc", "/sys", *FRESH_DIRECTORIES)
 _DEVICE_NUMBERS = {"null": (1, 3), "zero": (1, 5), "full": (1, 7), "random": (1, 8), "urandom": (1, 9), "tty": (5, 0)}
-"""linux/Documentation/admin-guide/devices.txt"""
+"""Major and minor numbers from linux/Documentation/admin-guide/devices.txt."""
 _DEVICE_LINKS = {"fd": "/proc/self/fd", "stdin": "fd/0", "stdout": "fd/1", "stderr": "fd/2", "ptmx": "pts/ptmx"}
 _TMPFS_SIZE = "20%"
-"""Of the machine's memory, at most, for what is written beside the clones."""
+"""The share of the machine's memory that is available for files written outside the clones."""
 
 
 def restrict_view(directories: Iterable[str], staging: str) -> None:
-    """This process sees these directories as they lie on their disks, and nothing else: it keeps no other disk in use.
-    Raises ``OSError``."""
+    """Restrict this process to the given directories as they are on disk, so that it keeps no other disk busy.
+
+    Raises ``OSError``.
+    """
     kernel.unshare_mounts()
     kernel.mount("drill", staging, "tmpfs", NOSUID | NODEV, "size=1m,mode=755")
     for path in directories:
@@ -47,8 +49,11 @@ def restrict_view(directories: Iterable[str], staging: str) -> None:
 
 
 def build(staging: str, directories: Iterable[str]) -> None:
-    """Make everything below ``staging`` and become its root. ``directories`` have a clone. This process is the first one
-    of a process namespace, and has its own mount table. Raises :class:`Refused`, ``OSError``."""
+    """Build the sandbox's file system below ``staging`` and make it the root. ``directories`` must have clones.
+
+    The calling process must be PID 1 of a PID namespace and have its own mount table. Raises :class:`Refused` or
+    ``OSError``.
+    """
     kernel.mount("drill", staging, "tmpfs", NOSUID, f"size={_TMPFS_SIZE},mode=755")
     root = f"{staging}/root"
     os.mkdir(root)
@@ -79,8 +84,10 @@ def build(staging: str, directories: Iterable[str]) -> None:
 
 
 def _system_mount_points() -> Iterator[str]:
-    """Where file systems stand that the machine itself needs: the one below ``/`` and those of /etc/fstab. Others may
-    be unmounted any time, and a drill must not keep them in use."""
+    """Yield the mount points of the root file system and of the disks in /etc/fstab.
+
+    Other file systems may be unmounted at any time, and a drill must not keep them busy.
+    """
     table = mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape"))
     root_mount = mounts.mount_at(table, "/")
     yield "/"
@@ -99,19 +106,19 @@ def _system_mount_points() -> Iterator[str]:
 
 
 def _hidden_install_paths() -> list[str]:
-    """Where hasys and its Python lie, if that is in a place that is new here, like a clone in /tmp."""
+    """Return the paths of hasys and its Python that a fresh directory would hide, such as a checkout in /tmp."""
     paths = {os.path.realpath(path) for path in (sys.prefix, sys.base_prefix, os.path.dirname(hasys.__file__))}
     return sorted(path for path in paths if path.startswith(tuple(f"{point}/" for point in FRESH_DIRECTORIES)))
 
 
 def _read_only_options(path: str, staging: str) -> str:
-    """Options of an overlay that nothing can be written to: it needs two layers."""
+    """Return the mount options for a read-only overlay, which needs two lower layers."""
     os.makedirs(empty := f"{staging}/empty", exist_ok=True)
     return f"lowerdir={_escape(path)}:{_escape(empty)}"
 
 
 def _read_fstab() -> Mapping[str, str]:
-    """Mount point -> what is mounted at boot."""
+    """Return the source of each mount point that is mounted at boot."""
     try:
         lines = [line.split() for line in Path("/etc/fstab").read_text().splitlines()]
     except OSError:
@@ -120,7 +127,7 @@ def _read_fstab() -> Mapping[str, str]:
 
 
 def _mount_fresh(point: str, depth: int, backing: str, root: str) -> None:
-    """Programs expect their directories there, like /run/postgresql."""
+    """Mount a fresh directory that has the subdirectories that programs expect, such as /run/postgresql."""
     os.mkdir(backing)
     if not os.path.isdir(point):
         return
@@ -129,12 +136,13 @@ def _mount_fresh(point: str, depth: int, backing: str, root: str) -> None:
 
 
 def _copy_skeleton(source: str, target: str, depth: int) -> None:
+    """Recreate the directories below ``source`` down to ``depth``, with their owners and modes but no files."""
     info = os.stat(source)
     os.chown(target, info.st_uid, info.st_gid)
     os.chmod(target, stat.S_IMODE(info.st_mode))
     with os.scandir(source) as entries:
         for entry in entries if depth else ():
-            with suppress(OSError):  # a mount whose server is gone, or a directory that has just been removed
+            with suppress(OSError):  # A mount whose server is gone, or a directory that was just removed.
                 if entry.is_dir(follow_symlinks=False) and entry.name not in ("systemd", "user"):
                     os.mkdir(f"{target}/{entry.name}")
                     _copy_skeleton(entry.path, f"{target}/{entry.name}", depth - 1)
@@ -155,7 +163,7 @@ def _mount_dev(directory: str) -> None:
 
 
 def _mount_proc_and_sys(root: str) -> None:
-    """Of /proc only what belongs to processes can be written to, of /sys the drill's own control groups."""
+    """Mount /proc and /sys. Only the process directories and the drill's own cgroups are writable."""
     safe = NOSUID | NODEV | NOEXEC
     proc = f"{root}/proc"
     kernel.mount("drill", proc, "proc", safe)
@@ -169,5 +177,5 @@ def _mount_proc_and_sys(root: str) -> None:
 
 
 def _escape(path: str) -> str:
-    """In the options of an overlay."""
+    """Escape a path for use in the mount options of an overlay."""
     return path.replace("\\", "\\\\").replace(":", "\\:").replace(",", "\\,")

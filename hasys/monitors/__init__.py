@@ -1,11 +1,11 @@
-"""Monitors: what is watched beside a group's own resources, and what follows when it is not well.
+"""Monitors: health checks in addition to those of a group's resources, and the reactions to their failures.
 
-- ``port.py``         what a monitor is given, and what it finds
-- ``evaluation.py``   from findings to states and actions: counters, start delay, restarts, recovery. Pure
-- ``watcher.py``      the task of one monitor: looks at its interval, within its timeout, and never twice at once
-- ``catalogue.py``    which check serves which spec
-- one file per check; each looks once and says what it found
+- ``hasys/monitors/port.py`` defines the check interface, its context and its result.
+- ``hasys/monitors/evaluation.py`` turns check results into states and actions, without I/O.
+- ``hasys/monitors/watcher.py`` runs one monitor's check periodically, with a timeout and without overlap.
+- ``hasys/monitors/catalogue.py`` creates the check for a monitor spec.
+- Each type of check has its own module. A check runs once per call and returns a result.
 
-A check may hang: it is cancelled at its timeout and counts as failed. Only checks that cannot block run in the event
-loop; the others run in threads that are left behind, or in processes that are killed.
+A check may hang. It is then cancelled at its timeout and counts as failed. Only checks that cannot block run in the
+event loop. The others run in threads that can be abandoned, or in processes that can be killed.
 """

@@ -1,4 +1,4 @@
-"""Looks at the servers behind a load balancer, by the checks that monitors use."""
+"""Health checks for the backend servers of a load balancer, built from the checks that monitors use."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 class BackendChecker:
-    """One per agent."""
+    """Creates health checks for load balancer backends. Each agent has one instance."""
 
     def __init__(
         self,
@@ -39,7 +39,10 @@ class BackendChecker:
         self._limiter = anyio.CapacityLimiter(MAX_THREADS)
 
     def create_probe(self, balancer: pb.LoadBalancer, server: pb.RealServer) -> Callable[[], Awaitable[str]]:
-        """What looks at it once, and says what is wrong."""
+        """Return a coroutine function that checks ``server`` once and returns the error, or "" if there is none.
+
+        An inconclusive result counts as an error only for script checks.
+        """
         check_spec = pb.ServerCheck()
         check_spec.CopyFrom(server.check if server.HasField("check") else balancer.spec.check)
         fill_defaults(check_spec)
@@ -55,6 +58,7 @@ class BackendChecker:
     def _create_check(
         self, balancer: pb.LoadBalancer, server: pb.RealServer, check_spec: pb.ServerCheck, timeout: float
     ) -> Check:  # fmt: skip
+        """Create the HTTP, script, UDP, ping or TCP check that ``check_spec`` and the balancer's protocol require."""
         spec, address = balancer.spec, server.address
         port = check_spec.port or server.port or spec.port
         resolver = HostResolver(address, ThreadRunner(self._limiter), timeout)
@@ -77,7 +81,7 @@ class BackendChecker:
             return ScriptCheck(check_spec.script, self._runner_factory(cgroup), environment)
         if spec.protocol == pb.LoadBalancerSpec.UDP and not check_spec.HasField("tcp"):
             ping = PingCheck(mpb.PingMonitor(addresses=[address]))
-            # by the other ways its program listens at the balancer's address alone
+            # Without NAT the backend listens only on the balancer's address, so its port cannot be probed.
             return UdpCheck(address, port, ping) if spec.forwarding == pb.LoadBalancerSpec.NAT else ping
         tcp_spec = check_spec.tcp
         return TcpCheck(mpb.TcpMonitor(host=address, port=port, send=tcp_spec.send, expect=tcp_spec.expect), resolver)

@@ -1,4 +1,4 @@
-"""Which check serves which spec, and how a spec is judged."""
+"""Create the check, the evaluation policy and the schedule for a monitor spec."""
 
 from __future__ import annotations
 
@@ -36,18 +36,21 @@ from hasys.v1 import monitors_pb2 as mpb
 
 
 class CheckFactory:
-    """Makes checks; holds what they share. One per agent."""
+    """Creates checks and owns the thread limiter and process table that they share. Each agent has one instance."""
 
     def __init__(self) -> None:
         self._limiter = anyio.CapacityLimiter(MAX_THREADS)
         self.process_table = ProcessTable(self._limiter)
 
     def create(self, spec: mpb.MonitorSpec, context: CheckContext) -> Check:
-        """The check of a spec with its defaults filled in (:func:`with_defaults`). Raises ``ValueError``, ``OSError``."""
+        """Create the check for a spec whose defaults have been filled in by :func:`with_defaults`.
+
+        Raises ``ValueError`` or ``OSError`` if the check cannot be created.
+        """
         agent, runner, timeout = context.agent, context.runner, seconds(spec.timeout)
 
         def create_resolver(host: str) -> HostResolver:
-            """It gets half of the time; the other half is for who is asked."""
+            """Return a resolver that may use half of the timeout. The other half is left for the server."""
             return HostResolver(host, ThreadRunner(self._limiter), timeout / 2)
 
         factories: dict[str, Callable[[Any], Check]] = {
@@ -74,13 +77,13 @@ class CheckFactory:
             "copy": lambda s: copied.ReplicaCheck(s, agent),
         }
         for kind, factory in factories.items():
-            if spec.HasField(kind):  # type: ignore[arg-type]  # each is a field of it
+            if spec.HasField(kind):  # type: ignore[arg-type]  # every key is a field
                 return factory(getattr(spec, kind))
         raise ValueError("this version knows no such monitor")
 
 
 def with_defaults(spec: mpb.MonitorSpec) -> mpb.MonitorSpec:
-    """A copy with every default written out."""
+    """Return a copy of ``spec`` with all defaults filled in."""
     result = mpb.MonitorSpec()
     result.CopyFrom(spec)
     fill_defaults(result)
@@ -88,7 +91,7 @@ def with_defaults(spec: mpb.MonitorSpec) -> mpb.MonitorSpec:
 
 
 def evaluation_policy(spec: mpb.MonitorSpec) -> EvaluationPolicy:
-    """How a complete spec is judged."""
+    """Return the evaluation policy of a spec whose defaults have been filled in."""
     restart = spec.restart
     return EvaluationPolicy(
         failure_threshold=spec.failures,
@@ -104,5 +107,5 @@ def evaluation_policy(spec: mpb.MonitorSpec) -> EvaluationPolicy:
 
 
 def check_schedule(spec: mpb.MonitorSpec) -> CheckSchedule:
-    """How often a complete spec is looked at."""
+    """Return the interval and timeout of a spec whose defaults have been filled in."""
     return CheckSchedule(seconds(spec.interval), seconds(spec.timeout))

@@ -1,7 +1,7 @@
-"""Runs the programs of monitors: in cgroups of their own, and with an end.
+"""Run the commands of monitors in dedicated cgroups, so that they can always be killed.
 
-What a look needs lives below the agent's cgroup and is killed when it has ended or was given up. What a restart command
-starts belongs to the group: it stays, and the guard's plan names it.
+The command of a check runs below the agent's cgroup. All its processes are killed when it exits or is cancelled. The
+processes that a restart command starts belong to the group instead: they keep running, and the guard's plan lists them.
 """
 
 from __future__ import annotations
@@ -21,23 +21,26 @@ from hasys.resources.port import TemporaryError
 from hasys.resources.process import CommandSpec
 
 MAX_OUTPUT_BYTES = 64 * 1024
-"""Bytes kept of what a program prints: enough for what drbdsetup says of a volume on many nodes."""
+"""How much of the end of a command's output is kept. It fits ``drbdsetup``'s report of a volume on many nodes."""
 KILL_TIMEOUT_SECONDS = 1.0
-"""Seconds in which a killed program should be gone; one that is not (hung storage) is left behind and named."""
+"""How long to wait for a killed command. One that survives (on hung storage) is abandoned and reported."""
 
 
 @dataclass(frozen=True, slots=True)
 class CommandResult:
-    """A command that has ended."""
+    """The exit code and output of a finished command."""
 
     exit_code: int | None
-    """Exit status, or minus the signal's number."""
+    """The exit status, or the negated signal number."""
     output: str
-    """The end of what it printed."""
+    """The last :data:`MAX_OUTPUT_BYTES` of the output."""
 
 
 class MonitorCommandRunner:
-    """Of one monitor; it runs one at a time. ``keep_processes``: what a program leaves running when it has ended well stays."""
+    """Runs the commands of one monitor, one at a time.
+
+    With ``keep_processes``, the processes that a successful command leaves behind are not killed.
+    """
 
     def __init__(self, cgroup: Cgroup, *, keep_processes: bool = False) -> None:
         self._cgroup = cgroup
@@ -46,7 +49,10 @@ class MonitorCommandRunner:
     async def run(
         self, argv: Sequence[str], *, user: str = "root", directory: str = "/", env: Mapping[str, str] | None = None
     ) -> CommandResult:
-        """Run to its end. Cancelling kills it and all that it started. Raises ``HasysError`` when it cannot start."""
+        """Run a command to completion. Cancellation kills the command and all its descendants.
+
+        Raises ``HasysError`` if the command cannot be started.
+        """
         if not self._keep_processes and self._cgroup.is_populated():
             self._cgroup.kill()
             raise HasysError(f"{argv[0]}: the last one still hangs and cannot be killed")
@@ -54,7 +60,7 @@ class MonitorCommandRunner:
         output = bytearray()
         succeeded = False
         try:
-            # opened anew by the program, for reading too: it never dies of a pipe that nobody reads
+            # The child reopens the pipe for both reading and writing, so it never dies of SIGPIPE.
             path = Path(f"/proc/self/fd/{write_fd}")
             child = await process.start(CommandSpec(tuple(argv), user, directory, env or {}), self._cgroup, path)
             try:
@@ -74,7 +80,7 @@ class MonitorCommandRunner:
         return CommandResult(child.code, output.decode("utf-8", "replace").replace("\0", ""))
 
     async def _kill(self, child: process.Process) -> None:
-        """Kill it and all that it started."""
+        """Kill the command and all its descendants."""
         child.signal(9)
         with anyio.move_on_after(KILL_TIMEOUT_SECONDS, shield=True), contextlib.suppress(TemporaryError):
             await self._cgroup.destroy(KILL_TIMEOUT_SECONDS)
@@ -85,10 +91,11 @@ async def _collect_output(read_fd: int, output: bytearray) -> None:
     while True:
         await anyio.wait_readable(read_fd)
         _read_output(read_fd, output)
-        await anyio.sleep(0.02)  # a flood waits: the pipe is its bound
+        await anyio.sleep(0.02)  # throttle floods: the full pipe blocks the writer
 
 
 def _read_output(read_fd: int, output: bytearray) -> None:
+    """Append the data available in the pipe to ``output``, keeping only the last :data:`MAX_OUTPUT_BYTES`."""
     with contextlib.suppress(BlockingIOError):
         output += os.read(read_fd, 65536)
     del output[:-MAX_OUTPUT_BYTES]

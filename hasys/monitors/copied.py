@@ -1,4 +1,4 @@
-"""This node's copy of a database: may it be read from?"""
+"""Check whether this node's replica of a database is fit to serve reads."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from hasys.v1 import monitors_pb2 as mpb
 
 
 class ReplicaCheck(Check):
-    """The primary is a good place for readers only while nobody follows: they take from those who write."""
+    """Passes if the local replica follows the primary within the lag limit.
+
+    The primary passes only while it has no synchronous standby, because readers take capacity from writers.
+    """
 
     def __init__(self, spec: mpb.CopyMonitor, agent: AgentState) -> None:
         self._spec = spec

@@ -1,14 +1,17 @@
-"""From findings to states and actions. Pure: time comes in, nothing goes out but values.
+"""Turn check results into monitor states and actions. The module does no I/O; callers pass in the time.
 
-Waiting --start delay--> Ok --failures in a row--> Failed
-                          ^          |               |
-                          |     action Restart       |
-                          |          v               |
-                          +------ Restarting --retries used up--> Failed, with what follows then
-                          +------------ one good look ------------+
+The states and their transitions are::
 
-A look that is unsure (the name service was away, a database recovers) neither counts as a failure nor ends one: so
-many in a row are an alert, and nothing more follows.
+    Waiting --start delay--> Ok --consecutive failures--> Failed
+                              ^          |                  |
+                              |     action Restart          |
+                              |          v                  |
+                              +------ Restarting --retries exhausted--> Failed, with the fallback action
+                              +----- one successful check --+
+
+An inconclusive result (for example, DNS is unavailable or a database is recovering) neither counts as a failure nor
+clears one. When as many consecutive results are inconclusive as the failure threshold allows, the monitor raises an
+alert and takes no other action.
 """
 
 from __future__ import annotations
@@ -19,27 +22,29 @@ from enum import StrEnum
 from hasys.monitors.port import CheckResult
 
 MIN_STABLE_SECONDS = 60.0
-"""Seconds of well-being (or ten start times, when longer) after which earlier restarts are forgotten."""
+"""How long a monitor must be healthy before its restart count is reset. Ten start times apply if that is longer."""
 
 
 RETRY_RESTARTS_SECONDS = 300.0
-"""Seconds after which restarts that were used up are tried again, if the group is still here: nothing is given up for
-ever."""
+"""The delay after which a monitor that exhausted its restarts tries them again, if the group is still on this node.
+
+A monitor never gives up permanently.
+"""
 
 
 class MonitorState(StrEnum):
-    """Of a monitor on one node."""
+    """The state of a monitor on one node."""
 
     WAITING = "Waiting"
     OK = "Ok"
     RESTARTING = "Restarting"
     FAILED = "Failed"
     IDLE = "Idle"
-    """It does not look here now."""
+    """The monitor is not currently running checks on this node."""
 
 
 class FailureAction(StrEnum):
-    """What follows a failure."""
+    """The reaction to a failed monitor."""
 
     ALERT = "Alert"
     RESTART = "Restart"
@@ -50,23 +55,24 @@ class FailureAction(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class RestartPolicy:
-    """How to mend in place. Durations in seconds."""
+    """The rules for repairing a failure by restarting on the same node. Durations are in seconds."""
 
     start_time: float = 10.0
-    """Bad looks do not count for this long after a restart."""
+    """The grace period after a restart, during which failed checks are ignored."""
     retries: int = 3
     backoff: float = 1.0
-    """Before the second and later restarts."""
+    """The delay before the second and each later restart."""
     fallback: FailureAction = FailureAction.FAILOVER
 
     @property
     def stable_after(self) -> float:
+        """How long the monitor must be healthy before its restart count is reset."""
         return max(MIN_STABLE_SECONDS, 10 * self.start_time)
 
 
 @dataclass(frozen=True, slots=True)
 class EvaluationPolicy:
-    """How findings are judged. Durations in seconds."""
+    """The rules for evaluating the check results of one monitor. Durations are in seconds."""
 
     failure_threshold: int = 3
     start_delay: float = 0.0
@@ -76,19 +82,19 @@ class EvaluationPolicy:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What a finding means."""
+    """The state of a monitor after a check result has been evaluated."""
 
     state: MonitorState
     message: str = ""
     action: FailureAction | None = None
-    """FAILED: what follows."""
+    """The action to take in state ``FAILED``."""
     restarts: int = 0
     restart_delay: float | None = None
-    """Restart now, after this many seconds; None: do not."""
+    """The number of seconds after which the caller must restart, or None if no restart is requested."""
 
 
 class Evaluator:
-    """Judges the findings of one monitor. Times are of one monotonic clock."""
+    """Evaluates the check results of one monitor. All times must come from the same monotonic clock."""
 
     def __init__(self, policy: EvaluationPolicy, now: float) -> None:
         self._policy = policy
@@ -101,15 +107,15 @@ class Evaluator:
         self._conclusive_verdict = Verdict(
             MonitorState.WAITING, "waits for its start delay" if policy.start_delay else ""
         )
-        """By the looks that were sure."""
+        """The verdict according to the conclusive results only."""
         self.verdict = self._conclusive_verdict
 
     def remaining_start_delay(self, now: float) -> float:
-        """Seconds of the start delay that are left."""
+        """Return the number of seconds left of the start delay."""
         return max(0.0, self._started_at + self._policy.start_delay - now)
 
     def evaluate(self, result: CheckResult, now: float) -> Verdict:
-        """Judge one finding; also kept as :attr:`verdict`, without the request to restart."""
+        """Evaluate one check result. The verdict is also stored in :attr:`verdict`, without its restart request."""
         if result.inconclusive:
             return self._on_inconclusive(result, now)
         self._inconclusive_count = 0
@@ -120,12 +126,12 @@ class Evaluator:
             and verdict.state in (MonitorState.WAITING, MonitorState.OK)
             and self.verdict.state is MonitorState.FAILED
         ):
-            return self.verdict  # the alert stays until it is known which it is
+            return self.verdict  # keep the alert until the outcome is clear
         self.verdict = self._conclusive_verdict
         return verdict
 
     def record_restart(self, now: float) -> None:
-        """A restart that was asked for is done: its start time counts from here."""
+        """Record that a requested restart has finished, which starts the grace period."""
         self._grace_until = now + self._policy.restart_policy.start_time
 
     def _on_inconclusive(self, result: CheckResult, now: float) -> Verdict:
@@ -156,7 +162,7 @@ class Evaluator:
         if previous.state is MonitorState.RESTARTING and now < self._grace_until:
             return previous
         self._failure_count += 1
-        # after a restart and its start time the first bad look is enough: it was given its time
+        # After a restart one failure is enough, because the grace period has already passed.
         if (
             previous.state in (MonitorState.WAITING, MonitorState.OK)
             and self._failure_count < self._policy.failure_threshold
@@ -176,6 +182,7 @@ class Evaluator:
         return Verdict(MonitorState.FAILED, message, self._final_action(action), self._restart_count)
 
     def _final_action(self, action: FailureAction) -> FailureAction:
+        """Return the action for state ``FAILED``, in which a restart is replaced by its fallback."""
         return self._policy.restart_policy.fallback if action is FailureAction.RESTART else action
 
 
@@ -186,4 +193,4 @@ _ACTIONS = (
     FailureAction.STOP,
     FailureAction.PREFER,
 )
-"""By number in ``MonitorSpec.Action``."""
+"""The actions, indexed by their number in ``MonitorSpec.Action``."""

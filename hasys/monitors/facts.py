@@ -1,4 +1,4 @@
-"""What a machine is, and how busy it is: for people who look at it from afar."""
+"""Collect the hardware description and load metrics of this host for display to remote users."""
 
 from __future__ import annotations
 
@@ -20,8 +20,10 @@ _MODEL_FILES = ("/sys/class/dmi/id/product_name", "/proc/device-tree/model")
 
 
 class HostMetrics:
-    """Reads the figures of this machine; a difference counts since the last reading. Touches files of the kernel
-    alone."""
+    """Reads the metrics of this host. Rates cover the time since the previous reading.
+
+    A reading accesses only the kernel's virtual files.
+    """
 
     def __init__(self) -> None:
         self._cpu = CpuSampler()
@@ -30,7 +32,7 @@ class HostMetrics:
         self._host_facts = read_host_facts()
 
     def read(self) -> mpb.NodeFigures:
-        """The figures as of now."""
+        """Return the current metrics."""
         metrics = mpb.NodeFigures(
             cpu=self._cpu.read() or 0.0,
             memory=memory_percent(),
@@ -47,7 +49,7 @@ class HostMetrics:
 
 
 def read_host_facts() -> mpb.HostFacts:
-    """What does not change while the machine runs."""
+    """Return the properties of the host that do not change while it is running."""
     release = platform.freedesktop_os_release() if Path("/etc/os-release").exists() else {}
     return mpb.HostFacts(
         model=next((model for path in _MODEL_FILES if (model := read_value(path).strip("\0 ")[:100])), "unknown"),
@@ -60,7 +62,7 @@ def read_host_facts() -> mpb.HostFacts:
 
 
 def _read_disk_counters() -> dict[str, tuple[int, int]]:
-    """Bytes read and written by all disks together; nothing where there is none."""
+    """Return the bytes read and written by all disks together, or an empty mapping if there is no disk."""
     counters = psutil.disk_io_counters(nowrap=False)
     return {"all": (counters.read_bytes, counters.write_bytes)} if counters else {}
 

@@ -1,4 +1,4 @@
-"""The state of another group."""
+"""Check the phase and location of another group."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ SERVING_PHASES = ("Running", "Degraded")
 
 
 class GroupCheck(Check):
-    """As this node last heard of the group."""
+    """Checks a group against the last status that this node received for it."""
 
     def __init__(self, spec: mpb.GroupMonitor, agent: AgentState, node: str) -> None:
         self._spec = spec

@@ -1,7 +1,8 @@
-"""Is one interface well? From its link, from who answers on it, and from how long ago it was lost. Pure.
+"""Assess the health of a network interface from its link state, its neighbors and its recent failures.
 
-Nobody is suspected for one lost answer, and what comes back is not trusted before it has been well for a while, longer
-each time it was lost again (in the manner of route flap damping, RFC 2439): a bouncing link moves nothing to and fro.
+One lost reply never marks a neighbor as unreachable. An interface that recovers must stay healthy for a hold-down time
+before it is trusted again, and that time grows with each new failure (as in route flap damping, RFC 2439). A flapping
+link therefore does not move groups back and forth. The module does no I/O.
 """
 
 from __future__ import annotations
@@ -12,32 +13,35 @@ from dataclasses import dataclass
 from hasys.model.networks import FaultLevel, InterfaceFault
 
 MAX_MISSED_PROBES = 4
-"""Questions in a row without an answer after which a neighbour counts as silent."""
+"""The number of consecutive unanswered probes after which a neighbor counts as unreachable."""
 MIN_HOLD_DOWN_SECONDS, MAX_HOLD_DOWN_SECONDS = 1.0, 60.0
-"""Seconds that an interface must be well before it counts as well again: doubled with each loss, bounded."""
+"""The bounds of the time for which a recovered interface must stay healthy. The time doubles with each failure."""
 FLAP_RESET_SECONDS = 30.0
-"""Seconds of being well after which earlier losses are forgotten."""
+"""How long an interface must be healthy before its earlier failures are forgotten."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Neighbor:
-    """Somebody who should answer on an interface."""
+    """A gateway or cluster member that is expected to answer probes on an interface."""
 
     address: str
     member: str = ""
-    """Name of the member of the cluster; empty: it is a gateway."""
+    """The name of the cluster member, or "" for a gateway."""
 
 
 @dataclass(slots=True)
 class FlapDamper:
-    """How long it has been well, and how often it was lost."""
+    """Tracks how long an interface has been healthy and how often it has failed."""
 
     healthy: bool = False
     healthy_since: float = 0.0
     failures: int = 0
 
     def observe(self, healthy: bool, now: float) -> bool:
-        """Note how it is; returns whether it is well and has been for long enough. The first sight is trusted."""
+        """Record the current health, and return whether the interface is healthy and past its hold-down time.
+
+        No hold-down time applies before the first failure.
+        """
         if self.healthy and not healthy:
             self.failures = 1 if now - self.healthy_since >= FLAP_RESET_SECONDS else self.failures + 1
         if healthy and not self.healthy:
@@ -55,31 +59,31 @@ class FlapDamper:
 
 
 class InterfaceHealth:
-    """One interface."""
+    """Tracks the probes and the flap history of one network interface."""
 
     def __init__(self, interface: str) -> None:
         self.interface = interface
         self._damper = FlapDamper()
         self._unanswered: dict[Neighbor, int] = {}
-        """Questions without an answer, the one just asked included."""
+        """The number of unanswered probes per neighbor, including the one just sent."""
 
     def record_probe(self, neighbor: Neighbor) -> None:
-        """A question to it left."""
+        """Record that a probe was sent to ``neighbor``."""
         self._unanswered[neighbor] = self._unanswered.get(neighbor, 0) + 1
 
     def record_reply(self, address: str) -> None:
-        """It answered, or spoke by itself."""
+        """Record a packet from ``address``, whether it was a reply or unsolicited."""
         self._unanswered |= {n: 0 for n in self._unanswered if n.address == address}
 
     @property
     def has_suspect_neighbor(self) -> bool:
-        """Somebody owed an answer when it was asked again, and is not silent yet: worth asking sooner."""
+        """Whether a neighbor has missed a reply but is not yet unreachable, so that faster probing is worthwhile."""
         return any(1 < count <= MAX_MISSED_PROBES for count in self._unanswered.values())
 
     def evaluate(self, link_error: str, neighbors: Sequence[Neighbor], now: float) -> InterfaceFault | None:
-        """What is wrong; ``link_error`` says what is wrong with the link ("": nothing)."""
+        """Return the interface's fault, or None if it is healthy. ``link_error`` is "" if the link is working."""
         if link_error:
-            self._unanswered.clear()  # when it is back everybody gets the time to answer
+            self._unanswered.clear()  # give all neighbors time to reply after recovery
         self._unanswered = {n: count for n, count in self._unanswered.items() if n in neighbors}
         fault = (
             InterfaceFault(self.interface, FaultLevel.LINK, link_error)
@@ -91,6 +95,7 @@ class InterfaceHealth:
         return InterfaceFault(self.interface, FaultLevel.UNSTEADY, f"{self.interface} came back a moment ago")
 
     def _neighbor_fault(self, neighbors: Sequence[Neighbor]) -> InterfaceFault | None:
+        """Return the fault that follows from unreachable gateways and members, if any."""
         gateways = [n for n in neighbors if not n.member]
         members = [n for n in neighbors if n.member]
         if not neighbors or (gateways and not self._are_all_unreachable(gateways)):

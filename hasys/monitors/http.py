@@ -1,4 +1,4 @@
-"""A web server: status and content of one page."""
+"""Check the status code and content of an HTTP response."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from hasys.monitors.threads import ThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
 
 MAX_BODY_BYTES = 1024 * 1024
-"""Most bytes of a page that are looked at."""
+"""How much of a response body is read and searched."""
 
 
 class HttpCheck(Check):
-    """Asks in a thread: the standard library's client blocks. Redirections are answers, not followed."""
+    """Requests a URL in a thread, because the standard library's client blocks. Redirects are not followed."""
 
     def __init__(self, spec: mpb.HttpMonitor, resolver: HostResolver, thread: ThreadRunner, timeout: float) -> None:
         self._spec = spec
@@ -59,7 +59,10 @@ class HttpCheck(Check):
 
 
 class AbortableConnection:
-    """One connection, which another thread may cut: a server that sends a byte now and then would hold it for ever."""
+    """A connection that another thread can abort.
+
+    A socket timeout is not enough: a server that sends a byte now and then would keep the connection open forever.
+    """
 
     def __init__(self, addresses: Sequence[str], timeout: float) -> None:
         self._addresses = addresses
@@ -67,7 +70,7 @@ class AbortableConnection:
         self._socket: socket.socket | None = None
 
     def open(self, port: int, wrap: Callable[[socket.socket], socket.socket]) -> socket.socket:
-        """To the first address that answers, ``wrap`` if need be. Raises ``OSError``."""
+        """Connect to the first address that accepts, and pass the socket through ``wrap``. Raises ``OSError``."""
         for address in self._addresses:
             try:
                 self._socket = socket.create_connection((address, port), self._timeout / len(self._addresses))
@@ -82,21 +85,21 @@ class AbortableConnection:
         return self._socket
 
     def abort(self) -> None:
-        """Whoever waits at it is told that nothing more comes."""
+        """Shut down the socket, so that a thread blocked on it sees end of file."""
         if self._socket is not None:
             with contextlib.suppress(OSError):
-                socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # of TLS too: the layer below it
+                socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # bypasses the TLS layer, if any
 
 
 def url_host(url: str) -> str:
-    """Whom a URL asks."""
+    """Return the host name or address in ``url``."""
     host = urlsplit(url).hostname
     assert host, "checked when it was applied"
     return host
 
 
 def fetch(url: str, transport: AbortableConnection, *, insecure: bool = False) -> tuple[int, bytes]:
-    """Status and body of a page. Raises ``OSError`` or ``http.client.HTTPException``."""
+    """Return the status code and body of a GET request. Raises ``OSError`` or ``http.client.HTTPException``."""
     parts, host = urlsplit(url), url_host(url)
     connection: http.client.HTTPConnection
     if parts.scheme == "https":
@@ -118,8 +121,11 @@ def fetch(url: str, transport: AbortableConnection, *, insecure: bool = False) -
 
 
 def _create_tls_context(*, insecure: bool) -> ssl.SSLContext:
-    """The machine's authorities; the same on every Python: since 3.13 the default also refuses certificates of company
-    authorities that were made before RFC 5280 was taken to the letter."""
+    """Return a TLS context that trusts the system's CAs and behaves the same in every Python version.
+
+    Since Python 3.13 the default context rejects certificates from older corporate CAs that do not follow RFC 5280
+    strictly.
+    """
     context = ssl.create_default_context()
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     if insecure:

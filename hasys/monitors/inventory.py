@@ -1,6 +1,7 @@
-"""What this machine has, for people who choose it from afar: networks, disks, services, users. Changes nothing.
+"""List this host's interfaces, disks, services and users, so that a remote user can choose among them.
 
-Runs in a process of its own (``hasys.cli.tell``), so that a disk that hangs keeps nobody else waiting.
+The inventory changes nothing. It runs in a separate process (``hasys.cli.tell``), so that a hung disk blocks nothing
+else.
 """
 
 from __future__ import annotations
@@ -25,15 +26,15 @@ from hasys.model import mounts
 from hasys.v1 import api_pb2 as api
 
 COMMAND_TIMEOUT_SECONDS = 4.0
-"""Seconds for each program that is asked."""
+"""The timeout for each external command."""
 STATVFS_TIMEOUT_SECONDS = 1.0
-"""Seconds for all file systems together: one of a dead server hangs."""
+"""The total time allowed for measuring all file systems. A mount of a dead server hangs."""
 _PSEUDO_FILE_SYSTEMS = frozenset({
     "autofs", "binfmt_misc", "bpf", "cgroup", "cgroup2", "configfs", "debugfs", "devpts", "devtmpfs", "fusectl",
     "hugetlbfs", "mqueue", "nsfs", "proc", "pstore", "ramfs", "rpc_pipefs", "securityfs", "squashfs", "sysfs",
     "tracefs",
 })  # fmt: skip
-"""File systems that hold no data of anybody."""
+"""The file system types that hold no user data."""
 _LSBLK_COLUMNS = "PATH,TYPE,SIZE,MODEL,FSTYPE,LABEL,UUID,MOUNTPOINT,PKNAME,MAJ:MIN"
 _FILE_KINDS = {stat.S_IFREG: "file", stat.S_IFDIR: "directory", stat.S_IFBLK: "block device"}
 
@@ -43,11 +44,11 @@ UNIT_DIRECTORIES = tuple(map(Path, (
 )))  # fmt: skip
 
 RunCommand = Callable[[Sequence[str]], str]
-"""Runs a program and returns what it printed. Raises ``OSError`` or ``subprocess.SubprocessError``."""
+"""Runs a command and returns its output. Raises ``OSError`` or ``subprocess.SubprocessError``."""
 
 
 def run_command(argv: Sequence[str]) -> str:
-    """In English, bounded in time."""
+    """Run a command in the C locale with a timeout, and return its standard output."""
     environment = {**os.environ, "LC_ALL": "C.UTF-8"}
     result = subprocess.run(
         argv, capture_output=True, text=True, check=True, timeout=COMMAND_TIMEOUT_SECONDS, env=environment
@@ -56,7 +57,7 @@ def run_command(argv: Sequence[str]) -> str:
 
 
 def collect_inventory(node: str, paths: Iterable[str] = (), run: RunCommand = run_command) -> api.InventoryResponse:
-    """All of it; what cannot be read is named in ``missing``."""
+    """Return the complete inventory. Parts that cannot be read are listed in its ``missing`` field."""
     response = api.InventoryResponse(node=node, time=Timestamp(seconds=int(time.time())))
     response.interfaces.extend(_list_interfaces())
     response.file_systems.extend(
@@ -68,7 +69,7 @@ def collect_inventory(node: str, paths: Iterable[str] = (), run: RunCommand = ru
         try:
             getattr(response, field).extend(read(run))
         except FileNotFoundError as e:
-            if field != "drbd":  # which few have
+            if field != "drbd":  # few hosts have DRBD
                 response.missing.append(f"{field}: there is no {e.filename}")
         except (OSError, subprocess.SubprocessError, ValueError) as e:
             response.missing.append(f"{field}: {e}")
@@ -98,7 +99,7 @@ def _with_prefix(address: str, netmask: str | None) -> str:
 
 
 def list_disks(run: RunCommand) -> Iterator[api.DiskFacts]:
-    """As util-linux lists them; those without a size are empty drives."""
+    """Yield the block devices that ``lsblk`` reports. Devices without a size are empty drives and are skipped."""
     for device in json.loads(run(["lsblk", "--json", "--bytes", "--list", "--output", _LSBLK_COLUMNS]))["blockdevices"]:
         if size := int(device["size"] or 0):
             parent = device["pkname"]
@@ -110,20 +111,22 @@ def list_disks(run: RunCommand) -> Iterator[api.DiskFacts]:
 
 
 def list_units(directories: Iterable[Path] = UNIT_DIRECTORIES) -> Iterator[api.UnitFacts]:
-    """Services of systemd, each under its own name; the first folder that has one counts. From the files: systemctl
-    takes seconds on a busy machine."""
+    """Yield the systemd services, without aliases. The first directory that contains a unit takes precedence.
+
+    The unit files are read directly, because ``systemctl`` takes seconds on a busy host.
+    """
     states: dict[str, str] = {}
     enabled = {link.name for directory in directories for link in directory.glob("*.*/*.service") if link.is_symlink()}
     for directory in directories:
         for file in directory.glob("*.service"):
             target = file.resolve()
-            if target.name == file.name or str(target) == os.devnull:  # else a second name
+            if target.name == file.name or str(target) == os.devnull:  # otherwise an alias
                 states.setdefault(file.name, _unit_file_state(target, file.name in enabled))
     yield from (api.UnitFacts(name=name, state=state) for name, state in sorted(states.items()))
 
 
 def _unit_file_state(file: Path, is_enabled: bool) -> str:
-    """As systemctl calls it."""
+    """Return the state of a unit file as ``systemctl`` names it."""
     if not file.is_file():
         return "masked"
     if is_enabled:
@@ -136,7 +139,7 @@ def _list_drbd_resources(run: RunCommand) -> list[str]:
 
 
 def _list_file_systems(table: Iterable[mounts.Mount]) -> list[api.FileSystemFacts]:
-    """One for each device, with its use if that is told soon."""
+    """Return one entry for each mounted device, with its size and free space if they can be read in time."""
     by_device = {}
     for mount in table:
         if mount.type not in _PSEUDO_FILE_SYSTEMS and mount.device not in by_device:
@@ -161,7 +164,7 @@ def _measure_space(facts: api.FileSystemFacts) -> None:
 
 
 def inspect_path(path: str) -> api.PathFacts:
-    """What is there, links followed."""
+    """Return the kind of file at ``path``, following symbolic links."""
     try:
         mode = os.stat(path).st_mode
     except (OSError, ValueError):

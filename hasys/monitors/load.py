@@ -1,4 +1,4 @@
-"""Use of the processors and of memory, in percent."""
+"""Measure and check CPU and memory utilization, in percent."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from hasys.v1 import monitors_pb2 as mpb
 
 
 class CpuSampler:
-    """The use of all processors together between two readings. psutil reads /proc/stat, which never blocks."""
+    """Measures the utilization of all CPUs between two readings. psutil reads /proc/stat, which never blocks."""
 
     def __init__(self) -> None:
         self._last = _read_cpu_times()
 
     def read(self) -> float | None:
-        """Percent since the last reading; None when no time has passed."""
+        """Return the utilization in percent since the previous reading, or None if no time has passed."""
         total, busy = _read_cpu_times()
         previous_total, previous_busy = self._last
         if total <= previous_total:
@@ -25,19 +25,19 @@ class CpuSampler:
 
 
 def _read_cpu_times() -> tuple[float, float]:
-    """Seconds of all processors: in total, and not idle."""
+    """Return the total time and the non-idle time of all CPUs, in seconds."""
     times = psutil.cpu_times()
-    total = sum(times[:8])  # guest time is contained in user time
+    total = sum(times[:8])  # user time already includes guest time
     return total, total - times.idle - times.iowait
 
 
 def memory_percent() -> float:
-    """Percent of memory that could not be given to a program that asks for it."""
+    """Return the percentage of memory that is not available to programs."""
     return float(psutil.virtual_memory().percent)
 
 
 class CpuCheck(Check):
-    """Over the limit since the last look."""
+    """Fails if the CPU utilization since the previous check is at or above the limit."""
 
     def __init__(self, spec: mpb.LoadMonitor) -> None:
         self._limit = spec.limit
@@ -48,7 +48,7 @@ class CpuCheck(Check):
 
 
 class MemoryCheck(Check):
-    """Over the limit now."""
+    """Fails if the current memory utilization is at or above the limit."""
 
     def __init__(self, spec: mpb.LoadMonitor) -> None:
         self._limit = spec.limit

@@ -1,4 +1,4 @@
-"""What the agent knows of this machine and of the groups anyway."""
+"""Give checks read access to the state that the agent already holds about this node and the groups."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 class InterfaceTable(Protocol):
-    """Of this machine, with their addresses."""
+    """The network interfaces of this host and their addresses."""
 
     def link(self, name: str) -> Link | None: ...
 
@@ -24,8 +24,12 @@ class InterfaceTable(Protocol):
 
 
 class AgentState:
-    """One per agent. ``groups`` and ``resources`` are the agent's picture of the store; ``store_endpoint``: address and port of
-    this node's own server; ``replica_status``: how this node's copy of a database is, by its group and name, if it has one."""
+    """A view of the agent's state for checks. Each agent has one instance.
+
+    ``groups`` and ``resources`` are the agent's cache of the store. ``store_endpoint`` is the address and port of this
+    node's own API server. ``replica_status`` takes a group and a database name and returns the status of the local
+    replica, or None if this node has none.
+    """
 
     def __init__(
         self,
@@ -44,29 +48,32 @@ class AgentState:
         self.replica_status = replica_status
 
     def link(self, name: str) -> Link | None:
-        """An interface; None when there is none of that name."""
+        """Return the interface called ``name``, or None if there is none."""
         return self._interfaces.link(name)
 
     def interface_of(self, address: str) -> str:
-        """The interface that has the address (canonical spelling, no prefix length); empty: none."""
+        """Return the name of the interface that has ``address``, or "" if none does.
+
+        The address must be in canonical form and have no prefix length.
+        """
         return next((assigned.interface for assigned in self._interfaces.assignments(address)), "")
 
     def virtual_ips(self, group: str) -> Mapping[str, str]:
-        """The virtual IPs of a group: resource -> address."""
+        """Return the addresses of a group's virtual IPs, by resource name."""
         return {n: address_of(r.spec) for n, r in self._resources(group).items() if isinstance(r, pb.VirtualIP)}
 
     def replicated_volumes(self, group: str) -> Mapping[str, tuple[str, str]]:
-        """The replicated volumes of a group: resource -> its name in DRBD, and its device."""
+        """Return the DRBD resource name and the device of each replicated volume of a group, by resource name."""
         volumes = {n: r.spec for n, r in self._resources(group).items() if isinstance(r, pb.ReplicatedVolume)}
         return {name: (spec.drbd_resource, spec.device) for name, spec in volumes.items()}
 
     def group_status(self, name: str) -> pb.GroupStatus | None:
-        """How a group was when this node last heard of it; None when it is not known."""
+        """Return the last status that this node received for a group, or None if the group is unknown."""
         group = self._groups.get(name)
         return group.status if group is not None else None
 
     async def check_own_processes(self) -> Mapping[str, str]:
-        """This node's own processes, by name -> what is wrong with it, or empty: ``Store``, ``Guard``."""
+        """Check this node's ``Store`` and ``Guard`` processes, and return the error of each, or "" if it is healthy."""
         guard_error = "" if self._is_guard_connected() else "the guard does not answer"
         store_error = ""
         try:

@@ -1,4 +1,7 @@
-"""Mounts: there, and not read-only; or not there. Read from the kernel's own table, which never waits for a disk."""
+"""Check that paths are mounted and writable, or that they are not mounted.
+
+The checks read the kernel's mount table, which never waits for a disk.
+"""
 
 from __future__ import annotations
 
@@ -14,30 +17,35 @@ from hasys.v1 import monitors_pb2 as mpb
 
 
 def read_mounts(table: str = MOUNTINFO_PATH) -> Mapping[str, Mount]:
-    """By mount point; of several on one the last one counts."""
+    """Return the mounts by mount point. If several share a mount point, the last one wins."""
     return {mount.point: mount for mount in parse_mountinfo(Path(table).read_text(errors="surrogateescape"))}
 
 
 async def find_mount(path: str, mounts: Mapping[str, Mount], thread: ThreadRunner) -> Mount | None:
-    """What is mounted at a path; None: nothing. Only a path that is not known may be a link that leads to one, and is
-    asked: that may wait for another disk."""
+    """Return the mount at ``path``, or None if nothing is mounted there.
+
+    Symbolic links are resolved only if ``path`` is not itself a mount point, because resolving can block on another
+    disk.
+    """
     point = path.rstrip("/") or "/"
     return mounts.get(point) or mounts.get(await thread.call(lambda: os.path.realpath(point), path))
 
 
 def mount_error(mount: Mount) -> str:
-    """Why it does not serve, though it is there; "" nothing speaks against it."""
+    """Return the reason why an existing mount is unusable, or "" if none is known."""
     if is_removed(mount.device):
         return f"the disk behind {mount.point} is gone"
     return f"{mount.point} was stopped by the kernel after an error" if SHUTDOWN_OPTIONS & set(mount.options) else ""
 
 
 def write_error(mount: Mount) -> str:
-    """Why nothing can be written there; "" nothing speaks against it."""
+    """Return the reason why a mount cannot be written to, or "" if none is known."""
     return mount_error(mount) or ("" if mount.writable else f"{mount.point} is read-only")
 
 
 class MountCheck(Check):
+    """Checks that the given paths are mounted and usable or, with ``unmounted``, that nothing is mounted there."""
+
     def __init__(self, spec: mpb.MountMonitor, thread: ThreadRunner, table: str = MOUNTINFO_PATH) -> None:
         self._spec = spec
         self._thread = thread

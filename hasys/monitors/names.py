@@ -1,4 +1,4 @@
-"""Looks up the name of a machine apart from asking it: a name service that is away says nothing of the machine."""
+"""Resolve host names separately from checking the host, because a DNS outage says nothing about the host."""
 
 from __future__ import annotations
 
@@ -14,25 +14,25 @@ from hasys.monitors.threads import PreviousCallHung, ThreadRunner
 
 
 class ResolutionError(Exception):
-    """The name has no address now; the text says why."""
+    """The host name cannot be resolved at present. The message gives the reason."""
 
     @property
     def result(self) -> CheckResult:
-        """What a look has seen that got no further."""
+        """The inconclusive result of a check that this error prevented."""
         return CheckResult(f"{self}; with an address no name service is needed", inconclusive=True)
 
 
 class HostResolver:
-    """A machine by its name or address."""
+    """Resolves one host, given by name or by address."""
 
     def __init__(self, host: str, thread: ThreadRunner, timeout: float) -> None:
-        """``timeout``: seconds that the name service gets."""
+        """Create a resolver that waits at most ``timeout`` seconds for the name service."""
         self.host = host
         self._thread = thread
         self._timeout = timeout
 
     async def resolve(self) -> Sequence[str]:
-        """In the order in which they should be tried, at least one. Raises :class:`ResolutionError`."""
+        """Return at least one address, in the order in which to try them. Raises :class:`ResolutionError`."""
         with contextlib.suppress(ValueError):
             return [str(ipaddress.ip_address(self.host))]
         try:

@@ -1,4 +1,4 @@
-"""Interfaces and addresses of this node: up, with carrier, present."""
+"""Check that this node's interfaces are up and have a carrier, and that its addresses are present."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from hasys.v1 import monitors_pb2 as mpb
 
 
 class NetworkCheck(Check):
-    """Networks, by interface or by an address of this node that is on one."""
+    """Checks network interfaces, each given by its name or by one of its addresses."""
 
     def __init__(self, spec: mpb.NetworkMonitor, agent: AgentState) -> None:
         self._spec = spec
@@ -27,7 +27,7 @@ class NetworkCheck(Check):
 
 
 class IpCheck(Check):
-    """Addresses that must be on this node."""
+    """Checks that the given addresses are assigned to this node."""
 
     def __init__(self, spec: mpb.IpMonitor, agent: AgentState) -> None:
         self._spec = spec
@@ -39,8 +39,10 @@ class IpCheck(Check):
 
 
 class VirtualIPCheck(Check):
-    """Virtual IPs of the group, on interfaces where somebody hears them. hasys creates a lost one anew by itself, so
-    what is seen here did not help."""
+    """Checks that the group's virtual IPs are assigned to interfaces that have a carrier.
+
+    hasys restores a lost virtual IP by itself, so a failure of this check means that the repair did not help.
+    """
 
     def __init__(self, spec: mpb.VirtualIPMonitor, agent: AgentState, group: str) -> None:
         self._spec = spec
@@ -60,7 +62,10 @@ class VirtualIPCheck(Check):
 
 
 def _address_error(address: str, agent: AgentState, *, needs_carrier: bool = False) -> str:
-    """Why the address does not count as being here; ``needs_carrier``: its interface needs a carrier too."""
+    """Return the reason why ``address`` is not usable on this node, or "" if it is.
+
+    The address's interface must be up. With ``needs_carrier`` it must also have a carrier.
+    """
     interface = agent.interface_of(address)
     if not interface:
         return _missing_message(address)

@@ -1,7 +1,8 @@
-"""Watches the interfaces that this node's groups use, and says what is wrong with them.
+"""Monitor the network interfaces that this node's groups use, and report their faults.
 
-Three witnesses: the link (a kernel event: told at once), the default gateways and the other members on the same link
-(asked a few times a second). On the same ears it hears a foreign machine that answers for one of our addresses.
+There are three sources of evidence: the link state, the default gateways, and the other members on the same link. The
+kernel reports link changes immediately; gateways and members are probed a few times per second. The same ARP and NDP
+listeners also detect foreign hosts that claim one of this node's addresses.
 """
 
 from __future__ import annotations
@@ -33,44 +34,50 @@ from hasys.resources.virtual_ip import AddressProbe
 log = logging.getLogger(__name__)
 
 PROBE_INTERVAL_SECONDS, FAST_PROBE_INTERVAL_SECONDS = 0.6, 0.2
-"""Seconds between two questions to a neighbour; while one is missed that is not silent yet. Who falls silent is so told
-1.2 to 1.8 s later, after a hiccup of 1.2 s at the least."""
+"""The interval between probes of a neighbor: normally, and while a neighbor has missed a reply but is not yet
+unreachable.
+
+A failed neighbor is thus reported after 1.2 to 1.8 s, and an outage shorter than 1.2 s is not reported.
+"""
 CONFLICT_PROBE_ROUNDS = 2
-"""In each so many rounds it is asked who else has an address of ours."""
+"""The number of probe rounds between two probes for foreign hosts that use one of this node's addresses."""
 PROBE_TIMEOUT_SECONDS = 0.1
-"""Seconds to wait for the answer to a single probe. The answer comes from the kernel of a machine on the same link."""
+"""How long to wait for the reply to a single probe. The reply comes from the kernel of a host on the same link."""
 
 
 @dataclass(frozen=True, slots=True)
 class MonitoredNetworks:
-    """What the node's groups need."""
+    """The interfaces that this node's groups depend on, and the addresses needed to probe them."""
 
     interfaces: frozenset[str]
     virtual_ips: frozenset[str] = frozenset()
-    """Addresses of groups: they come and go, so nobody is asked in their name."""
+    """The addresses of groups. They move between nodes, so they are never used as the source of a probe."""
     members: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    """The other members of the cluster and their addresses."""
+    """The addresses of the other cluster members, by member name."""
 
 
 ConflictCallback = Callable[[str], None]
-"""Called with the MAC address of a foreign machine."""
+"""Called with the MAC address of a foreign host that claims a defended address."""
 
 
 @dataclass(slots=True)
 class _MonitoredInterface:
-    """One watched interface and its ears."""
+    """The state of one monitored interface."""
 
     health: InterfaceHealth
     index: int = 0
     listeners: dict[int, NeighborListener] = field(default_factory=dict)
-    """By IP version."""
+    """The ARP and NDP listeners, by IP version."""
     neighbors: tuple[Neighbor, ...] = ()
     own_addresses: tuple[str, ...] = ()
-    """Its addresses that are nobody else's, with their prefix lengths."""
+    """The addresses of the interface that are not virtual IPs, with their prefix lengths."""
 
 
 class NetworkMonitor:
-    """One per agent. ``get_networks`` answers None while it is not known."""
+    """Probes the monitored interfaces and reports changes of their faults. Each agent has one instance.
+
+    ``get_networks`` returns None as long as the networks to monitor are not known.
+    """
 
     def __init__(
         self,
@@ -84,19 +91,25 @@ class NetworkMonitor:
         self._gateways: dict[str, tuple[str, ...]] = {}
         self._interfaces: dict[str, _MonitoredInterface] = {}
         self._local_macs: frozenset[bytes] = frozenset()
-        """Of every interface of this machine: Linux answers for an address of one on all that hear the question."""
+        """The MAC addresses of all local interfaces.
+
+        Linux answers for a local address on every interface that receives the request.
+        """
         self._synced_inputs: tuple[object, ...] | None = None
-        """What the interfaces and their ears were made for; None: some are missing."""
+        """The inputs for which the interfaces and listeners were set up, or None if the setup is incomplete."""
         self._defended: dict[tuple[str, str], ConflictCallback] = {}
         self._last_faults: tuple[InterfaceFault, ...] | None = None
         self._faults_to_report: tuple[InterfaceFault, ...] | None = None
         self._refresh_requested = anyio.Event()
         self._report_requested = anyio.Event()
 
-    # ------------------------------------------------------------ for drivers
+    # ------------------------------------------------------------ interface for drivers
     @contextmanager
     def defend(self, interface: str, address: str, on_conflict: ConflictCallback) -> Iterator[AddressProbe]:
-        """Report machines that claim this address while the block lasts. The yielded function probes at once."""
+        """Call ``on_conflict`` for each foreign host that claims ``address`` while the context is active.
+
+        The context yields a function that probes for such a host immediately.
+        """
         key = interface, address
         self._defended[key] = on_conflict
         self._synced_inputs = None
@@ -108,7 +121,7 @@ class NetworkMonitor:
                 self._synced_inputs = None
 
     async def _probe_conflict(self, interface: str, address: str) -> None:
-        await checkpoint()  # addresses that start together share one look
+        await checkpoint()  # lets addresses that start together share one refresh
         if self._synced_inputs is None:
             self._refresh(anyio.current_time())
         state, link = self._interfaces.get(interface), self._links.link(interface)
@@ -116,13 +129,13 @@ class NetworkMonitor:
             await anyio.sleep(PROBE_TIMEOUT_SECONDS)
             self._receive_packets()
 
-    # ------------------------------------------------------------ life
+    # ------------------------------------------------------------ lifecycle
     def request_refresh(self) -> None:
-        """What is watched may have changed."""
+        """Schedule a refresh, because the set of monitored networks may have changed."""
         self._refresh_requested.set()
 
     async def run(self) -> None:
-        """Watch until cancelled."""
+        """Monitor the interfaces until cancelled."""
         self._gateways = await to_thread.run_sync(routes.read_gateways)
         async with anyio.create_task_group() as tasks:
             for loop in (self._watch_links, self._watch_routes, self._refresh_loop, self._report_loop):
@@ -157,6 +170,7 @@ class NetworkMonitor:
             self._refresh(anyio.current_time())
 
     def _refresh(self, now: float, *, send_probes: bool = False, probe_conflicts: bool = False) -> None:
+        """Update the interfaces, process received packets, optionally send probes, and evaluate the faults."""
         networks = self._get_networks()
         if networks is not None:
             self._sync_interfaces(networks)
@@ -179,7 +193,7 @@ class NetworkMonitor:
     async def _watch_links(self) -> None:
         revision = self._links.revision
         while True:
-            await self._links.wait_for_change(revision, "")  # addresses of groups come and go by the hundred
+            await self._links.wait_for_change(revision, "")  # links only: virtual IPs change by the hundred
             revision = self._links.revision
             self.request_refresh()
 
@@ -190,9 +204,9 @@ class NetworkMonitor:
             if self._faults_to_report is not None:
                 await self._on_change(self._faults_to_report)
 
-    # ------------------------------------------------------------ what there is
+    # ------------------------------------------------------------ interfaces and listeners
     def _sync_interfaces(self, networks: MonitoredNetworks) -> None:
-        """Health and ears for what is watched now."""
+        """Create, update and remove interface states and listeners so that they match ``networks``."""
         inputs = networks, self._links.revision, self._gateways
         if inputs == self._synced_inputs:
             return
@@ -218,6 +232,7 @@ class NetworkMonitor:
     def _find_neighbors(
         self, name: str, state: _MonitoredInterface, networks: MonitoredNetworks
     ) -> tuple[Neighbor, ...]:
+        """Return the interface's default gateways and one on-link address of each member that has one."""
         neighbors = [Neighbor(address) for address in self._gateways.get(name, ())]
         subnets = [_parse_interface(own).network for own in state.own_addresses]
         for member, addresses in networks.members.items():
@@ -226,8 +241,10 @@ class NetworkMonitor:
         return tuple(sorted(neighbors))
 
     def _open_listeners(self, name: str, state: _MonitoredInterface) -> bool:
-        """Open the ears that are needed and can be opened; False: there are others, to be tried again in the next
-        round."""
+        """Open the listeners that the interface needs, and return whether all of them are open.
+
+        Those that cannot be opened are retried in the next round.
+        """
         needed = {_ip_version(n.address) for n in state.neighbors}
         needed |= {_ip_version(address) for interface, address in self._defended if interface == name}
         for version in needed - state.listeners.keys():
@@ -240,16 +257,19 @@ class NetworkMonitor:
         return needed <= state.listeners.keys()
 
     def _receive_packets(self) -> None:
-        """All that was said since the last round. Nothing waits for it sooner: it is judged in rounds."""
+        """Process the packets received since the last round.
+
+        Health is evaluated in rounds, so nothing needs them sooner.
+        """
         for name, state in self._interfaces.items():
             for listener in state.listeners.values():
                 try:
                     for claim in listener.receive():
                         self._handle_claim(name, state, claim)
-                except OSError as e:  # the link went down: the next one tells that it is up
+                except OSError as e:  # the link went down; reading resumes once it is up
                     log.debug("%s: cannot hear: %s", name, e)
 
-    # ------------------------------------------------------------ rounds
+    # ------------------------------------------------------------ probe rounds
     def _send_probes(self, *, probe_conflicts: bool) -> None:
         for name, state in self._interfaces.items():
             link = self._links.link(name)
@@ -272,7 +292,7 @@ class NetworkMonitor:
         faults = []
         for name, state in sorted(self._interfaces.items()):
             fault = state.health.evaluate(self._link_error(name), state.neighbors, now)
-            if fault is None and self._links.error:  # what is known of it may be old: nobody moves for that
+            if fault is None and self._links.error:  # possibly stale state must not move groups
                 message = f"{self._links.error}: what is known of interface {name} may be old"
                 fault = InterfaceFault(name, FaultLevel.UNSTEADY, message)
             if fault is not None:
@@ -293,7 +313,10 @@ class NetworkMonitor:
 
 
 def _send_probe(state: _MonitoredInterface, target: str, mac: bytes, *, anonymous: bool = False) -> bool:
-    """Did a question leave? One that cannot even be asked proves nothing."""
+    """Send an ARP or NDP probe and return whether it was sent. A probe that cannot be sent proves nothing.
+
+    With ``anonymous``, an ARP probe carries no sender address.
+    """
     version = _ip_version(target)
     listener, source = state.listeners.get(version), _source_address(state.own_addresses, target, anonymous)
     if listener is None or len(mac) != 6 or (version == 6 and not source):
@@ -307,7 +330,7 @@ def _send_probe(state: _MonitoredInterface, target: str, mac: bytes, *, anonymou
 
 @lru_cache(maxsize=1024)
 def _source_address(own_addresses: tuple[str, ...], target: str, anonymous: bool) -> str:
-    """Which of our own addresses asks; empty: none does."""
+    """Return the local address to use as the source of a probe for ``target``, or "" to use none."""
     candidates = [_parse_interface(text) for text in own_addresses]
     if _ip_version(target) == 6:
         candidates = [i for i in candidates if i.version == 6 and i.is_link_local]

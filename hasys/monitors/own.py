@@ -1,4 +1,7 @@
-"""hasys's own processes on this node, as the agent sees them. The agent itself looks, so it is alive."""
+"""Check and describe the hasys processes on this node.
+
+The check runs in the agent, so the agent itself is known to be alive.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +21,8 @@ _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 class HasysCheck(Check):
+    """Checks that this node's store and guard respond."""
+
     def __init__(self, spec: mpb.HasysMonitor, agent: AgentState) -> None:
         self._names = [mpb.HasysMonitor.Process.Name(process) for process in spec.processes if process]
         self._agent = agent
@@ -28,7 +33,10 @@ class HasysCheck(Check):
 
 
 def list_own_processes(run_dir: Path, roles: Sequence[str]) -> Iterator[mpb.OwnProcess]:
-    """This node's own processes, those that do not run with pid 0; the supervisor only where there is one."""
+    """Yield the status of this node's hasys processes.
+
+    A process that is not running has pid 0. The supervisor is included only if it is running.
+    """
     now = time.clock_gettime(time.CLOCK_BOOTTIME)
     for role in ("supervisor", *roles):
         lock = RoleLock(run_dir, role).read_record()
@@ -43,7 +51,7 @@ def list_own_processes(run_dir: Path, roles: Sequence[str]) -> Iterator[mpb.OwnP
 
 
 def _resident_bytes(pid: int) -> int:
-    """Bytes; 0 when it ended meanwhile."""
+    """Return the resident memory of a process, or 0 if the process has exited."""
     try:
         return int(Path(f"/proc/{pid}/statm").read_bytes().split()[1]) * _PAGE_BYTES
     except (OSError, IndexError):

@@ -1,4 +1,4 @@
-"""Do other machines answer? ICMP echo to addresses, and to the node's default gateways."""
+"""Check that other hosts, or this node's default gateways, answer ICMP echo requests."""
 
 from __future__ import annotations
 
@@ -17,13 +17,15 @@ from hasys.monitors.port import Check, CheckResult, combine_errors
 from hasys.v1 import monitors_pb2 as mpb
 
 MAX_ATTEMPTS = 3
-"""Requests within one look: one lost datagram says nothing about a machine."""
+"""The number of echo requests per check. One lost datagram says nothing about a host."""
 RETRY_SECONDS = 0.3
-"""Seconds to the next request."""
+"""The time between two requests."""
 _ECHO_REQUEST_TYPE, _ECHO_REPLY_TYPE = {4: 8, 6: 128}, {4: 0, 6: 129}
 
 
 class PingCheck(Check):
+    """Pings all addresses concurrently and reports the longest round-trip time."""
+
     def __init__(self, spec: mpb.PingMonitor) -> None:
         self._spec = spec
 
@@ -41,7 +43,7 @@ class PingCheck(Check):
             if round_trip is not None:
                 round_trips[address] = round_trip
 
-        # those that did not answer by the time-out are named; waiting for it is what TRIES are for
+        # Each ping ends after MAX_ATTEMPTS, so the result can name the addresses that did not answer.
         async with anyio.create_task_group() as tasks:
             for address in addresses:
                 tasks.start_soon(measure, address)
@@ -53,7 +55,10 @@ class PingCheck(Check):
 
 
 async def ping(address: str) -> float | None:
-    """Seconds until the machine answered; None: not within :data:`MAX_ATTEMPTS`. Raises ``HasysError`` without permission."""
+    """Return the round-trip time in seconds, or None if :data:`MAX_ATTEMPTS` requests got no reply.
+
+    Raises ``HasysError`` if the process may not open a raw socket.
+    """
     version = ipaddress.ip_address(address).version
     family = socket.AF_INET if version == 4 else socket.AF_INET6
     protocol = socket.IPPROTO_ICMP if version == 4 else socket.IPPROTO_ICMPV6
@@ -68,7 +73,7 @@ async def ping(address: str) -> float | None:
             try:
                 sock.sendto(build_echo_request(_ECHO_REQUEST_TYPE[version], identifier, sequence), (address, 0))
             except OSError:
-                await anyio.sleep(RETRY_SECONDS)  # no route now: perhaps in a moment
+                await anyio.sleep(RETRY_SECONDS)  # no route; one may appear shortly
                 continue
             with anyio.move_on_after(RETRY_SECONDS):
                 await _wait_for_reply(sock, version, identifier, address)
@@ -77,7 +82,7 @@ async def ping(address: str) -> float | None:
 
 
 async def _wait_for_reply(sock: socket.socket, version: int, identifier: int, address: str) -> None:
-    """Wait for the answer to any of our requests."""
+    """Wait for a reply to any of the requests that carry ``identifier``."""
     while True:
         await anyio.wait_readable(sock)
         try:
@@ -89,7 +94,7 @@ async def _wait_for_reply(sock: socket.socket, version: int, identifier: int, ad
 
 
 def is_echo_reply(data: bytes, version: int, identifier: int) -> bool:
-    """Is this packet, which for IPv4 begins with its IP header, an echo reply to a request of ours?"""
+    """Return whether a packet is an echo reply with ``identifier``. An IPv4 packet starts with its IP header."""
     if version == 4 and data:
         data = data[(data[0] & 0x0F) * 4 :]
     return len(data) >= 8 and data[0] == _ECHO_REPLY_TYPE[version] and struct.unpack("!H", data[4:6])[0] == identifier

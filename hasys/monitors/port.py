@@ -1,4 +1,4 @@
-"""What a monitor is given, and what it finds."""
+"""The interface that every check implements, with its context, its result and shared helpers."""
 
 from __future__ import annotations
 
@@ -13,20 +13,26 @@ from hasys.v1 import monitors_pb2 as mpb
 
 @dataclass(frozen=True, slots=True)
 class CheckResult:
-    """What one look saw."""
+    """The result of running a check once."""
 
     error: str = ""
-    """What is wrong, in words that stay the same as long as it does: no running figures. Empty: nothing."""
+    """The problem, or "" if the check passed.
+
+    The text must stay the same while the problem lasts, so it contains no current measurements.
+    """
     detail: str = ""
-    """Figures of the moment, for the event: ``97 %``."""
+    """Current measurements to include in the event, such as ``97 %``."""
     value: float | None = None
-    """The figure that is watched, if it is one; ``unit`` belongs to it."""
+    """The monitored value, if the check measures one, in ``unit``."""
     unit: str = ""
     action: int | None = None
-    """An action of ``MonitorSpec.Action`` in place of the monitor's own, for this trouble."""
+    """A ``MonitorSpec.Action`` that overrides the monitor's own action for this error."""
     inconclusive: bool = False
-    """The trouble is not that what is watched is broken: it could not be asked, or comes up by itself. An alert at
-    most."""
+    """Whether the error fails to show that the target is broken, because the target could not be queried or is starting
+    by itself.
+
+    An inconclusive result causes at most an alert.
+    """
 
     @property
     def ok(self) -> bool:
@@ -34,12 +40,15 @@ class CheckResult:
 
 
 class Check(ABC):
-    """Looks when asked. Remembers between two looks only what a difference needs."""
+    """A health check that runs on demand. Between runs it keeps only the state needed to compute a difference."""
 
     @abstractmethod
     async def run(self) -> CheckResult:
-        """Look once. The caller limits the time and never asks twice at once. May raise ``OSError``, which counts as
-        trouble."""
+        """Run the check once.
+
+        The caller enforces the timeout and never runs a check concurrently with itself. An ``OSError`` counts as a
+        failed check.
+        """
 
 
 SpecWithBounds = mpb.TrafficMonitor | mpb.ScriptMonitor | mpb.ProcessCountMonitor
@@ -47,7 +56,7 @@ SpecWithBounds = mpb.TrafficMonitor | mpb.ScriptMonitor | mpb.ProcessCountMonito
 
 @dataclass(frozen=True, slots=True)
 class CheckContext:
-    """What checks are made with."""
+    """The dependencies from which a check is created."""
 
     group: str
     name: str
@@ -55,24 +64,24 @@ class CheckContext:
     agent: AgentState
     node: str = ""
     environment: Mapping[str, str] = field(default_factory=dict)
-    """For commands and scripts."""
+    """The environment variables for commands and scripts."""
 
 
 def bounds_violation(bounds: SpecWithBounds, value: float, below_word: str = "less") -> str:
-    """``more than 5``; empty: the value is within its bounds."""
+    """Return a phrase such as ``more than 5`` if ``value`` is out of bounds, or "" otherwise."""
     if bounds.HasField("minimum") and value < bounds.minimum:
         return f"{below_word} than {bounds.minimum}"
     return f"more than {bounds.maximum}" if bounds.HasField("maximum") and value > bounds.maximum else ""
 
 
 def combine_errors(rule: int, errors: Mapping[str, str]) -> CheckResult:
-    """Item -> what is wrong with it, or empty; one verdict by ``SetRule``."""
+    """Combine the errors of several items ("" for a healthy item) into one result according to a ``SetRule``."""
     messages = [text for text in errors.values() if text]
     passed = not messages if rule == mpb.All else len(messages) < len(errors)
     return CheckResult("" if passed else "; ".join(messages))
 
 
 def format_short_list(items: Iterable[str]) -> str:
-    """``a, b and 3 more``: a message stays short however long the list is."""
+    """Join items as ``a, b and 3 more``, so that a message stays short however many there are."""
     names = list(items)
     return ", ".join(names[:5]) + (f" and {len(names) - 5} more" if len(names) > 5 else "")

@@ -1,4 +1,4 @@
-"""Processes by name, or by a pattern of the whole command line: is each one (or any one) there?"""
+"""Check for the presence or number of processes, selected by name or by a command line pattern."""
 
 from __future__ import annotations
 
@@ -10,12 +10,14 @@ from hasys.monitors.processes import ProcessInfo, ProcessTable
 from hasys.v1 import monitors_pb2 as mpb
 
 MAX_COMM_LENGTH = 15
-"""Characters that the kernel keeps of a name."""
+"""The number of characters of a process name that the kernel keeps."""
 
 
 class ProcessMatcher:
-    """A name, or a pattern in which ``*`` and ``?`` stand for anything, as in a shell. Brackets may also be
-    those of the command line itself: ``postgres: app shop [local] idle``."""
+    """Matches processes by name, or by a shell-style pattern for the whole command line.
+
+    Brackets in a pattern match either as a character class or literally, as in ``postgres: app shop [local] idle``.
+    """
 
     def __init__(self, *, name: str = "", pattern: str = "") -> None:
         self.text = name or pattern
@@ -30,6 +32,8 @@ class ProcessMatcher:
 
 
 class ProcessCheck(Check):
+    """Checks that all, or any, of the given processes are running."""
+
     def __init__(self, spec: mpb.ProcessMonitor, table: ProcessTable) -> None:
         self._rule = spec.need
         self._matchers = [ProcessMatcher(name=name) for name in spec.names] + [
@@ -47,7 +51,7 @@ class ProcessCheck(Check):
 
 
 class ProcessCountCheck(Check):
-    """How many processes of a name or pattern there are."""
+    """Checks that the number of matching processes is within bounds."""
 
     def __init__(self, spec: mpb.ProcessCountMonitor, table: ProcessTable) -> None:
         self._matcher = ProcessMatcher(name=spec.name, pattern=spec.pattern)

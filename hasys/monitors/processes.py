@@ -1,4 +1,4 @@
-"""The processes of this machine, read once for all monitors that look at the same time."""
+"""Scan the processes of this host once for all monitors that run at the same time."""
 
 from __future__ import annotations
 
@@ -11,29 +11,29 @@ import anyio
 from hasys.monitors.threads import ThreadRunner
 
 CACHE_SECONDS = 0.15
-"""Seconds for which a scan serves whoever asks."""
+"""How long the result of a scan is reused."""
 TITLE_CHANGE_SECONDS = 60.0
-"""Seconds after its start in which a process may still give itself another title (nginx and others do)."""
+"""How long after its start a process may still change its title, as nginx and others do."""
 TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 _MAX_READ_BYTES = 4096
-"""Bytes of a command line that are looked at."""
+"""How much of a file in /proc, such as a command line, is read."""
 _NO_FINGERPRINT = b""
-"""The identity of no process: what is known under it is not settled."""
+"""A fingerprint that matches no process, so that the next scan reads the entry again."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProcessInfo:
-    """A process that runs."""
+    """A running process."""
 
     pid: int
     name: str
-    """Of the program, as the kernel knows it: at most 15 characters."""
+    """The program name as the kernel stores it, with at most 15 characters."""
     command: str
-    """The whole command line; of a kernel thread empty."""
+    """The whole command line. It is empty for a kernel thread."""
 
 
 class ProcessTable:
-    """Shared by all monitors of an agent. ``procfs`` is /proc but in tests."""
+    """A cached list of processes that all monitors of an agent share. Only tests override ``procfs``."""
 
     def __init__(self, limiter: anyio.CapacityLimiter, procfs: str = "/proc") -> None:
         self._procfs = procfs
@@ -45,11 +45,11 @@ class ProcessTable:
 
     @property
     def count(self) -> int:
-        """Processes at the last scan."""
+        """The number of processes in the last scan."""
         return len(self._processes)
 
     async def read(self) -> tuple[ProcessInfo, ...]:
-        """The processes, as of now or a moment ago. Zombies do not count: they are dead."""
+        """Return the processes as of at most :data:`CACHE_SECONDS` ago. Zombies are omitted."""
         async with self._lock:
             if anyio.current_time() >= self._scanned_at + CACHE_SECONDS:
                 self._processes = await self._thread.call(self._scan, "the list of processes")
@@ -70,7 +70,11 @@ class ProcessTable:
         return tuple(process for _, process in cache.values())
 
     def _read_process(self, pid: int, directory: str, settled_before: int) -> tuple[bytes, ProcessInfo] | None:
-        """One process; what was known of it is used again while name, start and memory layout are the same."""
+        """Return the fingerprint and description of a process, or None if it has exited.
+
+        The cached description of a process that started before ``settled_before`` (in clock ticks) is reused as long as
+        its name, start time and memory layout are unchanged.
+        """
         stat = _read_proc_file(f"{directory}/stat")
         if stat is None:
             return None
@@ -79,13 +83,13 @@ class ProcessTable:
         if len(fields) < 48 or fields[0] in (b"Z", b"X"):
             return None
         name = head.partition(b"(")[2]
-        # name, start time, and where its code and arguments lie: another program, or other arguments, change one
+        # The name, start time, and addresses of the code and arguments. A new program or new arguments change one.
         fingerprint = b" ".join((name, fields[19], fields[23], fields[45], fields[46]))
         cached = self._cache.get(pid)
         is_unchanged = cached is not None and cached[0] == fingerprint
         if is_unchanged and (fields[0] == b"D" or int(fields[19]) < settled_before):
-            return cached  # to read its arguments again may hang, and they are settled
-        if fields[0] == b"D":  # to read them may hang: once it runs
+            return cached  # rereading may hang, or the title is settled
+        if fields[0] == b"D":  # reading may hang: retry once the process runs
             return _NO_FINGERPRINT, ProcessInfo(pid, name.decode("utf-8", "replace"), "")
         arguments = _read_proc_file(f"{directory}/cmdline") or b""
         command = arguments.rstrip(b"\0").replace(b"\0", b" ").decode("utf-8", "replace")
@@ -93,7 +97,7 @@ class ProcessTable:
 
 
 def _read_proc_file(path: str) -> bytes | None:
-    """A file of /proc; None when its process has gone."""
+    """Return the contents of a file in /proc, or None if its process has exited."""
     try:
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except OSError:

@@ -1,6 +1,6 @@
-"""A replicated volume: its own disk, its connections, and how much of the data is the same everywhere.
+"""Check a replicated (DRBD) volume: its local disk, its connections, and how much of its data is in sync.
 
-What is not connected is not counted anew: the figure is then the last one that this node knows.
+The amount in sync is not updated for a disconnected peer, so the check uses the last value known to this node.
 """
 
 from __future__ import annotations
@@ -14,10 +14,12 @@ from hasys.monitors.port import Check, CheckResult
 from hasys.v1 import monitors_pb2 as mpb
 
 SYNCING_DISK_STATE = "Inconsistent"
-"""The state of a disk that is being brought in step."""
+"""The DRBD state of a disk that is being resynchronized."""
 
 
 class ReplicationCheck(Check):
+    """Compares the DRBD status of one of the group's replicated volumes with the limits in the spec."""
+
     def __init__(
         self,
         spec: mpb.ReplicationMonitor,
@@ -44,7 +46,7 @@ class ReplicationCheck(Check):
         return CheckResult("; ".join(self._find_errors(volume)), detail, volume.percent_in_sync, "%")
 
     def _find_errors(self, volume: Volume) -> list[str]:
-        """In words that stay the same as long as it does."""
+        """Return the volume's problems as messages that stay the same while the problem lasts."""
         allows_partial_sync = self._spec.HasField("in_sync")
         accepted_states = (UP_TO_DATE, SYNCING_DISK_STATE) if allows_partial_sync else (UP_TO_DATE,)
         errors = [] if volume.disk in accepted_states else [f"the local disk is {volume.disk}"]

@@ -1,4 +1,7 @@
-"""The default gateways of each interface, from /proc/net/route and /proc/net/ipv6_route (proc(5)): the main table."""
+"""Read the default gateways of each interface from the main routing table.
+
+The sources are /proc/net/route and /proc/net/ipv6_route; see proc(5).
+"""
 
 from __future__ import annotations
 
@@ -10,12 +13,12 @@ from pathlib import Path
 PROC_NET_DIR = Path("/proc/thread-self/net")
 _ROUTE_FILES = ("route", "ipv6_route")
 POLL_SECONDS = 1.0
-"""Seconds between two looks."""
+"""The interval at which the routing tables are read."""
 _RTF_UP, _RTF_GATEWAY = 0x1, 0x2
 
 
 def read_gateways(directory: Path = PROC_NET_DIR) -> dict[str, tuple[str, ...]]:
-    """Interface -> gateways of its default routes. Reads files; a kernel without IPv6 has only one of them."""
+    """Return the gateways of the default routes, by interface. A kernel without IPv6 has only the IPv4 file."""
     gateways: dict[str, list[str]] = {}
     for interface, address in (
         *_parse_ipv4_gateways(_read_rows(directory / _ROUTE_FILES[0])),
@@ -28,7 +31,7 @@ def read_gateways(directory: Path = PROC_NET_DIR) -> dict[str, tuple[str, ...]]:
 def wait_for_change(
     current: dict[str, tuple[str, ...]], stop: threading.Event, directory: Path = PROC_NET_DIR
 ) -> dict[str, tuple[str, ...]]:
-    """Block until the gateways are others than the known ones, or until ``stop``."""
+    """Block until the gateways differ from ``current`` or ``stop`` is set, and return the gateways."""
     digest = 0
     while not stop.wait(POLL_SECONDS):
         previous_digest, digest = digest, hash(tuple(_read_or_empty(directory / name) for name in _ROUTE_FILES))
@@ -51,7 +54,7 @@ def _read_or_empty(path: Path) -> bytes:
 def _parse_ipv4_gateways(rows: list[list[str]]) -> Iterator[tuple[str, str]]:
     for interface, destination, gateway, flags, _, _, _, mask, *_ in rows[1:]:
         if int(destination, 16) == int(mask, 16) == 0 and int(flags, 16) & _RTF_UP and int(flags, 16) & _RTF_GATEWAY:
-            packed = int(gateway, 16).to_bytes(4, "little")  # printed in the byte order of the machine: x86-64, arm64
+            packed = int(gateway, 16).to_bytes(4, "little")  # host byte order on x86-64 and arm64
             yield interface, str(ipaddress.IPv4Address(packed))
 
 

@@ -1,5 +1,8 @@
-"""A script of the user: exit status 0 means well, and a figure that it writes may have bounds. Killed, with all that it
-started, when it takes too long."""
+"""Run a user's script as a check.
+
+Exit status 0 means healthy. If the spec has bounds, the last line of output must be a number within them. A script that
+times out is killed together with its descendants.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +19,8 @@ _NUMBER = re.compile(r"([+-]?\d{1,15}(?:\.\d{1,15})?)\s*(%?)")
 
 
 class ScriptCheck(Check):
+    """Runs a script and evaluates its exit status and output."""
+
     def __init__(self, spec: mpb.ScriptMonitor, runner: MonitorCommandRunner, environment: Mapping[str, str]) -> None:
         self._spec = spec
         self._runner = runner
@@ -40,7 +45,7 @@ class ScriptCheck(Check):
         return CheckResult(error, best_error_line(result.output), inconclusive=is_starting)
 
     def _check_value(self, last_line: str) -> CheckResult:
-        """Judge the last line as a number, if there are bounds."""
+        """Compare the number in the last line of output with the bounds, if the spec has any."""
         spec = self._spec
         if not spec.HasField("minimum") and not spec.HasField("maximum"):
             return CheckResult()

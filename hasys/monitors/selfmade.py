@@ -1,4 +1,4 @@
-"""A connection that a machine made to itself though nobody listens there."""
+"""Detect a TCP socket that connected to itself although nothing listens on the port."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Protocol
 
 
 class ConnectedSocket(Protocol):
-    """What is asked of it, also by the one that asyncio shows."""
+    """The socket methods used here. asyncio's socket wrapper provides them too."""
 
     def getsockname(self) -> object: ...
 
@@ -20,8 +20,11 @@ class ConnectedSocket(Protocol):
 
 
 def reject_self_connection(sock: ConnectedSocket) -> None:
-    """The kernel may choose for the connection the very port that it asks for: then TCP connects it with itself. Raises
-    ``ConnectionRefusedError``; the port is free as soon as it is closed, not a minute later."""
+    """Raise ``ConnectionRefusedError`` if the socket is connected to itself.
+
+    The kernel can choose the destination port as the ephemeral source port, and TCP then connects the socket to itself.
+    Lingering is disabled for such a socket, so that closing it frees the port at once instead of a minute later.
+    """
     if sock.getsockname() == sock.getpeername():
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))

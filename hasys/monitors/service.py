@@ -1,4 +1,4 @@
-"""A unit of systemd: running, not started, crashed, hung, or started again and again."""
+"""Check whether a systemd unit is running, not started, crashed, hung, or restarting repeatedly."""
 
 from __future__ import annotations
 
@@ -11,17 +11,20 @@ from hasys.v1 import monitors_pb2 as mpb
 
 UNIT_PROPERTIES = "LoadState,ActiveState,SubState,Result,ConsistsOf"
 SYSTEMCTL_TIMEOUT_SECONDS = 2.0
-"""Seconds. A systemd that hangs says nothing of the service."""
+"""How long to wait for systemd. A hung systemd says nothing about the service."""
 RUNNING_STATES = ("active", "reloading", "refreshing", "activating")
 STOPPED_STATES = ("inactive", "deactivating", "maintenance")
-"""``ActiveState``; besides there is failed (unit_active_state_table in systemd's unit-def.c). A service in maintenance
-is stopped, and its files are being cleaned."""
+"""Values of ``ActiveState``. The only other value is ``failed`` (see ``unit_active_state_table`` in systemd's
+unit-def.c).
+
+A service in ``maintenance`` is stopped while its files are being cleaned.
+"""
 HUNG_RESULTS = ("watchdog", "timeout")
-"""Results by which systemd says that a service did not answer, start or stop in time."""
+"""The values of ``Result`` that mean that a service did not respond, start or stop in time."""
 
 
 class ServiceCheck(Check):
-    """Asks ``systemctl``, which does not change anything."""
+    """Checks a unit with ``systemctl show``, which changes nothing."""
 
     def __init__(self, spec: mpb.ServiceMonitor, runner: MonitorCommandRunner) -> None:
         self._spec = spec
@@ -33,18 +36,18 @@ class ServiceCheck(Check):
             try:
                 (properties,) = await self._read_properties(unit)
                 result = self._evaluate_unit(unit, properties)
-                # without a process of its own it stands for others, as Debian's postgresql.service does
+                # A unit without a process of its own represents other units, as Debian's postgresql.service does.
                 subunits = [name for name in properties.get("ConsistsOf", "").split() if name.endswith(".service")]
                 if result.ok and properties.get("SubState") == "exited" and subunits:
                     failures = map(self._detect_failure, subunits, await self._read_properties(*subunits))
                     return next((failure for failure in failures if failure is not None and not failure.ok), result)
                 return result
-            except HasysError as e:  # while systemd is executed anew, for example
+            except HasysError as e:  # for example, while systemd re-executes itself
                 return CheckResult(f"systemctl does not answer: {e}", inconclusive=True)
         return CheckResult(f"systemd does not answer within {SYSTEMCTL_TIMEOUT_SECONDS:g} s", inconclusive=True)
 
     async def _read_properties(self, *units: str) -> list[dict[str, str]]:
-        """The properties of each. Raises ``HasysError``."""
+        """Return the properties of each unit. Raises ``HasysError`` if ``systemctl`` fails."""
         result = await self._runner.run(("systemctl", "show", "--property", UNIT_PROPERTIES, "--", *units))
         if result.exit_code != 0:
             raise HasysError(result.output.strip()[:200])
@@ -52,7 +55,7 @@ class ServiceCheck(Check):
         return [dict(line.split("=", 1) for line in block.splitlines() if "=" in line) for block in blocks]
 
     def _detect_failure(self, unit: str, properties: dict[str, str]) -> CheckResult | None:
-        """What is to be said of a service that ended, though nobody stopped it."""
+        """Return the result for a service that exited without being stopped, or None if it did not."""
         active_state, sub_state, result = (
             properties.get("ActiveState", ""),
             properties.get("SubState", ""),
@@ -85,6 +88,7 @@ class ServiceCheck(Check):
 
     @staticmethod
     def _failure_result(error: str, reaction: int) -> CheckResult:
+        """Return the result for ``error`` according to the ``ServiceMonitor`` reaction configured for it."""
         if reaction == mpb.ServiceMonitor.Ignore:
             return CheckResult(detail=error)
         return CheckResult(error, action=_ACTIONS.get(reaction))

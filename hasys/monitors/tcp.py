@@ -1,4 +1,4 @@
-"""A TCP port: does it take connections, and does it answer as expected?"""
+"""Check that a TCP port accepts connections and sends the expected response."""
 
 from __future__ import annotations
 
@@ -16,14 +16,16 @@ from hasys.monitors.selfmade import reject_self_connection
 from hasys.v1 import monitors_pb2 as mpb
 
 MAX_RESPONSE_BYTES = 64 * 1024
-"""Most bytes of an answer that are looked at."""
+"""How much of a response is searched for the expected text."""
 
 
 NEXT_ADDRESS_SECONDS = 0.5
-"""Seconds that an address gets before the next one of the same name is tried."""
+"""How long to wait for one address before trying the host's next address."""
 
 
 class TcpCheck(Check):
+    """Connects to a port, optionally sends a request, and optionally waits for an expected text."""
+
     def __init__(self, spec: mpb.TcpMonitor, resolver: HostResolver) -> None:
         self._spec = spec
         self._resolver = resolver
@@ -49,7 +51,7 @@ class TcpCheck(Check):
         )
 
     async def _receive_expected(self, stream: anyio.abc.SocketStream) -> bool:
-        """Read until what is expected has come, or nothing more comes."""
+        """Read until the expected text arrives or the response ends, and return whether the text arrived."""
         expected, received = self._spec.expect.encode(), b""
         while len(received) < MAX_RESPONSE_BYTES:
             try:
@@ -62,7 +64,7 @@ class TcpCheck(Check):
 
 
 async def _open_stream(addresses: Sequence[str], port: int) -> anyio.abc.SocketStream:
-    """To whoever listens there. Raises ``OSError``."""
+    """Connect to a listener on ``port``, rejecting a self-connection. Raises ``OSError``."""
     stream = await _connect_any(addresses, port)
     try:
         reject_self_connection(stream.extra_attributes[SocketAttribute.raw_socket]())
@@ -73,7 +75,7 @@ async def _open_stream(addresses: Sequence[str], port: int) -> anyio.abc.SocketS
 
 
 async def _connect_any(addresses: Sequence[str], port: int) -> anyio.abc.SocketStream:
-    """To the first address that answers. Raises what the last one said."""
+    """Connect to the first address that accepts. If none does, raise the error of the last one."""
     for address in addresses[:-1]:
         with anyio.move_on_after(NEXT_ADDRESS_SECONDS), contextlib.suppress(OSError):
             return await anyio.connect_tcp(address, port)
@@ -81,6 +83,6 @@ async def _connect_any(addresses: Sequence[str], port: int) -> anyio.abc.SocketS
 
 
 def _describe_error(error: OSError) -> str:
-    """anyio puts what the kernel said behind its own error."""
+    """Return the text of the kernel's error, which anyio wraps in an error of its own."""
     cause = error.__cause__ if isinstance(error.__cause__, OSError) else error
     return os.strerror(cause.errno) if cause.errno else str(cause)

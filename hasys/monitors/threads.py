@@ -1,7 +1,7 @@
-"""Calls that may block run in threads of their own kind: at most :data:`MAX_THREADS`, never those that the agent needs.
+"""Run blocking calls in threads that are limited separately from the threads that the agent itself needs.
 
-A call that hangs cannot be killed: its thread is left behind. Each asker has at most one such thread, because it asks
-again only once the last call has come back.
+A call that hangs cannot be killed, so its thread is abandoned. Each caller has at most one such thread, because it
+cannot make another call until the previous one has returned.
 """
 
 from __future__ import annotations
@@ -15,24 +15,27 @@ from anyio import to_thread
 from hasys.model.errors import HasysError
 
 MAX_THREADS = 64
-"""Most calls that block at the same time."""
+"""The maximum number of concurrent blocking calls."""
 
 T = TypeVar("T")
 
 
 class PreviousCallHung(HasysError):
-    """The last call has not come back yet."""
+    """The previous call has not returned yet."""
 
 
 class ThreadRunner:
-    """One asker's way to a thread."""
+    """Runs the blocking calls of one caller in a thread, one at a time."""
 
     def __init__(self, limiter: anyio.CapacityLimiter) -> None:
         self._limiter = limiter
         self._is_busy = False
 
     async def call(self, function: Callable[[], T], label: str) -> T:
-        """Run it in a thread; cancelling leaves the thread behind. Raises :class:`PreviousCallHung` while one is behind."""
+        """Call ``function`` in a thread. Cancellation abandons the thread.
+
+        Raises :class:`PreviousCallHung`, with ``label`` in its message, while an abandoned thread is still running.
+        """
         if self._is_busy:
             raise PreviousCallHung(f"{label}: the last look still hangs")
         self._is_busy = True

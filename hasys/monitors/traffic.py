@@ -1,4 +1,4 @@
-"""Bytes per second through an interface, in and out together."""
+"""Check the throughput of an interface in bytes per second, received and sent combined."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hasys.v1 import monitors_pb2 as mpb
 
 
 def read_interface_counters() -> dict[str, tuple[int, int]]:
-    """Interface -> bytes received and sent since it exists, of this network namespace (/proc/net/dev)."""
+    """Return the total bytes received and sent by each interface of this network namespace (/proc/net/dev)."""
     return {
         name: (counters.bytes_recv, counters.bytes_sent)
         for name, counters in psutil.net_io_counters(pernic=True).items()
@@ -20,16 +20,23 @@ def read_interface_counters() -> dict[str, tuple[int, int]]:
 
 
 class RateMeter:
-    """Bytes per second between two readings."""
+    """Computes bytes per second from consecutive readings of pairs of counters."""
 
     def __init__(self, read_counters: Callable[[], dict[str, tuple[int, int]]] | None = None) -> None:
-        """``read_counters`` gives for each name what was counted in and out so far; None: :func:`read_interface_counters`."""
+        """Take the first reading.
+
+        ``read_counters`` returns the inbound and outbound totals by name. It defaults to
+        :func:`read_interface_counters`.
+        """
         self._read_counters = read_counters or read_interface_counters
         self._sampled_at = anyio.current_time()
         self._previous = self._read_counters()
 
     def sample(self) -> dict[str, tuple[float, float]]:
-        """In and out, of each name that was there both times. A counter that went back was reset."""
+        """Return the inbound and outbound rates of each name that is in both this reading and the previous one.
+
+        A counter that decreased was reset, and its rate is 0.
+        """
         now, counters = anyio.current_time(), self._read_counters()
         elapsed = now - self._sampled_at
         rates = {}
@@ -42,6 +49,8 @@ class RateMeter:
 
 
 class TrafficCheck(Check):
+    """Checks that the throughput since the previous check is within bounds."""
+
     def __init__(self, spec: mpb.TrafficMonitor) -> None:
         self._spec = spec
         self._meter = RateMeter()

@@ -1,6 +1,6 @@
-"""One look of a monitor, for somebody who wants to know what it sees, or would see. Nothing follows from it.
+"""Run a monitor's check once, to show a user what it reports or would report. No action is taken.
 
-Runs in a process of its own (``hasys.cli.tell``): the agent's monitors know nothing of it.
+The check runs in a separate process (``hasys.cli.tell``) and does not affect the agent's monitors.
 """
 
 from __future__ import annotations
@@ -31,19 +31,19 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 MAX_TIMEOUT_SECONDS = 8.0
-"""Seconds for a look, whatever its own limit is: somebody waits for the answer."""
+"""The upper limit on the monitor's own timeout, because a user is waiting for the result."""
 RATE_CHECKS = ("cpu", "traffic")
-"""What is counted between two moments."""
+"""The check types that measure the difference between two readings."""
 RATE_SAMPLE_SECONDS = 1.0
-"""Seconds between these."""
+"""The time between those two readings."""
 
 
 INTERFACE_CHECKS = ("network", "virtual_ip", "ip")
-"""For these the interfaces are read, which takes most of the time."""
+"""The check types that need the interface list. Reading it takes most of the time, so the others skip it."""
 
 
 class InterfaceSnapshot:
-    """Interfaces and addresses of this machine as they are; changes nothing."""
+    """A read-only snapshot of this host's interfaces and addresses."""
 
     def __init__(self) -> None:
         self._links: dict[str, Link] = {}
@@ -68,7 +68,10 @@ class InterfaceSnapshot:
 
 
 async def try_monitor(monitor: pb.Monitor, objects: Iterable[pb.Object], config: NodeConfig) -> api.TryMonitorResponse:
-    """``objects``: the groups that it may ask about, and what belongs to its own."""
+    """Run the check of ``monitor`` once.
+
+    ``objects`` contains the groups that the check may query and the resources of the monitor's own group.
+    """
     response = api.TryMonitorResponse(node=config.name)
     result = await _run_once(monitor, objects, config, response.took)
     response.trouble, response.detail = result.error, result.detail
@@ -78,13 +81,14 @@ async def try_monitor(monitor: pb.Monitor, objects: Iterable[pb.Object], config:
 async def _run_once(
     monitor: pb.Monitor, objects: Iterable[pb.Object], config: NodeConfig, elapsed: Duration
 ) -> CheckResult:
+    """Create and run the check, and store the time that the run took in ``elapsed``."""
     spec, group, name = with_defaults(monitor.spec), monitor.metadata.group, monitor.metadata.name
     try:
         cgroup = Cgroup(node_cgroup_path(config.instance) / AGENT_DIR / f"try.{os.getpid()}")
         environment = {"HASYS_NODE": config.name, "HASYS_GROUP": farm_of(group), "HASYS_MONITOR": name}
         snapshot = InterfaceSnapshot()
         if any(spec.HasField(kind) for kind in INTERFACE_CHECKS):  # type: ignore[arg-type]
-            await anyio.to_thread.run_sync(snapshot.load)  # pyroute2 has a loop of its own
+            await anyio.to_thread.run_sync(snapshot.load)  # pyroute2 runs its own event loop
         context = CheckContext(
             group,
             name,
@@ -96,7 +100,7 @@ async def _run_once(
         check = CheckFactory().create(spec, context)
     except (HasysError, ValueError, OSError) as error:
         return CheckResult(str(error))
-    if any(spec.HasField(kind) for kind in RATE_CHECKS):  # type: ignore[arg-type]  # each is a field of it
+    if any(spec.HasField(kind) for kind in RATE_CHECKS):  # type: ignore[arg-type]  # every kind is a field
         await anyio.sleep(RATE_SAMPLE_SECONDS)
     started_at = time.monotonic()
     try:

@@ -1,4 +1,4 @@
-"""A UDP port: does a program listen there? Only its machine can say that none does."""
+"""Check that a program listens on a UDP port. The only evidence that none does is an ICMP error from its host."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ import anyio
 from hasys.monitors.port import Check, CheckResult
 
 REFUSAL_VALID_SECONDS = 1.5
-"""Seconds for which a refusal counts: Linux sends one a second at most (``icmp_ratelimit``)."""
+"""How long a refusal remains valid. Linux sends at most one per second (``icmp_ratelimit``)."""
 
 
 class UdpCheck(Check):
-    """Sends an empty datagram. ``host_check`` asks the machine after it, so a refusal is there before that answer."""
+    """Sends an empty datagram and then runs ``host_check``, so that any refusal arrives before that check's reply."""
 
     def __init__(self, address: str, port: int, host_check: Check) -> None:
         self._address, self._port, self._host_check = address, port, host_check
@@ -25,7 +25,7 @@ class UdpCheck(Check):
     async def run(self) -> CheckResult:
         family = socket.AF_INET6 if ":" in self._address else socket.AF_INET
         with socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sock:
-            with suppress(OSError):  # no route: the machine's check says so
+            with suppress(OSError):  # the host check reports a missing route
                 sock.connect((self._address, self._port))
                 sock.send(b"")
             result = await self._host_check.run()

@@ -1,7 +1,7 @@
-"""A file system or a block device: does it answer, may it be written, is there space?
+"""Check that a file system or block device responds, is writable and has free space.
 
-Everything that may wait for a disk happens in a process of its own, which is killed when it takes too long: hung
-storage must not hang the agent. One that cannot even be killed is left behind, and no second one is sent after it.
+Every operation that can block on a disk runs in a separate process that is killed on timeout, so hung storage cannot
+hang the agent. A process that cannot be killed is abandoned, and no other is started while it exists.
 """
 
 from __future__ import annotations
@@ -15,10 +15,12 @@ from hasys.monitors.threads import ThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
 
 PROBE_FILE = ".hasys-probe"
-"""The file that a write look leaves on the volume: one block."""
+"""The one-block file that a write check leaves on the volume."""
 
 
 class VolumeCheck(Check):
+    """Checks either a block device or a mounted file system, depending on the spec."""
+
     def __init__(
         self, spec: mpb.VolumeMonitor, runner: MonitorCommandRunner, thread: ThreadRunner, table: str = MOUNTINFO_PATH
     ) -> None:
@@ -33,7 +35,7 @@ class VolumeCheck(Check):
         return await self._check_file_system(self._spec.path.rstrip("/") or "/")
 
     async def _check_device(self, device: str) -> CheckResult:
-        """Read a block past every cache. A disk whose storage was taken away may still be there, with no bytes."""
+        """Read one block, bypassing all caches. A device whose storage was removed can still exist with size zero."""
         argv = ("dd", f"if={device}", "of=/dev/null", "bs=4096", "count=1", "iflag=direct")
         result = await self._runner.run(argv, env={"LC_ALL": "C"})
         if result.exit_code == 0 and result.output.startswith("0+0 records in"):
@@ -58,7 +60,7 @@ class VolumeCheck(Check):
         return CheckResult(f"{path} is at or over {limit} % full" if is_full else "", f"{used:.0f} %", used, "%")
 
     async def _used_percent(self, path: str) -> float:
-        """Percent of space, or of inodes when that is more, that ordinary users cannot have any more."""
+        """Return the percentage of space or of inodes, whichever is higher, that is unavailable to ordinary users."""
         result = await self._runner.run(("stat", "--file-system", "--format", "%b %f %a %c %d", path))
         try:
             blocks, free, available, files, files_free = map(int, result.output.split())

@@ -1,7 +1,7 @@
-"""The task of one monitor on one node: looks at its interval, judges, restarts, and says what it thinks.
+"""The task that runs one monitor on one node: it runs the check, evaluates it, restarts, and reports.
 
-Looks fall on multiples of the interval of one clock, so that monitors with the same interval look at the same time and
-share what they read (one scan of /proc for all).
+Checks start at multiples of their interval on a common clock. Monitors with the same interval therefore run at the same
+time and can share what they read, such as a single scan of /proc.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class CheckSchedule:
-    """Seconds."""
+    """The interval and timeout of a check, in seconds."""
 
     interval: float
     timeout: float
@@ -29,24 +29,24 @@ class CheckSchedule:
 
 @dataclass(frozen=True, slots=True)
 class MonitorCallbacks:
-    """What a watcher tells and asks."""
+    """The callbacks through which a :class:`MonitorTask` reports results and acts on them."""
 
     on_verdict: Callable[[Verdict], None]
-    """The verdict, after each look that changed it."""
+    """Called with the verdict whenever it changes."""
     record_event: Callable[[str, str], None]
-    """Record an event: reason and cause."""
+    """Records an event, given its reason and cause."""
     on_first_success: Callable[[], None]
-    """The first good look."""
+    """Called after the first successful check."""
     on_value: Callable[[float, str], None]
-    """The latest figure and its unit."""
+    """Called with the latest measured value and its unit."""
     restart: Callable[[], Awaitable[str]]
-    """Mend in place: returns what was done. Raises ``HasysError`` when it failed."""
+    """Restarts the target on this node and returns a description of what was done. Raises ``HasysError`` on failure."""
     is_starting: Callable[[], bool] = lambda: False
-    """What it would restart is on its way up, as a database that recovers: that has a time limit of its own."""
+    """Returns whether the target is still starting, like a database in recovery. Startup has its own timeout."""
 
 
 async def run_check(check: Check, timeout: float) -> CheckResult:
-    """Whatever it does not say within ``timeout`` seconds, or cannot say, is trouble."""
+    """Run a check once. A timeout or an exception is returned as a result with an error."""
     try:
         with anyio.fail_after(timeout):
             return await check.run()
@@ -62,7 +62,7 @@ async def run_check(check: Check, timeout: float) -> CheckResult:
 
 
 class MonitorTask:
-    """``run`` looks until cancelled."""
+    """Runs one check periodically and acts on its results."""
 
     def __init__(
         self, check: Check, policy: EvaluationPolicy, schedule: CheckSchedule, callbacks: MonitorCallbacks
@@ -75,6 +75,7 @@ class MonitorTask:
         self.verdict = Verdict(MonitorState.WAITING)
 
     async def run(self) -> None:
+        """Wait for the start delay, then run the check at its interval until cancelled."""
         evaluator = Evaluator(self._policy, anyio.current_time())
         self._report_verdict(evaluator.verdict)
         await anyio.sleep(evaluator.remaining_start_delay(anyio.current_time()))
@@ -101,7 +102,7 @@ class MonitorTask:
         return result
 
     async def _restart(self, evaluator: Evaluator, verdict: Verdict) -> None:
-        """One attempt; each is an event, with how it went."""
+        """Make one restart attempt and record its outcome as an event."""
         await anyio.sleep(verdict.restart_delay or 0.0)
         attempt = f"restart {verdict.restarts} of {self._policy.restart_policy.retries}"
         try:

@@ -1,5 +1,6 @@
-"""The agent: brings this node's resources to the state that the assignments ask for, and reports what it sees.
+"""The agent, which brings this node's resources to their desired state and reports what it observes.
 
-Level-based: a reconciler gets the name of a group, never an event; it reads what it needs, does the next thing, and
-says when to look again. Nothing here is authority: the guard decides whether an effect may happen.
+Reconciliation is level-triggered. A reconciler receives the name of a group, never an event. It reads the current
+state, takes the next step, and returns when it wants to run again. The agent has no authority of its own: the guard
+decides whether an action is permitted.
 """

@@ -1,7 +1,8 @@
-"""Keeps aside what a node did without a majority and what did not become the cluster's history (docs/two-nodes.md).
+"""Record what a node ran without quorum when that work was not adopted by the cluster.
 
-The store never learns more of it than two events: what the other node did counts. What was written here meanwhile lies
-where the programs put it; this says from when to when, why, and what ran, so that somebody can look for it.
+The other node's work prevails, and the store learns about the episode only through two events. Data written on this
+node in the meantime stays where the applications put it. The record tells an administrator when the episode began and
+ended, why it happened, and what ran, so that they can find that data. See docs/two-nodes.md.
 """
 
 from __future__ import annotations
@@ -24,21 +25,24 @@ FILE_HEADER = (
 
 
 class SplitBrainRecorder:
-    """One file per time without a majority that ended in giving the group up."""
+    """Writes one YAML file for each quorum override that ended with this node giving up the group."""
 
     def __init__(self, directory: Path, cache_path: Path, node: str) -> None:
         self._directory = directory
         self._cache_path = cache_path
-        """Objects as this node knew them: what ran."""
+        """The path of the disk cache, from which the recorder learns which objects ran."""
         self._node = node
 
     def path_for(self, ended: OverrideReport) -> Path:
-        """Where it lies."""
+        """Return the path of the file for an override that has ended."""
         stamp = datetime.datetime.fromtimestamp(ended.time, datetime.UTC)
         return self._directory / f"{ended.group}-{stamp:%Y%m%dT%H%M%SZ}.yaml"
 
     def write(self, ended: OverrideReport) -> None:
-        """Durably. Raises ``OSError``; may take as long as the disk does."""
+        """Write the record durably.
+
+        The call blocks for as long as the disk does. Raises ``OSError``.
+        """
         content = FILE_HEADER.format(group=ended.group, node=self._node) + dump_yaml(self._build_record(ended))
         _write_file(self.path_for(ended), content)
 

@@ -1,4 +1,4 @@
-"""Copies of data that live beside the resources: they follow while their group is elsewhere."""
+"""The interface to data replicas, which keep replicating while their group runs on another node."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ from typing import Protocol
 
 
 class ReplicaManager(Protocol):
-    """Of one kind, on this node."""
+    """Manages all replicas of one kind on this node."""
 
     def reconcile_standby(self, group: str) -> None:
-        """The group is not served here: its copies follow, and those that nobody wants any more end."""
+        """Make the replicas of a group that is not active here follow the primary, and remove unwanted ones."""
 
     def reconcile_active(self, group: str) -> None:
-        """The group is served here: end what has no resource any more."""
+        """Reconcile the replicas of a group that is active here, removing those whose resource is gone."""
 
     async def suspend(self, group: str) -> None:
-        """What is left of the group here is about to be killed: nobody starts it anew meanwhile."""
+        """Stop supervising a group's replicas, so that they are not restarted while the group is killed here."""
 
 
 class CompositeReplicaManager:
-    """Of all kinds."""
+    """Forwards each :class:`ReplicaManager` call to the managers of all kinds of replicas."""
 
     def __init__(self, managers: Sequence[ReplicaManager]) -> None:
         self._managers = managers

@@ -1,4 +1,7 @@
-"""The groups and resources as last heard from the store. A hint, never authority."""
+"""The agent's cache of the objects in the store.
+
+The cache can be out of date, so its contents never authorize an action.
+"""
 
 from __future__ import annotations
 
@@ -13,40 +16,43 @@ from hasys.v1 import objects_pb2 as pb
 
 
 class ObjectCache:
-    """Objects are shared: read, never changed."""
+    """The objects as last received from the store. They are shared, so callers must not modify them."""
 
     def __init__(self) -> None:
         self.synced = False
-        """False: the picture is not complete; nothing may be concluded from what is missing."""
+        """Whether the cache is complete. Until it is, the absence of an object means nothing."""
         self.stale = False
-        """Read from disk because no store answers: only what an operator swore to may be touched."""
+        """Whether the objects were read from disk because no store is reachable.
+
+        The agent may then act only on groups that this node is allowed to hold without quorum.
+        """
         self.spec_version = 0
-        """Grows when a spec came, went or changed; not with statuses."""
+        """A counter that increases when a spec is added, removed or changed. Status updates do not affect it."""
         self.groups: dict[str, pb.Group] = {}
         self.nodes: dict[str, pb.Node] = {}
         self.fencings: dict[str, pb.Fencing] = {}
-        """By the node that is switched off."""
+        """The Fencing objects, keyed by the name of the node that they power off."""
         self.level = BASE_LEVEL
-        """What every member understands (:mod:`hasys.model.level`)."""
+        """The cluster level that every member supports (see :mod:`hasys.model.level`)."""
         self.cluster_generation = 0
-        """Of the cluster: grows when another site takes over."""
+        """The cluster generation, which increases when another site takes over."""
         self._resources: dict[str, dict[str, Resource]] = {}
         self._monitors: dict[str, dict[str, pb.Monitor]] = {}
 
     def resources(self, group: str) -> Mapping[str, Resource]:
-        """The resources that a group runs on one node, by name."""
+        """Return the resources that a group runs on a single node, keyed by name."""
         resources, owner = self._resources.get(group, {}), self.groups.get(group)
         if owner is None or owner.spec.mode != pb.GroupSpec.Farm:
             return resources
         return {name: resource for name, resource in resources.items() if runs_directly(owner, resource)}
 
     def monitors(self, group: str) -> Mapping[str, pb.Monitor]:
-        """The monitors of a group, by name; of a farm its seats have them."""
+        """Return the monitors of a group, keyed by name. A farm has none, because its instances run them."""
         owner = self.groups.get(group)
         return {} if owner is not None and owner.spec.mode == pb.GroupSpec.Farm else self._monitors.get(group, {})
 
     def clear(self) -> None:
-        """Forget all: the store answers, and tells everything from the beginning."""
+        """Discard all objects before the store sends a complete listing."""
         self.synced = self.stale = False
         self.spec_version += 1
         self.groups.clear()
@@ -56,7 +62,10 @@ class ObjectCache:
         self._monitors.clear()
 
     def apply(self, batch: WatchBatch) -> set[str]:
-        """Apply a batch; returns the names of the groups it touches (all of them when the picture is complete)."""
+        """Apply a batch of changes and return the names of the affected groups.
+
+        The batch that completes a listing affects all groups.
+        """
         affected: set[str] = set()
         for obj, deleted in batch.changes:
             affected |= self._delete(kinds.ref_of(obj)) if deleted else self._put(obj)
@@ -66,6 +75,7 @@ class ObjectCache:
         return affected
 
     def _put(self, obj: pb.Object) -> set[str]:
+        """Add or update an object and return the names of the affected groups."""
         ref = kinds.ref_of(obj)
         resource = kinds.resource_in(obj)
         if resource is not None:
@@ -96,6 +106,7 @@ class ObjectCache:
             self.spec_version += 1
 
     def _delete(self, ref: Ref) -> set[str]:
+        """Remove an object and return the names of the affected groups."""
         self.spec_version += ref.kind not in ("Monitor", "Fencing")
         if ref.kind == "Fencing":
             self.fencings.pop(ref.name, None)
@@ -117,7 +128,11 @@ class ObjectCache:
 
 
 def _has_same_spec(old: Resource, new: Resource) -> bool:
-    """Only the status is another one: our own word comes back, two hundred times when as many addresses came up."""
+    """Return whether two versions of a resource differ only in their status.
+
+    The agent's own status reports come back through the watch, once per resource. Ignoring them avoids 200 reconcile
+    passes after 200 addresses have come up.
+    """
     old_metadata, new_metadata = old.metadata, new.metadata
     is_same = (old_metadata.uid, old_metadata.generation) == (new_metadata.uid, new_metadata.generation)
     return is_same and type(old) is type(new) and old_metadata.HasField("deleting") == new_metadata.HasField("deleting")

@@ -1,4 +1,4 @@
-"""What a farm's seat tells its guard: whether clients may come."""
+"""Report to the guard whether a farm instance is ready to receive clients."""
 
 from __future__ import annotations
 
@@ -12,10 +12,13 @@ from hasys.resources.farm_ip import FarmInstanceIP
 
 
 class ReadinessReceiver(Protocol):
+    """The part of the guard connection that receives readiness changes."""
+
     async def set_serving(self, group: str, epoch: int, ready: bool) -> None: ...
 
 
 def _is_up_or_adopted(runner: ResourceRunner) -> bool:
+    """Return whether a resource is up, or was adopted and is neither stopping nor known to have failed."""
     return runner.is_up or (runner.adopted and not runner.stopping and runner.progress is not Progress.FAILED)
 
 
@@ -24,15 +27,18 @@ def _is_farm_address(runner: ResourceRunner) -> bool:
 
 
 class FarmReadiness:
-    """Of one group; of any other than a seat there is nothing to tell."""
+    """Tracks the readiness of one group. It does nothing unless the group is a farm instance."""
 
     def __init__(self, group: str, guard: ReadinessReceiver) -> None:
         self._group, self._guard = group, guard
         self._last_sent = (0, False)
 
     async def update(self, epoch: int, runners: Iterable[ResourceRunner]) -> None:
-        """Once all of these are up; as soon as one is not, they are turned away. A new agent says nothing until it
-        knows how all that it found is: until then its predecessor's word counts."""
+        """Report the instance as ready if all its resources are up, and as not ready otherwise.
+
+        A newly started agent sends nothing while it is still checking the resources that it adopted. Until then, the
+        previous agent's report remains in effect.
+        """
         members = list(runners)
         ready = all(runner.is_up and not runner.stopping for runner in members)
         if ready or self._last_sent[0] or not all(_is_up_or_adopted(runner) for runner in members):
@@ -58,7 +64,7 @@ class FarmReadiness:
                 await runner.driver.set_withdrawn(failed and not (starting or retrying))
 
     async def mark_not_ready(self) -> None:
-        """Before anything is stopped."""
+        """Tell the guard to stop admitting clients. Call this before stopping any resource."""
         if self._last_sent[1]:
             await self._send(self._last_sent[0], ready=False)
 

@@ -1,4 +1,4 @@
-"""The store as the agent sees it, through its API."""
+"""The agent's client for the store API."""
 
 from __future__ import annotations
 
@@ -22,22 +22,22 @@ log = logging.getLogger(__name__)
 
 _UNKNOWN_KIND_PATTERN = re.compile(r"kind '(\w+)' is unknown")
 MAX_INTERVAL_FACTOR = 8
-"""So many times the pause that the leader asked for, while reports get no answer."""
+"""While reports go unanswered, their interval grows to at most this multiple of the one the leader requested."""
 REMOVED_RETRY_SECONDS = 5.0
-"""Seconds between two attempts of an agent whose node was removed: it may be added again."""
+"""The delay between connection attempts after this node was removed from the cluster. It may be added again."""
 WATCHED_KINDS = ("Group", "Node", "Fencing", "Cluster", "Event", *MEMBER_KINDS)
 
 
 @dataclass(frozen=True, slots=True)
 class WatchBatch:
-    """Changes that belong together, in order."""
+    """An ordered set of changes that are applied together."""
 
     changes: Sequence[tuple[pb.Object, bool]] = ()
-    """Objects as they are now, or (True) as they were before they were deleted."""
+    """Pairs of an object and a deletion flag. A deleted object appears as it was before its deletion."""
     synced: bool = False
-    """With this batch the picture is complete; comes again after each full list."""
+    """Whether this batch completes a full listing. It is set again after every relist."""
     events: Sequence[pb.Event] = ()
-    """What was recorded; with the first picture also what had been before."""
+    """Newly recorded events. The initial listing also contains earlier events."""
 
 
 async def merge_initial_listing(batches: AsyncIterator[WatchBatch]) -> AsyncIterator[WatchBatch]:
@@ -58,33 +58,35 @@ async def merge_initial_listing(batches: AsyncIterator[WatchBatch]) -> AsyncIter
 
 @dataclass(frozen=True, slots=True)
 class AgentReport:
-    """What this node observed."""
+    """The observations that this node sends to the store in one request."""
 
     statuses: dict[Ref, pb.ResourceStatus] = field(default_factory=dict)
     events: tuple[pb.Event, ...] = ()
     monitor_results: dict[Ref, mpb.MonitorResult] = field(default_factory=dict)
-    """What monitors found."""
+    """The results of monitors."""
     replicas: dict[Ref, pb.CopyStatus] = field(default_factory=dict)
-    """How this node's copies of databases are."""
+    """The status of this node's replicas."""
     metrics: mpb.NodeFigures | None = None
-    """For the leader's memory alone."""
+    """Live metrics, which the leader keeps only in memory."""
     runs: tuple[api_pb2.RunReport, ...] = ()
     drills: tuple[pb.DrillReport, ...] = ()
 
 
 class StoreClient:
-    """Agents keep to their own node's server while it answers."""
+    """Reads from and writes to the store. It uses this node's own server for as long as that server responds."""
 
     def __init__(self, client: Client, node: str) -> None:
         self._client = client
         self._node = node
         self._is_removed = False
         self.metrics_interval = 0.0
-        """Least seconds between two reports of figures, as the leader asked last."""
+        """The minimum number of seconds between two metrics reports, as last requested by the leader."""
 
     async def watch(self) -> AsyncIterator[WatchBatch]:
-        """Groups and resources: what there is, ``synced``, then each change, until cancelled. Survives lost servers by
-        itself; after a full list anew it tells the differences."""
+        """Yield the initial listing, ending with a ``synced`` batch, and then every change until cancelled.
+
+        The watch survives the loss of a server. After a relist, it yields the differences.
+        """
         kinds = list(WATCHED_KINDS)
         while True:
             try:
@@ -92,7 +94,8 @@ class StoreClient:
                     yield to_batch(response)
                 return
             except Refused as e:
-                # a leader of the version before, during an upgrade: what it does not know it cannot hold either
+                # During an upgrade the leader may run the previous version. It cannot have objects of a kind that it
+                # does not know, so that kind can be omitted.
                 unknown = _UNKNOWN_KIND_PATTERN.search(str(e))
                 if unknown is None or unknown[1] not in kinds:
                     raise
@@ -100,18 +103,18 @@ class StoreClient:
                 kinds.remove(unknown[1])
 
     def set_servers(self, servers: Sequence[str]) -> None:
-        """Ask these servers (``IP:PORT``) from now on: the members changed."""
+        """Use these servers (``IP:PORT``) from now on. Call this when the membership changes."""
         self._client.set_servers(servers)
 
     async def watch_operations(self) -> AsyncIterator[pb.Operation]:
-        """Every operation as it is now, and again whenever it changes; until cancelled."""
+        """Yield every existing operation, and yield it again whenever it changes, until cancelled."""
         async for response in self._watch(["Operation"]):
             for change in response.changes:
                 if change.type != api_pb2.WatchResponse.DELETED and change.object.HasField("operation"):
                     yield change.object.operation
 
     async def _watch(self, kinds: Sequence[str]) -> AsyncIterator[api_pb2.WatchResponse]:
-        """The client's watch. While this node is no member it waits, instead of an agent that ends again and again."""
+        """Watch the given kinds, retrying while this node is not a member so that the agent does not crash-loop."""
         while True:
             try:
                 async for response in self._client.watch(kinds, node=self._node):
@@ -125,6 +128,7 @@ class StoreClient:
             await anyio.sleep(REMOVED_RETRY_SECONDS)
 
     def _set_removed(self, *, removed: bool) -> None:
+        """Record whether this node has been removed from the cluster, and log each transition."""
         if removed and not self._is_removed:
             log.error(
                 "%s is no member of the cluster any more: stop hasys here and remove its folder, or add it again",
@@ -135,25 +139,25 @@ class StoreClient:
         self._is_removed = removed
 
     async def get_group(self, name: str) -> pb.Group:
-        """As the store has it now. Raises ``HasysError``."""
+        """Read a group from the store, bypassing the cache. Raises ``HasysError``."""
         return (await self._client.get("Group", name)).group
 
     async def change_copies(self, request: api_pb2.ChangeCopiesRequest) -> pb.Copies:
-        """Ask for a change of which copies of a database may take over; raises ``HasysError``."""
+        """Request a change to the set of database replicas that may take over. Raises ``HasysError``."""
         return await self._client.change_copies(request)
 
     async def change_copy_set(
         self, request: api_pb2.ChangeCopySetRequest, timeout: float
     ) -> api_pb2.ChangeCopySetResponse:
-        """Ask for a change of which copies of a group's directories have everything; raises ``HasysError``."""
+        """Request a change to the in-sync set of a group's directories. Raises ``HasysError``."""
         return await self._client.change_copy_set(request, timeout=timeout)
 
     async def save_file(self, request: api_pb2.SaveFileRequest) -> None:
-        """See :meth:`Client.save_file`."""
+        """Save a file in the store. See :meth:`Client.save_file`."""
         await self._client.save_file(request)
 
     async def report(self, report: AgentReport) -> Sequence[str]:
-        """Write statuses and events. Returns what was refused, one line each; raises ``HasysError``."""
+        """Send a report and return one line for each item that the store refused. Raises ``HasysError``."""
         statuses = [api_pb2.StatusReport(key=ref.key(), status=status) for ref, status in report.statuses.items()]
         results = [
             api_pb2.MonitorReport(key=ref.key(), result=result) for ref, result in report.monitor_results.items()
@@ -164,7 +168,7 @@ class StoreClient:
                 self._node, statuses, report.events, runs=report.runs, results=results, copies=replicas,
                 drills=report.drills, figures=report.metrics,
             )  # fmt: skip
-        except (Unavailable, Unknown):  # a leader that is behind cannot ask for fewer: its answers come too late
+        except (Unavailable, Unknown):  # An overloaded leader responds too late to slow us down.
             self.metrics_interval = min(2 * self.metrics_interval, MAX_INTERVAL_FACTOR * self._client.spread)
             raise
         self.metrics_interval = self._client.spread = response.pause
@@ -172,7 +176,7 @@ class StoreClient:
 
 
 def to_batch(response: api_pb2.WatchResponse) -> WatchBatch:
-    """One answer of the watch, in its order."""
+    """Convert a watch response to a batch, preserving the order of its changes."""
     types = api_pb2.WatchResponse
     object_types = (types.ADDED, types.MODIFIED, types.DELETED)
     objects = [

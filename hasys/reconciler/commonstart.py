@@ -1,6 +1,7 @@
-"""The common start: what every node runs once per boot, before it may have any role (node.yaml: ``commonStart``).
+"""Run the common start, a command that each node runs once per boot before it may take any role.
 
-Until it is over the agent does not introduce itself to the guard, so the node is not ready and gets no group.
+The command is configured as ``commonStart`` in node.yaml. The agent does not connect to the guard until the command has
+finished, so until then the node is not ready and is assigned no group.
 """
 
 from __future__ import annotations
@@ -22,15 +23,16 @@ log = logging.getLogger(__name__)
 
 RECORD_GROUP, RECORD_NAME = ".common", "start"
 RETRY_SECONDS = 10.0
-"""Seconds until a common start that failed is tried again."""
+"""The delay before a failed common start is retried."""
 
 
 async def run_common_start(
     spec: CommonStart, cgroup: Cgroup, records: RuntimeRecords, outputs: OutputFiles, on_failure: Callable[[str], None]
 ) -> None:
-    """Run it, unless it was done since the machine booted; returns when roles may begin. ``on_failure`` hears each failure.
+    """Run the common start unless it has already run since boot, and return when the node may take roles.
 
-    What it leaves running stays in ``cgroup``, which no fence touches.
+    ``on_failure`` is called with the cause of each failure. Processes that the command leaves behind stay in
+    ``cgroup``, which is never fenced.
     """
     if records.read(RECORD_GROUP, RECORD_NAME) is not None:
         return
@@ -50,7 +52,7 @@ async def run_common_start(
 async def run_node_command(
     command: tuple[str, ...], timeout: float, cgroup: Cgroup, outputs: OutputFiles, name: str
 ) -> str:
-    """Run a command of this node's own, with at most ``timeout`` seconds. Why it failed; "" when it did not."""
+    """Run a command from node.yaml for at most ``timeout`` seconds. Return why it failed, or "" on success."""
     file = outputs.ensure_file(RECORD_GROUP, name)
     try:
         result = await scripts.run(CommandSpec(command), cgroup, output.pipe_path(file), timeout, keep_children=True)

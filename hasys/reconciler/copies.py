@@ -1,7 +1,8 @@
-"""The copies of databases on this node: each follows the primary until its group comes here, and again after it left.
+"""Manage the PostgreSQL replicas on this node.
 
-A group's resources run under its lease. A copy that follows serves nobody, so it runs beside them; when the group
-comes, the resource's driver takes it as it runs and opens it for writing.
+A replica follows the primary whenever its group is active on another node. A group's resources run under its lease, but
+a standby serves no clients and therefore runs outside the lease. When the group moves here, the resource's driver takes
+over the running replica and promotes it.
 """
 
 from __future__ import annotations
@@ -40,21 +41,24 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 STOP_RETRY_SECONDS = 1.0
-"""Seconds until a copy that could not be stopped is stopped again."""
+"""The delay before another attempt to stop a replica."""
 BROKEN_RETRY_SECONDS = 30.0
-"""Seconds until a copy that does not go on by itself is looked at again: somebody may have mended it."""
+"""The delay before a broken replica is tried again, in case an administrator has repaired it."""
 
 
 ReplicaFactory = Callable[
     [str, ServicePaths, Callable[[], None], Callable[[str, str], None], Callable[[], Sequence[str]]],
     Awaitable[PostgresReplica],
 ]
-"""Makes the copy of a cluster (``15/main``) in its home; the others are called when its standing differs, with the
-reason and the cause of an event, and for the networks of its clients."""
+"""Creates the replica of a PostgreSQL cluster (such as ``15/main``) with the given service paths.
+
+The remaining arguments are a callback for status changes, a callback that receives the reason and cause of an event,
+and a function that returns the client networks.
+"""
 
 
 def make_replica_factory(secret: Path, quarantine: Quarantine) -> ReplicaFactory:
-    """``secret``: the cluster's lease secret."""
+    """Return a replica factory that derives passwords from the cluster's lease secret in the file ``secret``."""
 
     async def open_replica(
         cluster: str,
@@ -75,7 +79,7 @@ def make_replica_factory(secret: Path, quarantine: Quarantine) -> ReplicaFactory
 
 @dataclass(frozen=True, slots=True)
 class PostgresContext:
-    """What the copies of this node need of the agent."""
+    """The parts of the agent on which this node's PostgreSQL replicas depend."""
 
     node: str
     cache: ObjectCache
@@ -83,15 +87,18 @@ class PostgresContext:
     reporter: Reporter
     tasks: TaskGroup
     base_cgroup: Cgroup
-    """The directory of this node's cgroups."""
+    """The root of this node's cgroups."""
     records: RuntimeRecords
     outputs: OutputFiles
     open_replica: ReplicaFactory
-    """:func:`make_replica_factory`, but for tests."""
+    """The result of :func:`make_replica_factory`, or a fake in tests."""
 
 
 def derive_password(secret: Path, group: str, name: str) -> str:
-    """By which the copies of a database let each other in: the same on every node that votes, and stored nowhere."""
+    """Derive the password with which the replicas of a database authenticate to each other.
+
+    Every voting node derives the same password, so it is never stored.
+    """
     try:
         key = parse_secret(secret.read_bytes())
     except OSError as e:
@@ -100,18 +107,22 @@ def derive_password(secret: Path, group: str, name: str) -> str:
 
 
 class ManagedReplica(ReplicaRecordClient):
-    """One copy, the store's record of it, and who has it: the task that lets it follow, or the driver."""
+    """One PostgreSQL replica together with its replica record.
+
+    At any time the replica is controlled either by a background task that makes it follow the primary, or by the
+    resource's driver.
+    """
 
     def __init__(
         self, context: PostgresContext, resource: pb.PostgreSQL, predecessor: ManagedReplica | None = None
     ) -> None:
-        """``predecessor``: who had the same data until a moment ago."""
+        """Create the replica. ``predecessor`` managed the same data until now and must release it first."""
         super().__init__(context.node, context.cache, context.store, ref_of(resource))
         self.uid = resource.metadata.uid
         self.on_change: Callable[[], None] = lambda: None
-        """Called when the copy's standing differs; its driver listens."""
+        """Called when the status of the replica changes. The driver sets this callback."""
         self.spec = resource.spec
-        """The newest that this node knows."""
+        """The latest spec that this node knows."""
         self._context = context
         self._predecessor = predecessor
         self._released = anyio.Event()
@@ -122,16 +133,16 @@ class ManagedReplica(ReplicaRecordClient):
 
     @property
     def cgroup(self) -> Path:
-        """Of its server, wherever the group is."""
+        """The cgroup of the replica's server, which is the same whether or not the group is active here."""
         return self._context.base_cgroup.path / REPLICAS_DIR / self.ref.group / self.ref.name
 
-    # ------------------------------------------------------------ the others
+    # ------------------------------------------------------------ peers
     def peers(self) -> Sequence[Peer]:
-        """The other nodes of the group."""
+        """Return the other nodes of the group."""
         return [peer for name in self.other_nodes() if (peer := self._peer(name)) is not None]
 
     def _primary(self) -> Peer | None:
-        """Whom to follow; None: nobody led yet, or this very node did."""
+        """Return the peer to follow, or None if there has been no primary yet or this node was the last one."""
         return self._peer(self.record.primary)
 
     def _peer(self, name: str) -> Peer | None:
@@ -143,9 +154,9 @@ class ManagedReplica(ReplicaRecordClient):
         is_destination = group is not None and group.status.destination == name
         return Peer(name, ",".join(node.spec.addresses), is_remote, is_destination)
 
-    # ------------------------------------------------------------ who has it
+    # ------------------------------------------------------------ control
     def follow(self) -> None:
-        """Let it follow the primary, unless it does."""
+        """Start following the primary, unless the replica already does."""
         if self._idle.is_set():
             self._idle, self._scope = anyio.Event(), anyio.CancelScope()
             self._context.tasks.start_soon(self._follow, self._scope, self._idle)
@@ -158,7 +169,7 @@ class ManagedReplica(ReplicaRecordClient):
                         await (await self.get_replica()).run_standby(self.record_store(0), self._primary)
                     except HasysError as e:
                         self._report_status(ReplicaStatus(ReplicaState.BROKEN, str(e)))
-                    except Exception as e:  # the other groups of this node go on
+                    except Exception as e:  # Do not affect the other groups on this node.
                         log.exception("%s of %s: it follows nobody", self.ref, self.ref.group)
                         self._report_status(
                             ReplicaStatus(ReplicaState.BROKEN, f"internal error: {type(e).__name__}: {e}")
@@ -168,20 +179,22 @@ class ManagedReplica(ReplicaRecordClient):
             done.set()
 
     async def stop_following(self) -> None:
-        """It follows no more, and its server goes on: whoever took it has it until :meth:`follow`."""
+        """Stop the follower task but leave the server running. The caller is in control until :meth:`follow`."""
         self._scope.cancel()
         await self._idle.wait()
 
     async def get_replica(self) -> PostgresReplica:
-        """Raises ``HasysError`` when there is no such cluster on this node."""
+        """Return the replica, opening it on first use.
+
+        Raises ``HasysError`` if the PostgreSQL cluster does not exist on this node.
+        """
         if self._predecessor is not None:
             await self._predecessor._released.wait()
             self._predecessor = None
         if self._replica is None:
             context, (_, group, name) = self._context, self.ref
-            instance = ResourceInstance(
-                context.node, f"{REPLICA_GROUP_PREFIX}{group}", name, 0
-            )  # no sweep of the group forgets its records
+            # The prefix protects its records from cleanup.
+            instance = ResourceInstance(context.node, f"{REPLICA_GROUP_PREFIX}{group}", name, 0)
             helpers = Cgroup(context.base_cgroup.path / AGENT_DIR / f"{group}.{name}")
             paths = ServicePaths(instance, Cgroup(self.cgroup), helpers, context.records, context.outputs)
             self._replica = await context.open_replica(
@@ -194,17 +207,21 @@ class ManagedReplica(ReplicaRecordClient):
         return ReplicaStatus() if self._replica is None else self._replica.status
 
     async def stop(self, *, force: bool) -> None:
-        """See :meth:`PostgresReplica.stop`."""
+        """Take control of the replica and stop its server. See :meth:`PostgresReplica.stop`."""
         await self.stop_following()
         try:
             replica = await self.get_replica()
-        except PermanentError:  # its folders or programs are gone: what an earlier agent left cannot be asked to end
+        except PermanentError:  # The data or binaries are gone, so leftover processes can only be killed.
             await Cgroup(self.cgroup).destroy(allow_hung_after=HUNG_AFTER_SECONDS)
         else:
             await replica.stop(force=force)
 
     async def release(self) -> None:
-        """The resource is gone, or this node has left its group: the cluster is the distribution's again."""
+        """Stop the replica and hand the PostgreSQL cluster back to the distribution's own tools.
+
+        Call this when the resource has been deleted or this node has left the group. It retries until it succeeds or
+        the error is permanent.
+        """
         while not self._released.is_set():
             try:
                 await self.stop(force=False)
@@ -219,11 +236,11 @@ class ManagedReplica(ReplicaRecordClient):
             self._released.set()
 
     def _is_still_desired(self) -> bool:
-        """Is the database still wanted, on other nodes?"""
+        """Return whether the database continues to exist on other nodes."""
         resource = self._context.cache.resources(self.ref.group).get(self.ref.name)
         return resource is not None and not resource.metadata.HasField("deleting")
 
-    # ------------------------------------------------------------ what is told
+    # ------------------------------------------------------------ reporting
     def _on_change(self) -> None:
         if self._replica is not None:
             self._report_status(self._replica.status)
@@ -238,14 +255,18 @@ class ManagedReplica(ReplicaRecordClient):
 
 
 class PostgresReplicaManager:
-    """All of this node."""
+    """Manages all PostgreSQL replicas on this node."""
 
     def __init__(self, context: PostgresContext) -> None:
         self._context = context
         self._replicas: dict[Ref, ManagedReplica] = {}
 
     def restore(self, previous: ObjectCache) -> set[str]:
-        """What an earlier agent kept, by the last known objects: it may have to end. Returns the groups to look at."""
+        """Track the replicas that the previous agent managed, and return the groups to reconcile.
+
+        ``previous`` holds the objects from the disk cache. Some of them may have been deleted since, in which case
+        their replicas must be released.
+        """
         groups = set()
         for name, group in previous.groups.items():
             if all(node.name != self._context.node for node in group.spec.nodes):
@@ -258,12 +279,12 @@ class PostgresReplicaManager:
         return groups
 
     def status_of(self, group: str, name: str) -> ReplicaStatus | None:
-        """How the copy of a resource is; None: this node has none."""
+        """Return the status of a resource's replica, or None if this node has none."""
         replica = self._replicas.get(Ref("PostgreSQL", group, name))
         return None if replica is None else replica.status
 
     def replica_for(self, resource: pb.PostgreSQL) -> ManagedReplica:
-        """The copy of a resource."""
+        """Return the replica of a resource, creating it if necessary."""
         ref = ref_of(resource)
         replica = self._replicas.get(ref)
         if replica is None or replica.uid != resource.metadata.uid:
@@ -274,7 +295,7 @@ class PostgresReplicaManager:
         return replica
 
     def reconcile_standby(self, group: str) -> None:
-        """The group is not served here: its copies follow, and those that nobody wants any more end."""
+        """Make the replicas of a group that is not active here follow the primary, and release unwanted ones."""
         stored = self._context.cache.groups.get(group)
         is_candidate = stored is not None and any(node.name == self._context.node for node in stored.spec.nodes)
         is_deleted = stored is not None and stored.metadata.HasField("deleting")
@@ -295,17 +316,18 @@ class PostgresReplicaManager:
         self._release_others(group, set(map(ref_of, desired)))
 
     def reconcile_active(self, group: str) -> None:
-        """The group is served here: end the copies whose resource is gone."""
+        """Release the replicas of an active group whose resource is gone."""
         resources = self._context.cache.resources(group).values()
         self._release_others(group, set(map(ref_of, resources)))
 
     def _release_others(self, group: str, desired: set[Ref]) -> None:
+        """Start releasing every replica of the group that is not in ``desired``."""
         for ref in self._replicas.keys() - desired:
             if ref.group == group:
                 self._context.tasks.start_soon(self._replicas.pop(ref).release)
 
     async def suspend(self, group: str) -> None:
-        """What is left of the group here is about to be killed: nobody starts it anew meanwhile."""
+        """Stop the group's follower tasks, so that they do not restart a server that is about to be killed."""
         for ref, replica in list(self._replicas.items()):
             if ref.group == group:
                 await replica.stop_following()

@@ -1,4 +1,4 @@
-"""What surrounds the workers of replicated directories on a node."""
+"""The dependencies of the workers that replicate directories on a node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from hasys.resources.output import OutputFiles
 
 @dataclass(frozen=True, slots=True)
 class DirectoryContext:
-    """What the workers need of the agent."""
+    """The parts of the agent on which the directory workers depend."""
 
     local: LocalNode
     cache: ObjectCache
@@ -27,16 +27,16 @@ class DirectoryContext:
     base_cgroup: Cgroup
     outputs: OutputFiles
     is_overridden: Callable[[str], bool]
-    """Does this node have the group by an operator's oath, without a majority?"""
+    """Returns whether this node holds a group without quorum, under a quorum override."""
     has_won_arbiter: Callable[[str], bool]
-    """The same, by the disk that decides between two nodes."""
+    """Returns whether that override was won on the arbiter disk of a two-node cluster."""
     leader_uptime: Callable[[], float]
-    """Seconds since there is a leader; 0: there is none."""
+    """Returns the number of seconds for which there has been a leader, or 0 if there is none."""
     declare_alone: Callable[[str, bool], Awaitable[bool]]
-    """See :class:`hasys.guard.protocol.GoesAlone`."""
+    """Declares whether this node continues without the other replica. See :class:`hasys.guard.protocol.GoesAlone`."""
     on_sync_change: Callable[[], None]
-    """A copy of this node may be served now, or no more."""
+    """Called when a replica on this node becomes able or unable to serve."""
 
     def has_leader(self) -> bool:
-        """Is there a leader?"""
+        """Return whether the cluster has a leader."""
         return self.leader_uptime() > 0

@@ -1,7 +1,7 @@
-"""What the worker of replicated directories asks the store, and what this node decides itself while there is none.
+"""Forward a directory worker's requests to the store, or decide them locally while there is no leader.
 
-Of two nodes without a witness the one that wrote last keeps the set of copies until it gives it back, which it does
-when the group goes elsewhere: see :attr:`hasys.model.copyset.CopySet.kept`.
+In a two-node cluster without a witness, the last primary owns the in-sync set. It gives the set back when the group
+moves to the other node. See :attr:`hasys.model.copyset.CopySet.kept`.
 """
 
 from __future__ import annotations
@@ -39,13 +39,13 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 RETRY_SECONDS = 0.2
-"""Seconds until the store is asked again for what has to wait for the other node."""
+"""The delay before a request that has to wait for the other node is repeated."""
 PEER_REPORT_SECONDS = 3.0
-"""Seconds after which the other node has said how its copy is, when both see each other."""
+"""The time within which the other node reports the status of its replica once the nodes are connected."""
 
 
 class StoreRequestHandler:
-    """Of one group."""
+    """Handles the requests of one group's worker to change the in-sync set."""
 
     def __init__(
         self,
@@ -54,30 +54,36 @@ class StoreRequestHandler:
         directories: Callable[[], Sequence[pb.ReplicatedDirectory]],
         is_idle: Callable[[State | None], bool],
     ) -> None:
-        """``is_idle``: no worker of this node writes, or ever confirms anything again."""
+        """Create the handler.
+
+        ``is_idle`` returns whether no worker on this node is writing or can still acknowledge a write.
+        """
         self.wait_reason = ""
-        """Why the worker that is to write does not begin yet."""
+        """The reason why the worker has not yet become the primary, or ""."""
         self.is_in_sync = False
-        """The copy of this node was in step when it was last heard of."""
+        """Whether this node's replica was in sync according to its last report."""
         self._context = context
         self._group = group
         self._directories = directories
         self._is_idle = is_idle
         self._may_have_local_changes = True
-        """This node may have decided something that only the notes of its copy know."""
+        """Whether this node may have changed the in-sync set in a way that only its replica metadata records."""
         self._is_giving_back = False
         self._first_refusal = -1, 0.0
         """The epoch, and the time at which the store first refused this node's rebooted replica in it."""
         self._may_be_marked_alone = context.local.can_take_over
-        """The disk that decides may say that this node goes on without the other copy."""
+        """Whether the arbiter disk may still record that this node continues without the other replica."""
 
     @property
     def _give_back_marker(self) -> Path:
-        """Is there from before the set is given back until this node has begun again with the store."""
+        """A file that exists from just before the set is given back until the store accepts this node as primary."""
         return marker_file(self._context.local.data_dir, self._group).with_suffix(".given")
 
     async def handle(self, query: talk.Ask, state: State | None, epoch: int) -> talk.Answer:
-        """By the store, by this node, or by nobody: then it is asked again."""
+        """Answer a request through the store, or tell the worker to decide it locally.
+
+        If neither is possible, the answer is empty and the worker repeats the request.
+        """
         context, change = self._context, query.change
         previous = state.copies if state is not None else None
         if not await self._declare_alone_if_needed(change, previous) or (
@@ -94,7 +100,7 @@ class StoreRequestHandler:
         primary_epoch = previous.epoch if previous is not None and previous.writer == context.local.node else 0
         epoch = (
             epoch or primary_epoch if isinstance(change, Begin) else primary_epoch or epoch
-        )  # a leader may have given it a later one
+        )  # A leader may have assigned a later epoch since.
         request = copytalk.to_store_request(query, context.local.node, self._group, epoch)
         try:
             response = await context.store.change_copy_set(request, copytalk.STORE_TIMEOUT_SECONDS)
@@ -112,10 +118,13 @@ class StoreRequestHandler:
         self._record_events(previous, answer, state)
         return answer
 
-    # ------------------------------------------------------------ each of two nodes may go on without the other
+    # ------------------------------------------------------------ two nodes that may each continue without the other
     async def _declare_alone_if_needed(self, change: Change, previous: CopySet | None) -> bool:
-        """Whoever goes on without the other copy says so on the disk that decides, before anything is confirmed: then
-        the other node takes nothing over. Without that disk the store has to tell it."""
+        """Record on the arbiter disk that a change leaves the other replica behind. Return whether to proceed.
+
+        The record must be written before any write is acknowledged, because it prevents the other node from taking
+        over. If the arbiter disk is unavailable, the other node has to learn about the change from the store.
+        """
         context = self._context
         is_uncertain = (
             isinstance(change, Settle)
@@ -140,13 +149,19 @@ class StoreRequestHandler:
         return False
 
     async def _settle(self, in_sync_set: CopySet, epoch: int) -> api_pb2.ChangeCopySetResponse:
-        """A second write: when it is answered, the other node has the first one, and knows that it was left behind."""
+        """Send a second write to the store.
+
+        When this write is acknowledged, the other node has received the first one and knows that it was left behind.
+        """
         query = talk.Ask(0, Settle(in_sync_set.generation + SUPERSEDE_GENERATION_STEP), in_sync_set.generation)
         request = copytalk.to_store_request(query, self._context.local.node, self._group, in_sync_set.epoch or epoch)
         return await self._context.store.change_copy_set(request, copytalk.STORE_TIMEOUT_SECONDS)
 
     async def _may_peer_have_diverged(self) -> bool:
-        """It may have written alone and died before it could report: the leader looks at the notes of both first."""
+        """Return whether the other node may have written alone and failed before it could report that.
+
+        In that case the leader has to compare the metadata of both replicas before this node becomes the primary.
+        """
         context, group = self._context, self._context.cache.groups.get(self._group)
         if (
             not context.local.can_take_over
@@ -173,7 +188,7 @@ class StoreRequestHandler:
         return True
 
     async def _clear_alone_mark(self) -> None:
-        """The other copy is in step again: it may take over."""
+        """Record that the other replica is in sync again and may take over."""
         try:
             await self._context.declare_alone(self._group, False)
         except HasysError as e:
@@ -181,7 +196,7 @@ class StoreRequestHandler:
             self._may_be_marked_alone = True
 
     async def _must_wait(self, begin: Begin, answer: talk.Answer, epoch: int) -> bool:
-        """Return whether a refusal is temporary, because the last writer or the leader has yet to act."""
+        """Return whether a refusal is temporary, because the last primary or the leader has yet to act."""
         in_sync_set, must_wait = answer.copies, False
         if answer.refused and in_sync_set is not None:
             is_kept = in_sync_set.kept and in_sync_set.writer != self._context.local.node
@@ -192,7 +207,11 @@ class StoreRequestHandler:
         return must_wait
 
     def _is_awaiting_permission(self, begin: Begin, in_sync_set: CopySet, epoch: int) -> bool:
-        """After a blackout a group stays on its node, which may be ready before the leader has heard every replica."""
+        """Return whether the leader may still permit this node's rebooted replica to start.
+
+        After a power outage a group stays on its node, which can be ready before every replica has reported to the
+        leader.
+        """
         node = self._context.local.node
         if node not in in_sync_set.members or in_sync_set.permitted or in_sync_set.can_serve(node, begin.life):
             return False
@@ -204,14 +223,14 @@ class StoreRequestHandler:
         self._give_back_marker.unlink(missing_ok=True)
 
     def _record_events(self, previous: CopySet | None, answer: talk.Answer, state: State | None) -> None:
-        """An event for each copy that came or went."""
+        """Record an event for each replica that joined or left the in-sync set."""
         directories, nodes = self._directories(), state.nodes if state is not None else {}
         for reason, epoch, cause in copytalk.membership_events(previous, answer, nodes) if directories else ():
             self._context.reporter.record_event(reason, ref_of(directories[0]), epoch, cause)
 
-    # ------------------------------------------------------------ giving it back
+    # ------------------------------------------------------------ giving the in-sync set back
     def reconcile(self, state: State | None) -> None:
-        """The group may have gone elsewhere, or the other copy is in step again."""
+        """React to the worker's state, in case the group has moved away or the other replica is in sync again."""
         if (
             self._may_be_marked_alone
             and state is not None
@@ -235,7 +254,7 @@ class StoreRequestHandler:
             self._context.on_sync_change()
 
     def _pending_give_back(self, state: State | None) -> GiveBack | None:
-        """What to tell the store; None: nothing, or not yet."""
+        """Return the request that gives the in-sync set back to the store, or None if none is due."""
         local, group = self._context.local, self._context.cache.groups.get(self._group)
         if not local.is_two_node or group is None or group.status.assignment.node in ("", local.node):
             return None
@@ -247,7 +266,7 @@ class StoreRequestHandler:
 
     async def _give_back(self, state: State | None) -> None:
         try:
-            if self._context.local.can_take_over:  # who took the group over reports first
+            if self._context.local.can_take_over:  # Let a node that took over report first.
                 await anyio.sleep(max(0.0, 2 * PEER_REPORT_SECONDS - self._context.leader_uptime()))
             while (change := self._pending_give_back(state)) is not None:
                 await to_thread.run_sync(self._write_marker)
@@ -257,7 +276,7 @@ class StoreRequestHandler:
                     await self._context.store.change_copy_set(request, copytalk.STORE_TIMEOUT_SECONDS)
                 except HasysError as e:
                     log.info("%s: the set of copies is not given back yet: %s", self._group, e)
-                await anyio.sleep(RETRY_SECONDS)  # the cache hears of it
+                await anyio.sleep(RETRY_SECONDS)  # Wait for the change to reach the cache.
         except OSError as e:
             log.warning(
                 "%s: %s: the set of copies is not given back: %s", self._group, self._give_back_marker, e.strerror

@@ -1,4 +1,4 @@
-"""A worker of replicated directories begins."""
+"""Start the worker process for a group's replicated directories."""
 
 from __future__ import annotations
 
@@ -17,15 +17,18 @@ from hasys.resources.port import TemporaryError
 from hasys.resources.process import CommandSpec, start
 
 START_TIMEOUT_SECONDS = 10.0
-"""Seconds that a new worker may take until it listens."""
+"""The time that a new worker may take to accept connections."""
 WORKER_NAME = "directories"
-"""Of the workers' cgroups and output, beside the resources of their groups."""
+"""The name of a worker's cgroup and output file, used in place of a resource name."""
 
 
 async def start_worker(
     context: DirectoryContext, group: str, cgroup: Cgroup, paths: Mapping[str, Collection[str]]
 ) -> None:
-    """Returns when it listens. ``paths``: its directories, each with its excluded paths. Raises ``TemporaryError``."""
+    """Start a worker and return when it accepts connections.
+
+    ``paths`` maps each directory to its excluded paths. Raises ``TemporaryError``.
+    """
     if cgroup.is_populated():
         raise TemporaryError("an earlier worker still waits for the disk of the directories")
     if writers := await to_thread.run_sync(bypass.describe_writers, paths):

@@ -1,4 +1,4 @@
-"""What the worker of replicated directories says of the copies that it compared byte by byte."""
+"""Collect a directory worker's results of comparing replicas byte by byte."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ _RESULT_PATTERN = re.compile(r"the copy on (\S+) (?:was compared|is out of step)
 
 
 class Verification:
-    """From the order to the last answer."""
+    """One comparison of replicas, from the request until the last result has arrived."""
 
     def __init__(self, nodes: Collection[str]) -> None:
-        """Whose copies are compared."""
+        """Expect one result for the replica on each of ``nodes``."""
         self._pending = set(nodes)
         self._same: list[str] = []
         self._different: list[str] = []
 
     def on_message(self, text: str) -> None:
-        """What the worker tells of one copy, or of something else."""
+        """Record the result in a message from the worker. Unrelated messages are ignored."""
         match = _RESULT_PATTERN.match(text)
         if match is not None and match[1] in self._pending:
             self._pending.remove(match[1])
@@ -26,9 +26,9 @@ class Verification:
 
     @property
     def is_done(self) -> bool:
-        """Every copy was compared."""
+        """Whether every replica has been compared."""
         return not self._pending
 
     def result(self) -> tuple[bool, str]:
-        """Are all the same, and what was found? What differs stands first."""
+        """Return whether all replicas are identical, and a report that lists the differences first."""
         return not self._different, "\n".join((*self._different, *self._same))

@@ -1,4 +1,4 @@
-"""A copy of replicated directories that stays as it is for a moment, so that it can be cloned."""
+"""Freeze a replica of replicated directories briefly, so that it can be cloned consistently."""
 
 from __future__ import annotations
 
@@ -14,33 +14,36 @@ from hasys.directories.client import WorkerConnection
 from hasys.model.errors import Refused
 
 MAX_FREEZE_SECONDS = 0.5
-"""Seconds that a writer may wait for it."""
+"""The longest time that a freeze may block the primary."""
 RESPONSE_TIMEOUT_SECONDS = 5.0
-"""Seconds after which the worker will not answer: its disk is slow, or it is of an earlier version."""
+"""The time to wait for the worker. It does not respond if its disk is slow or it runs an earlier version."""
 _RESPONSE_KINDS = ("Holds", "GoesOn")
 
 
 class ReplicaChanged(Refused):
-    """The copy changed meanwhile: what was cloned may be a mixture."""
+    """The replica changed during the freeze, so the clone may be inconsistent."""
 
 
 class ReplicaFreezer:
-    """Of one worker's copy."""
+    """Freezes the replica of one worker."""
 
     def __init__(self) -> None:
         self._responses: MemoryObjectSendStream[talk.Event] | None = None
-        """Where somebody waits for the worker's answers."""
+        """The stream on which a freeze in progress waits for the worker's responses."""
 
     def on_message(self, message: talk.Event) -> bool:
-        """What the worker says: is it about this?"""
+        """Pass a message from the worker to the freeze in progress, and return whether it concerns freezing."""
         if message.kind in _RESPONSE_KINDS and self._responses is not None:
             self._responses.send_nowait(message)
         return message.kind in _RESPONSE_KINDS
 
     @asynccontextmanager
     async def freeze(self, connection: WorkerConnection, age: float) -> AsyncIterator[float]:
-        """Nothing changes inside; ``age`` is that of the data, in seconds. Raises :class:`ReplicaChanged` if it did not stand
-        still, or not for long enough, ``Refused`` when nobody answers."""
+        """Keep the replica unchanged for the duration of the block, and yield ``age``, the data's age in seconds.
+
+        Raises :class:`ReplicaChanged` if the replica could not be frozen or did not stay frozen for long enough, and
+        ``Refused`` if the worker does not respond.
+        """
         sender, receiver = anyio.create_memory_object_stream[talk.Event](math.inf)
         with sender, receiver:
             self._responses = sender

@@ -1,4 +1,4 @@
-"""What a worker of replicated directories says, in the words of the store. Pure."""
+"""Pure conversions between the messages of a directory worker and the objects of the store."""
 
 from __future__ import annotations
 
@@ -30,21 +30,21 @@ _STATE_BY_ROLE = {
 }
 _Request = api_pb2.ChangeCopySetRequest
 NFS_RESTART_NOTICE = "clients of NFS lose their open files when the group moves, until it has stopped and started once"
-"""They know files by numbers, which are the same on both nodes from a start on."""
+"""NFS clients identify files by inode number, and the numbers match on both nodes only after the next start."""
 
 
 STORE_TIMEOUT_SECONDS = 4.0
-"""Seconds for the store: after five the worker counts a question as not answered."""
+"""The timeout for store requests. The worker itself treats a request as unanswered after five seconds."""
 METRICS_INTERVAL_SECONDS = 5.0
-"""Seconds between two reports that differ in figures alone."""
+"""The minimum interval between two reports that differ only in their metrics."""
 MIN_PEER_TIMEOUT_SECONDS = 2.0
-"""Seconds that another copy may be silent at least: a busy machine is no lost one."""
+"""The shortest timeout for another replica, so that a busy machine is not mistaken for a lost one."""
 WEEK_SECONDS = 7 * 24 * 3600.0
 
 
 @dataclass(frozen=True, slots=True)
 class LocalNode:
-    """This node, for its workers."""
+    """The settings of this node that its directory workers need."""
 
     node: str
     cluster: str
@@ -57,23 +57,26 @@ class LocalNode:
     port: int
     loss_timeout: float
     policy: str = ""
-    """Of two nodes without a witness."""
+    """The policy of a two-node cluster without a witness, or "" in any other cluster."""
 
     @property
     def is_two_node(self) -> bool:
-        """See :attr:`hasys.model.copyset.CopySet.kept`."""
+        """Whether this is a two-node cluster, whose primary owns the in-sync set.
+
+        See :attr:`hasys.model.copyset.CopySet.kept`.
+        """
         return bool(self.policy)
 
     @property
     def can_take_over(self) -> bool:
-        """Each of the two may go on without the other."""
+        """Whether each of the two nodes may continue without the other."""
         return self.policy in TAKEOVER_POLICIES
 
 
 def build_settings(
     local: LocalNode, cache: ObjectCache, name: str, directories: Sequence[pb.ReplicatedDirectory]
 ) -> Settings:
-    """For the worker of the group of that name."""
+    """Return the settings for the worker of the group ``name``."""
     group = cache.groups.get(name)
     names = [item.name for item in group.spec.nodes if item.name != local.node] if group is not None else []
     nodes = {node: cache.nodes[node].spec for node in names if node in cache.nodes}
@@ -111,11 +114,11 @@ def build_settings(
 
 
 def can_be_primary(node: str, local_node: str, cache: ObjectCache, name: str) -> bool:
-    """Return whether the replica on ``local_node`` accepts ``node`` as the writer of a group.
+    """Return whether the replica on ``local_node`` accepts ``node`` as the primary of a group.
 
-    After a mistaken ``hasys site recover``, each site has a writer of its own. Until an administrator has decided which
-    site yields, neither writer may replace the replicas of the other. A node at another site is therefore accepted only
-    if this node's own cluster has given it the group.
+    After a mistaken ``hasys site recover``, each site has a primary of its own. Until an administrator has decided
+    which site yields, neither primary may replace the replicas of the other. A node at another site is therefore
+    accepted only if this node's own cluster has given it the group.
     """
     if local_node not in cache.nodes or cache.nodes[node].spec.site == cache.nodes[local_node].spec.site:
         return True
@@ -124,8 +127,11 @@ def can_be_primary(node: str, local_node: str, cache: ObjectCache, name: str) ->
 
 
 def find_async_nodes(local_node: str, cache: ObjectCache, name: str) -> frozenset[str]:
-    """Nodes of a group at another site than ``local_node``: no write waits for their copies, unless the group may go there by
-    itself."""
+    """Return the nodes of a group whose replicas are asynchronous, as seen from ``local_node``.
+
+    These are the nodes at other sites, except those to which the group may fail over automatically. Writes do not wait
+    for them.
+    """
     group = cache.groups.get(name)
     if group is None or cache.level < level.ASYNC_REPLICATION or local_node not in cache.nodes:
         return frozenset()
@@ -144,8 +150,10 @@ def find_async_nodes(local_node: str, cache: ObjectCache, name: str) -> frozense
 
 
 def find_final_batch_target(local_node: str, cache: ObjectCache, name: str) -> str:
-    """The node at another site whose copy needs a last round, since the group goes there, or stops and may go on there;
-    empty: none."""
+    """Return the remote node that needs a final batch, or "" if there is none.
+
+    A remote node needs one if the group is moving there, or if the group is stopping and might be started there.
+    """
     group, remote = cache.groups.get(name), find_async_nodes(local_node, cache, name)
     if group is None or not remote:
         return ""
@@ -161,7 +169,7 @@ def find_final_batch_target(local_node: str, cache: ObjectCache, name: str) -> s
 
 
 def _is_exported(path: str, resources: Iterable[object]) -> bool:
-    """Does the group offer it, or something in it, by NFS?"""
+    """Return whether the group exports ``path``, or anything below it, over NFS."""
     shares = [
         resource.spec
         for resource in resources
@@ -171,12 +179,15 @@ def _is_exported(path: str, resources: Iterable[object]) -> bool:
 
 
 def verify_interval(spec: pb.ReplicatedDirectorySpec) -> float:
-    """Seconds; 0: never. A directory that an earlier version stored does not say it."""
+    """Return the seconds between comparisons of the replicas, or 0 for never.
+
+    A directory stored by an earlier version lacks the field and gets the default.
+    """
     return seconds(spec.compare_every) if spec.HasField("compare_every") else WEEK_SECONDS
 
 
 def to_store_request(query: talk.Ask, node: str, group: str, epoch: int) -> api_pb2.ChangeCopySetRequest:
-    """What the worker asks, for the store."""
+    """Convert a worker's request to a store request."""
     message = _Request(node=node, group=group, epoch=epoch, generation=query.generation)
     match query.change:
         case Begin(incarnation, timeline, is_overridden, keeps):
@@ -197,7 +208,11 @@ def to_store_request(query: talk.Ask, node: str, group: str, epoch: int) -> api_
 def to_replica_status(
     state: State | None, error: str, has_files: bool, owners: Mapping[str, str], now: float
 ) -> pb.CopyStatus:
-    """How this node's copy is. ``has_files``: some are there; ``owners``: what they are called; ``now``: since 1970."""
+    """Return the status of this node's replica for the store.
+
+    ``has_files`` says whether the directories contain files, ``owners`` holds the names of their owners, and ``now`` is
+    a Unix timestamp.
+    """
     if state is None or not state.life:
         reason = error or "its worker does not run"
         return pb.CopyStatus(state="Broken", message=reason, directory=pb.DirectoryCopy())
@@ -214,7 +229,7 @@ def to_replica_status(
 
 
 def describe_pending_change(state: State | None, desired: Settings | None) -> str:
-    """What the manifest wants of directories that are in use, and they do not have yet."""
+    """Return a notice if a manifest change cannot take effect while the directories are in use, otherwise ""."""
     if state is None or state.role != Role.WRITING or desired is None:
         return ""
     in_use = {directory.name: directory for directory in state.directories}
@@ -226,7 +241,10 @@ def describe_pending_change(state: State | None, desired: Settings | None) -> st
 
 
 def to_monitor_status(state: State | None, error: str, members: Mapping[str, str], node: str) -> DatabaseStatus:
-    """As monitors of a copied database have it. ``members``: who has everything, with the lives."""
+    """Return the replica's status in the form that monitors use for database replicas.
+
+    ``members`` maps each node of the in-sync set to its incarnation.
+    """
     if state is None or not state.life:
         return DatabaseStatus(DatabaseState.BROKEN, error)
     if state.role == Role.WRITING:
@@ -262,7 +280,7 @@ def _to_timestamp(seconds: float) -> Timestamp:
 
 
 def is_equal_except_metrics(first: pb.CopyStatus, second: pb.CopyStatus) -> bool:
-    """Nothing differs but how much is left, and how fast it goes."""
+    """Return whether two statuses differ at most in their progress metrics."""
     return _without_metrics(first) == _without_metrics(second)
 
 
@@ -277,14 +295,14 @@ def _without_metrics(status: pb.CopyStatus) -> pb.CopyStatus:
 
 
 def find_lost_nodes(cache: ObjectCache, local_node: str) -> tuple[str, ...]:
-    """Other nodes that the cluster has lost."""
+    """Return the other nodes that the cluster considers lost."""
     return tuple(name for name, node in cache.nodes.items() if node.status.state == "Lost" and name != local_node)
 
 
 def membership_events(
     before: CopySet | None, answer: talk.Answer, nodes: Mapping[str, Standing]
 ) -> Iterator[tuple[str, int, str]]:
-    """Reason, epoch and cause of an event for each copy that came into the set or left it."""
+    """Yield the reason, epoch and cause of an event for each replica that joined or left the in-sync set."""
     after = answer.copies
     if before is None or after is None or answer.refused or before.begun != after.begun:
         return

@@ -1,8 +1,8 @@
-"""The worker of one group's replicated directories, as the agent has it.
+"""Supervise the worker process of one group's replicated directories.
 
-A worker receives while its group is elsewhere and writes while it is here; the files are its business alone
-(:mod:`hasys.directories`). Here it is started, told who the others are, and asked to write or to end; what it asks the
-store for is passed on.
+The worker is a secondary while its group runs elsewhere and the primary while the group runs here. Only the worker
+touches the files (see :mod:`hasys.directories`). This module starts the worker, tells it about its peers, orders it to
+become the primary or to stop, and forwards its requests to the store.
 """
 
 from __future__ import annotations
@@ -41,40 +41,40 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 RETRY_SECONDS = 1.0
-"""Seconds until a worker that ended is started again, or files that somebody has open are looked at again."""
+"""The delay before a worker that exited is restarted, or before files that are in use are checked again."""
 KILL_GRACE_SECONDS = 3.0
-"""Seconds until who still uses a directory that is to go is killed."""
+"""The time after which processes that still use a directory that is being unmounted are killed."""
 ABANDON_SECONDS = 1.0
-"""Seconds after which a killed worker that still waits for its disk is left behind."""
+"""The time after which a killed worker that is still blocked on its disk is abandoned."""
 STOP_TIMEOUT_SECONDS = 60.0
-"""Seconds for a worker to bring the other copies up to date after the unmount."""
+"""The time that a worker has to bring the other replicas up to date after the unmount."""
 _REPORTED_EVENTS = frozenset({"FilesSetAside", "CopyOutdated", "ReplicaModified"})
-"""The events of a worker that become events of the cluster."""
+"""The worker events that are recorded as cluster events."""
 
 
 class WorkerSupervisor:
-    """The worker of one group."""
+    """Starts, controls and observes the directory worker of one group."""
 
     def __init__(self, context: DirectoryContext, group: str) -> None:
         self.group = group
         self.state: State | None = None
-        """As the worker last said; None: it does not run."""
+        """The state that the worker last reported, or None if no worker is running."""
         self.error = ""
-        """Why none runs."""
+        """The worker's current error, or the reason why no worker is running."""
         self._context = context
         self._connection: WorkerConnection | None = None
         self._sent_settings: Settings | None = None
         self._epoch = 0
-        """Under which it is to write; 0: it is not."""
+        """The epoch under which the worker should be the primary, or 0 if it should not be."""
         self._write_ordered = False
         self._is_restarting = False
-        """The worker ends so that the next one takes other directories."""
+        """Whether the worker is stopping so that its successor can load a different set of directories."""
         self._end_reason = ""
-        """Why it writes no more."""
+        """The reason why the worker is no longer the primary, or ""."""
         self._liveness = LivenessProbe()
         self._users: set[str] = set()
         self._paths: set[str] = set()
-        """Where it may have mounted something: also directories that were deleted since."""
+        """The paths at which the worker may have a mount, including directories that have since been deleted."""
         self._recorded_paths: set[str] = set()
         self._change_event = anyio.Event()
         self._scope: anyio.CancelScope | None = None
@@ -84,23 +84,23 @@ class WorkerSupervisor:
         self._has_files = False
         self._owners: Mapping[str, str] = {}
         self._inspected: tuple[str, int] = "", 0
-        """For which state of the copy these two hold."""
+        """The role and generation for which ``_has_files`` and ``_owners`` were determined."""
         self._verification = Verification(())
         self._freezer = ReplicaFreezer()
         self._requests = StoreRequestHandler(context, group, self.directories, self._has_stopped_writing)
 
     @property
     def is_in_sync(self) -> bool:
-        """The copy was in step when it was last heard of."""
+        """Whether the replica was in sync according to its last report."""
         return self._requests.is_in_sync
 
     @property
     def cgroup(self) -> Path:
         return self._context.base_cgroup.path / REPLICAS_DIR / self.group / WORKER_NAME
 
-    # ------------------------------------------------------------ what is wanted
+    # ------------------------------------------------------------ desired state
     def directories(self) -> list[pb.ReplicatedDirectory]:
-        """Of the group, by name."""
+        """Return the group's replicated directories that are not being deleted, sorted by name."""
         resources = self._context.cache.resources(self.group)
         ordered = [resources[name] for name in sorted(resources)]
         return [
@@ -114,7 +114,7 @@ class WorkerSupervisor:
         return not self._epoch and (is_secondary or not Cgroup(self.cgroup).is_alive())
 
     def ensure_running(self) -> None:
-        """Have a worker, and tell it what has changed."""
+        """Start supervising the worker if necessary, and send it any changed settings."""
         self._requests.reconcile(self.state)
         if self._idle.is_set():
             self._idle, self._scope = anyio.Event(), anyio.CancelScope()
@@ -123,13 +123,13 @@ class WorkerSupervisor:
             self._context.tasks.start_soon(self._send_settings)
 
     async def suspend(self) -> None:
-        """Nobody starts it anew; it goes on as it is."""
+        """Stop supervising the worker. It keeps running but is no longer restarted."""
         if self._scope is not None:
             self._scope.cancel()
         await self._idle.wait()
 
     async def remove(self) -> None:
-        """This node keeps no copy any more; its files stay."""
+        """Stop the worker because this node no longer keeps a replica. The files remain."""
         state = self.state
         await self.suspend()
         await self._kill()
@@ -141,9 +141,12 @@ class WorkerSupervisor:
         await to_thread.run_sync(release_replica, local.data_dir, local.run_dir, self.group, sorted(self._paths))
         await to_thread.run_sync(served.uncover, sorted(self._paths))
 
-    # ------------------------------------------------------------ writing
+    # ------------------------------------------------------------ primary role
     async def serve(self, name: str, epoch: int, on_status: Callable[[State | None, str], None]) -> str:
-        """Write under this epoch, for the resource of that name. Returns why that is over; ``on_status`` hears news."""
+        """Run the worker as the primary under ``epoch`` for the resource ``name``, and return why that ended.
+
+        The callback receives the worker's state and current problem whenever they may have changed.
+        """
         if epoch != self._epoch:
             self._epoch, self._write_ordered, self._end_reason = epoch, False, ""
         self._users.add(name)
@@ -161,12 +164,12 @@ class WorkerSupervisor:
                 await change_event.wait()
                 continue
             await self._check_liveness()
-        await to_thread.run_sync(served.disconnect, sorted(self._paths))  # who waits there could not be stopped
+        await to_thread.run_sync(served.disconnect, sorted(self._paths))  # Unblock processes so they can be stopped.
         reason, self._epoch = self._end_reason, 0
         return reason
 
     async def _check_liveness(self) -> None:
-        """A worker that hangs is given up if another copy can be served."""
+        """Give up a worker that hangs, provided that another replica can take over."""
         connection, state = self._connection, self.state
         if (
             connection is not None
@@ -179,7 +182,7 @@ class WorkerSupervisor:
                 self._end_reason = reason
 
     async def verify(self) -> tuple[bool, str]:
-        """All copies that are in step, byte by byte. Are they the same, and what was found?"""
+        """Compare all in-sync replicas byte by byte. Return whether they are identical, and a report."""
         connection, state = self._connection, self.state
         if connection is None or state is None or state.role != Role.WRITING or state.copies is None:
             raise Refused(f"the directories of {self.group} are not written on {self._context.local.node}")
@@ -196,7 +199,10 @@ class WorkerSupervisor:
         return verification.result()
 
     def freeze(self) -> AbstractAsyncContextManager[float]:
-        """See :meth:`ReplicaFreezer.freeze`. Raises ``Refused`` where the copy is not one that follows and is whole."""
+        """Return a context that freezes the replica. See :meth:`ReplicaFreezer.freeze`.
+
+        Raises ``Refused`` unless the replica is a consistent secondary.
+        """
         state, connection, node = self.state, self._connection, self._context.local.node
         group = self._context.cache.groups.get(self.group)
         if connection is None or state is None or state.notes is None or state.role != Role.RECEIVING:
@@ -209,22 +215,22 @@ class WorkerSupervisor:
 
     @staticmethod
     def is_serving(path: str) -> bool:
-        """See :class:`hasys.resources.replicated_directory.WorkerHandle`."""
+        """Return whether the worker's file system is mounted at ``path``."""
         return path in mount.mount_points(path)
 
     def monitor_status(self) -> ReplicaStatus:
-        """In the words of a copied database, which monitors know."""
+        """Return the replica's status in the form that monitors use for database replicas."""
         group = self._context.cache.groups.get(self.group)
         members = group.status.directories.members if group is not None else {}
         return copytalk.to_monitor_status(self.state, self.error, members, self._context.local.node)
 
     async def _order_write(self) -> None:
-        """Tell the worker to write, once."""
+        """Order the worker to become the primary, at most once per epoch."""
         state, connection = self.state, self._connection
         if not self._epoch or self._write_ordered or state is None or connection is None:
             return
         if state.role == Role.RECEIVING and state.directories not in ((), self._build_settings().directories):
-            self._is_restarting = True  # the next worker takes those of the manifest
+            self._is_restarting = True  # The next worker loads the directories from the manifest.
             await self._request_stop(connection)
         elif state.role == Role.RECEIVING:
             group = self._context.cache.groups.get(self.group)
@@ -245,9 +251,9 @@ class WorkerSupervisor:
             except WorkerGone:
                 self._write_ordered = False
         elif state.role != Role.IDLE:
-            self._write_ordered = True  # an earlier agent did
+            self._write_ordered = True  # A previous agent gave the order.
         elif state.trouble and any(map(self.is_serving, self._paths)):
-            # A worker died while no agent was there, and programs hold its mount until the group restarts.
+            # A worker died while no agent was running, and processes keep its mount busy until the group restarts.
             self._end_reason = state.trouble
             self._on_change()
 
@@ -257,13 +263,15 @@ class WorkerSupervisor:
             await connection.send(talk.End(target))
 
     async def close(self, name: str, *, force: bool) -> None:
-        """The resource needs its directory no more; with the last one the worker ends. Raises ``TemporaryError`` naming who
-        still uses it."""
+        """Release the directory of the resource ``name``, and stop the worker when the last one is released.
+
+        Raises ``TemporaryError`` with the names of the processes that still use a directory.
+        """
         self._users.discard(name)
         if self._users and not force:
             return
         if not force and not self._end_reason:
-            self.ensure_running()  # an agent that is new has not spoken with the worker yet
+            self.ensure_running()  # A newly started agent has not connected to the worker yet.
             with anyio.move_on_after(RETRY_SECONDS):
                 while self._connection is None and Cgroup(self.cgroup).is_alive():
                     await self._change_event.wait()
@@ -275,6 +283,7 @@ class WorkerSupervisor:
             await self._release_directories()
 
     async def _stop_gracefully(self) -> None:
+        """Ask the worker to stop and wait for it, killing the processes that keep its mounts busy for too long."""
         started_at, paths = anyio.current_time(), sorted(self._paths)
         while self._connection is not None and anyio.current_time() < started_at + STOP_TIMEOUT_SECONDS:
             if self._scope is not None and self.state is not None and self.state.role != Role.ENDING:
@@ -287,16 +296,17 @@ class WorkerSupervisor:
                 if anyio.current_time() > started_at + 2 * KILL_GRACE_SECONDS:
                     if users:
                         raise TemporaryError(f"in use by {users}")
-                    break  # the kernel itself holds it, as for clients of its NFS server: it is aborted
+                    break  # The kernel holds the mount, e.g. for NFS clients. The caller aborts it.
 
     async def _kill(self) -> None:
-        """The connection is aborted first: who waits for an answer could not be killed."""
+        """Kill the worker. Its FUSE connections are aborted first, because blocked processes cannot be killed."""
         self._paths.update(directory.spec.path for directory in self.directories())
         await to_thread.run_sync(served.abort, sorted(self._paths))
         await Cgroup(self.cgroup).destroy(allow_hung_after=ABANDON_SECONDS)
 
-    # ------------------------------------------------------------ the worker
+    # ------------------------------------------------------------ supervision
     async def _supervise(self, scope: anyio.CancelScope, done: anyio.Event) -> None:
+        """Keep a worker running and connected for as long as the group has replicated directories."""
         try:
             with scope:
                 while self.directories():
@@ -305,7 +315,7 @@ class WorkerSupervisor:
                     except HasysError as e:
                         if not (isinstance(e, WorkerGone) and self._is_exit_expected()):
                             self.error = str(e)
-                    except Exception as e:  # the other groups of this node go on
+                    except Exception as e:  # Do not affect the other groups on this node.
                         log.exception("%s: the worker of its directories", self.group)
                         self.error = f"internal error: {type(e).__name__}: {e}"
                     self._on_exit()
@@ -320,7 +330,7 @@ class WorkerSupervisor:
         return self._is_restarting or (self.state is not None and self.state.role == Role.ENDING)
 
     async def _run_session(self) -> None:
-        """Until it ends."""
+        """Start a worker if none is running, connect to it, and handle its messages until it exits."""
         if not Cgroup(self.cgroup).is_alive():
             paths = {directory.spec.path: tuple(directory.spec.exclude) for directory in self.directories()}
             await start_worker(self._context, self.group, Cgroup(self.cgroup), paths)
@@ -354,7 +364,7 @@ class WorkerSupervisor:
         self._connection, self.state, self._sent_settings = None, None, None
         self._on_change()
 
-    # ------------------------------------------------------------ what it says
+    # ------------------------------------------------------------ messages from the worker
     async def _on_message(self, message: talk.ToAgent) -> None:
         self._liveness.on_message()
         match message:
@@ -376,12 +386,12 @@ class WorkerSupervisor:
                     self._context.reporter.record_event(message.kind, ref_of(directories[0]), 0, message.text)
                 if message.kind == "DirectoriesEnded":
                     self.error = message.text
-                    if self._epoch and self._write_ordered:  # a thread that waits for the disk may keep its process
+                    if self._epoch and self._write_ordered:  # A thread blocked on the disk can keep the process alive.
                         self._end_reason = message.text
                         self._on_change()
 
     async def _uncover_removed(self, state: State) -> None:
-        """What belonged to the copy before, and does no more."""
+        """Turn directories that are no longer part of the replica back into ordinary directories."""
         removed = (
             self._paths - {directory.path for directory in state.directories} if state.role == Role.RECEIVING else set()
         )
@@ -391,7 +401,7 @@ class WorkerSupervisor:
             await to_thread.run_sync(served.uncover, sorted(removed))
 
     async def _inspect_files(self, state: State) -> None:
-        """When the copy is another one: is there anything, and whose is it?"""
+        """Check whether the directories contain files and who owns them, if the role or generation has changed."""
         key = state.role, state.notes.copies.generation if state.notes is not None else 0
         if state.role != Role.IDLE and key != self._inspected:
             self._inspected, paths = key, [directory.spec.path for directory in self.directories()]
@@ -407,10 +417,11 @@ class WorkerSupervisor:
                 await connection.send(answer)
 
     def _on_change(self) -> None:
+        """Wake all waiters and report the replica's status to the store if it has changed."""
         change_event, self._change_event = self._change_event, anyio.Event()
         change_event.set()
         if (self.state is None or not self.state.life) and not self.error:
-            return  # the next worker comes: the copy is as it was
+            return  # A new worker is starting, and the replica has not changed.
         status = copytalk.to_replica_status(self.state, self.error, self._has_files, self._owners, time.time())
         reported_at, last_status = self._last_report
         now = anyio.current_time()
@@ -426,7 +437,7 @@ class WorkerSupervisor:
         loaded = {directory.name for directory in self.state.directories} if self.state is not None else set()
         for directory in self.directories():
             if loaded and directory.metadata.name not in loaded:
-                continue  # it is taken when the group starts again
+                continue  # The worker loads this directory when the group next starts.
             status_copy = pb.CopyStatus()
             status_copy.CopyFrom(status)
             self._context.reporter.set_replica_status(ref_of(directory), status_copy)

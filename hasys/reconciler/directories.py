@@ -1,4 +1,4 @@
-"""The workers of replicated directories on this node, one for each group that may run here."""
+"""Manage this node's directory workers, one for each group with replicated directories that may run here."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 LISTEN_RETRY_SECONDS = 10.0
-"""Seconds until a port that another program has is tried again."""
+"""The delay before another attempt to listen on a port that is in use."""
 
 
 class DirectoryReplicaManager:
-    """All of this node."""
+    """Manages all directory workers on this node."""
 
     def __init__(self, context: DirectoryContext) -> None:
         self._context = context
@@ -30,7 +30,7 @@ class DirectoryReplicaManager:
         self._is_listening = False
 
     def worker_for(self, resource: pb.ReplicatedDirectory) -> WorkerSupervisor:
-        """The worker for a resource."""
+        """Return the supervisor of a resource's worker, creating it if necessary."""
         group = resource.metadata.group
         if group not in self._workers:
             self._workers[group] = WorkerSupervisor(self._context, group)
@@ -40,7 +40,7 @@ class DirectoryReplicaManager:
         return self._workers[group]
 
     async def _listen(self) -> None:
-        """Connections of other nodes come to the agent, which hands them on."""
+        """Accept replication connections from other nodes and pass them to the workers."""
         local = self._context.local
         while True:
             try:
@@ -50,7 +50,7 @@ class DirectoryReplicaManager:
                 await anyio.sleep(LISTEN_RETRY_SECONDS)
 
     def reconcile_standby(self, group: str) -> None:
-        """The group is not served here: its copy receives."""
+        """Run the worker of a group that is not active here as a secondary, or remove it if it is unwanted."""
         stored = self._context.cache.groups.get(group)
         is_candidate = stored is not None and any(node.name == self._context.local.node for node in stored.spec.nodes)
         desired = [
@@ -67,12 +67,15 @@ class DirectoryReplicaManager:
             self._context.tasks.start_soon(self._remove, self._workers.pop(group))
 
     def reconcile_active(self, group: str) -> None:
-        """The group is served here."""
+        """Keep the worker of an active group running with current settings."""
         if (worker := self._workers.get(group)) is not None:
             worker.ensure_running()
 
     def is_in_sync(self, group: str) -> bool:
-        """May the group start here without asking anybody? True as well when it has no such directories."""
+        """Return whether the group can start here without consulting another node.
+
+        This is always true for a group without replicated directories.
+        """
         resources = self._context.cache.resources(group).values()
         if not any(
             isinstance(resource, pb.ReplicatedDirectory) and not resource.metadata.HasField("deleting")
@@ -82,33 +85,34 @@ class DirectoryReplicaManager:
         return group in self._workers and self._workers[group].is_in_sync
 
     def status_of(self, group: str, name: str) -> ReplicaStatus | None:
-        """For monitors: how this node's copy is; None: it has none of that name."""
+        """Return the status of a directory's replica for monitors, or None if this node has no such replica."""
         worker = self._workers.get(group)
         if worker is None or all(directory.metadata.name != name for directory in worker.directories()):
             return None
         return worker.monitor_status()
 
     async def verify(self, group: str) -> tuple[bool, str]:
-        """See :meth:`WorkerSupervisor.verify`."""
+        """Compare the replicas of a group. See :meth:`WorkerSupervisor.verify`."""
         worker = self._workers.get(group)
         if worker is None:
             raise Refused(f"group {group} has no replicated directory here")
         return await worker.verify()
 
     def freeze(self, group: str) -> AbstractAsyncContextManager[float]:
-        """See :meth:`WorkerSupervisor.freeze`."""
+        """Return a context that freezes the replica of a group. See :meth:`WorkerSupervisor.freeze`."""
         worker = self._workers.get(group)
         if worker is None:
             raise Refused(f"{self._context.local.node} has no copy of the directories of {group}")
         return worker.freeze()
 
     async def suspend(self, group: str) -> None:
-        """What is left of the group here is about to be killed: nobody starts it anew meanwhile."""
+        """Stop supervising the group's worker, so that it is not restarted while the group is killed here."""
         if (worker := self._workers.get(group)) is not None:
             await worker.suspend()
 
     @staticmethod
     async def _remove(worker: WorkerSupervisor) -> None:
+        """Remove a worker, retrying until that succeeds."""
         while True:
             try:
                 await worker.remove()

@@ -1,7 +1,8 @@
-"""Leads a drill on this node: clones the groups' directories, has the steps run, and throws everything away.
+"""Coordinate a drill on this node: clone the groups' data, run their resources, and discard everything.
 
-What it does is done by processes (:mod:`hasys.drill`) that a real start ends at once, and waits for nothing. What a
-killed agent left is taken away by the next one: the directories stand in a file before they are cloned.
+The work is done by separate processes (see :mod:`hasys.drill`). When a group really starts on this node, they are
+killed immediately and the start does not wait for them. The directories are listed in a file before they are cloned, so
+that the next agent can clean up if this one is killed.
 """
 
 from __future__ import annotations
@@ -41,37 +42,37 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 DIRECTORY_NAME = "drill"
-"""Of its cgroup, and below the node's run directory."""
+"""The name of the drill's cgroup, and of its directory below the node's run directory."""
 MAX_CLONE_ATTEMPTS = 5
-"""Attempts to clone what others change, before that is given up."""
+"""The number of attempts to clone directories that keep changing."""
 CLEANUP_RETRY_SECONDS = 0.5, 5.0
-"""Seconds until clones that could not be taken away are tried again: they fill the disk until the next drill."""
+"""The delays between attempts to remove clones. Clones that remain use disk space until the next drill."""
 _LOW_IO_PRIORITY = ("ionice", "-c", "2", "-n", "7", "-t")
-"""The disk is the others' first."""
+"""A command prefix that gives other processes priority on the disk."""
 
 
 class DrillInconclusive(Refused):
-    """It had begun, and its end says nothing of the group."""
+    """A drill started but ended for a reason that says nothing about the group."""
 
 
 @dataclass
 class Drill:
-    """One, from its first check to its end."""
+    """The state of one drill, from its preliminary checks to its end."""
 
     groups: Sequence[str]
     objects: Sequence[pb.Object]
     directories: dict[str, str]
-    """Path of each replicated one -> the group whose copy it belongs to."""
+    """Maps the path of each replicated directory to its group."""
     report: pb.DrillReport
     clones: list[str] = field(default_factory=list)
-    """All directories that get one."""
+    """All directories that are cloned."""
     scope: anyio.CancelScope = field(default_factory=anyio.CancelScope)
     abort_reason: str = ""
-    """It was ended early."""
+    """The reason why the drill was aborted, or ""."""
 
 
 class DrillCoordinator:
-    """One per agent."""
+    """Runs drills on this node, one at a time."""
 
     def __init__(
         self,
@@ -83,8 +84,11 @@ class DrillCoordinator:
         run_dir: Path,
         data_dir: Path,
     ) -> None:
-        """``freeze``: this node's copy of a group's directories does not change inside; its age is what that gives.
-        ``open_replica``: that of a database."""
+        """Create the coordinator.
+
+        ``freeze`` returns a context in which this node's replica of a group's directories does not change, and which
+        yields the age of the data. ``open_replica`` returns this node's replica of a database.
+        """
         self._node, self._cache, self._freeze, self._open_replica = node, cache, freeze, open_replica
         self._cgroup = Cgroup(base_cgroup.path / DIRECTORY_NAME)
         self._directory = run_dir / DIRECTORY_NAME
@@ -94,17 +98,20 @@ class DrillCoordinator:
         self._running: Drill | None = None
         self._ready = anyio.Event()
 
-    # ------------------------------------------------------------ from outside
+    # ------------------------------------------------------------ public interface
     def preempt(self, group: str) -> None:
-        """A group begins on this node: nothing of a drill runs from now on. Does not wait."""
+        """Abort any running drill because ``group`` is starting on this node. This does not block."""
         if (running := self._running) is not None and not running.abort_reason:
             running.abort_reason = f"{group} starts on {self._node}: the drill made way"
             self._cgroup.kill()
             running.scope.cancel()
 
     async def run(self, groups: Sequence[str], timeout: float) -> pb.DrillReport:
-        """To its end, and until nothing is left of it. Raises ``Refused`` where there can be none, ``DrillInconclusive``
-        where it was ended for a reason that is not the group's."""
+        """Run a drill to completion, clean up after it, and return its report.
+
+        Raises ``Refused`` if the drill cannot run, and ``DrillInconclusive`` if it ended for a reason unrelated to the
+        groups.
+        """
         if self._lock.locked():
             raise Refused(f"another drill runs on {self._node}")
         async with self._lock:
@@ -127,14 +134,14 @@ class DrillCoordinator:
             return result
 
     async def start(self) -> None:
-        """Take away what an earlier agent left. A drill waits for it, or it would be taken away with that."""
+        """Remove what a previous agent left behind. Drills wait for this, or their clones would be removed too."""
         try:
             await self.clean_up()
         finally:
             self._ready.set()
 
     async def clean_up(self) -> None:
-        """Take away what a drill left, this agent's or an earlier one's."""
+        """Remove the processes and clones of the last drill, whether this agent or a previous one ran it."""
         with suppress(HasysError):
             await self._cgroup.destroy()
         try:
@@ -156,9 +163,9 @@ class DrillCoordinator:
         except OSError as e:
             log.warning("clones of a drill are left in %s: %s", ", ".join(paths), e)
 
-    # ------------------------------------------------------------ what is drilled
+    # ------------------------------------------------------------ preparation
     def _prepare(self, groups: Sequence[str]) -> Drill:
-        """Raises ``Refused``."""
+        """Check the groups and collect their objects. Raises ``Refused`` if they cannot be drilled here."""
         if not self._cache.synced:
             raise Refused(f"{self._node} does not know the groups yet")
         if self._cache.level < level.DRILLS:
@@ -170,13 +177,17 @@ class DrillCoordinator:
             self._check_group(name)
             for member in (*self._cache.resources(name).values(), *self._cache.monitors(name).values()):
                 kind = KINDS["Monitor" if isinstance(member, pb.Monitor) else kind_name(member)]
-                objects.append(pb.Object(**{kind.field: member}))  # type: ignore[arg-type]  # named after its kind
+                # The field is named after its kind.
+                objects.append(pb.Object(**{kind.field: member}))  # type: ignore[arg-type]
                 if isinstance(member, pb.ReplicatedDirectory):
                     directories[member.spec.path] = name
         return Drill(groups, objects, directories, pb.DrillReport(groups=groups, node=self._node))
 
     def _with_dependencies(self, groups: Iterable[str]) -> Sequence[str]:
-        """With the groups that they need, which start first. A farm is not drilled, and runs here already."""
+        """Return the groups and their dependencies in start order.
+
+        Farms are omitted because they are never drilled and already run on this node.
+        """
         ordered: dict[str, None] = {}
 
         def visit(name: str) -> None:
@@ -193,6 +204,7 @@ class DrillCoordinator:
         return tuple(ordered)
 
     def _check_group(self, name: str) -> None:
+        """Raise ``Refused`` if the group cannot be drilled on this node."""
         group = self._cache.groups.get(name)
         if group is None:
             raise Refused(f"group {name} does not exist")
@@ -208,9 +220,9 @@ class DrillCoordinator:
                     f"{name} cannot be drilled, because of {kind_name(resource)} {resource.metadata.name}: {obstacle}"
                 )
 
-    # ------------------------------------------------------------ its parts
+    # ------------------------------------------------------------ execution
     async def _run_with_timeout(self, drill: Drill, timeout: float) -> pb.DrillReport:
-        """What it showed of the group. Raises :class:`HasysError`, ``OSError`` where that is nothing."""
+        """Run the drill and return its report. Raises :class:`HasysError` or ``OSError`` if it is inconclusive."""
         with anyio.move_on_after(timeout) as scope:
             await self._execute(drill)
         timed_out = scope.cancelled_caught
@@ -220,6 +232,7 @@ class DrillCoordinator:
         return drill.report
 
     async def _execute(self, drill: Drill) -> None:
+        """Clone the data, run the resources in the sandbox, and fill in the drill's report."""
         await self._ready.wait()
         databases = [
             (await self._open_replica(item.postgresql)).backup for item in drill.objects if item.HasField("postgresql")
@@ -248,12 +261,15 @@ class DrillCoordinator:
             raise Refused(self._interrupted_message)
 
     async def _clone_directories(self, directories: Mapping[str, str]) -> float:
-        """Most is cloned while it changes; the last pass finds it still. Returns how old the data are, in seconds."""
+        """Clone replicated directories and return the age of the data in seconds.
+
+        Most files are cloned while they may still change. Only the final pass runs with the replicas frozen.
+        """
         async with self._spawn("clone", directories) as process:
             run_pass = _make_pass_runner(process)
             for remaining in reversed(range(MAX_CLONE_ATTEMPTS)):
                 await run_pass()
-                os.setpriority(os.PRIO_PROCESS, process.pid, 0)  # from now on somebody waits for it
+                os.setpriority(os.PRIO_PROCESS, process.pid, 0)  # From now on the primary waits for it.
                 try:
                     async with AsyncExitStack() as freezes:
                         ages = [
@@ -270,7 +286,10 @@ class DrillCoordinator:
         raise AssertionError("the last pass ends it")
 
     async def _clone_database(self, database: BaseBackup, paths: Sequence[str]) -> float:
-        """The same of a PostgreSQL, whose log mends what changes meanwhile."""
+        """Clone a PostgreSQL replica and return the age of the data in seconds.
+
+        No freeze is needed, because WAL replay repairs whatever changes during the copy.
+        """
         async with self._spawn("clone", paths, "--last", ",".join(backup.COPY_LAST)) as process:
             run_pass = _make_pass_runner(process)
             await run_pass()
@@ -280,7 +299,7 @@ class DrillCoordinator:
 
     @asynccontextmanager
     async def _spawn(self, action: str, directories: Iterable[str], *arguments: str) -> AsyncIterator[Process]:
-        """Ends with the block."""
+        """Start a drill process, and kill it when the block exits."""
         locations = ("--cgroup", str(self._cgroup.path), "--folder", str(self._directory))
         command = (
             *_LOW_IO_PRIORITY,
@@ -307,7 +326,7 @@ class DrillCoordinator:
 
 
 def _make_pass_runner(process: Process) -> Callable[[], Awaitable[None]]:
-    """What has a process that clones go once over its directories. That raises ``Refused``."""
+    """Return a function that makes a clone process run one pass, and raises ``Refused`` if the pass fails."""
     messages = _read_messages(process)
 
     async def run_pass() -> None:
@@ -320,7 +339,7 @@ def _make_pass_runner(process: Process) -> Callable[[], Awaitable[None]]:
 
 
 async def _read_messages(process: Process) -> AsyncIterator[report.DrillMessage]:
-    """Until it ends. Raises ``Refused`` with its trouble."""
+    """Yield a drill process's messages until it exits. Raises ``Refused`` if the process reports an error."""
     assert process.stdout is not None
     rest = b""
     async for data in process.stdout:
@@ -340,7 +359,7 @@ def _to_proto_step(step: report.Step) -> pb.DrillStep:
 
 
 def _describe_failure(result: pb.DrillReport) -> str:
-    """Why it proves nothing."""
+    """Describe the first step of the drill that failed, or return "" if none did."""
     failed = next((step for step in result.steps if step.outcome == report.Outcome.FAILED), None)
     if failed is not None:
         return f"{failed.group}/{failed.name}: {failed.message or 'it did not come up'}"

@@ -1,4 +1,4 @@
-"""What an assignment asks of one node. Pure."""
+"""Derive from a group's assignment what one node should do. The functions here are pure."""
 
 from __future__ import annotations
 
@@ -10,42 +10,45 @@ from hasys.v1 import objects_pb2 as pb
 
 
 class DesiredRole(Enum):
-    """What to do about a group here."""
+    """What this node should do with a group."""
 
     HOLD = auto()
-    """Run it."""
+    """Run the group."""
     LEAVE = auto()
-    """It goes elsewhere: stop in order, then confirm the release."""
+    """Stop the group gracefully and then confirm its release, because it is moving to another node."""
     NONE = auto()
-    """Nothing of it may be here."""
+    """Remove everything of the group from this node."""
 
 
 @dataclass(frozen=True, slots=True)
 class DesiredState:
-    """A duty and its details."""
+    """The desired role of this node for a group, with the details needed to carry it out."""
 
     role: DesiredRole
     epoch: int = 0
-    """The epoch to act under: the present one to hold, the previous one to leave."""
+    """The epoch to act under, which is the current epoch for HOLD and the previous one for LEAVE."""
     assignment_epoch: int = 0
-    """Epoch of the assignment that was read: anything above is unknown to it."""
+    """The epoch of the assignment that was read. This state says nothing about later epochs."""
     resources_version: int = 0
-    """``GroupStatus.resources_version`` that was read."""
+    """The ``GroupStatus.resources_version`` that was read."""
     should_run: bool = True
-    """HOLD: with its resources running; False: stopped, but still assigned."""
+    """For HOLD, whether the resources should run. If false, the group is stopped but still assigned here."""
     force: bool = False
-    """LEAVE and NONE: at once, without asking first."""
+    """For LEAVE and NONE, whether to kill the resources instead of stopping them gracefully."""
     attempt: int = 0
     retry_step: str = ""
     is_waiting: bool = False
-    """HOLD: a group that it needs does not run yet. Begin nothing; what has begun goes on."""
+    """For HOLD, whether a group that this one needs is not running yet.
+
+    The group must not begin to start then, but a start that is in progress continues.
+    """
 
 
 def compute_desired_state(group: pb.Group | None, node: str, override: OverrideStarted | None = None) -> DesiredState:
-    """What the stored group asks of ``node``; None: the group does not exist.
+    """Return what ``node`` should do with ``group``, which is None if the group does not exist.
 
-    An operator's oath stands above the assignment, until the leader gives the group to this node at a later epoch, or
-    the guard ends the oath.
+    A quorum override takes precedence over the assignment until the leader assigns the group to this node at a later
+    epoch, or until the guard ends the override.
     """
     if group is None:
         return DesiredState(DesiredRole.NONE, force=True)

@@ -1,4 +1,4 @@
-"""What drivers must know of the farm whose address they have."""
+"""Provide address drivers with information about the farm to which their address belongs."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def find_farm(cache: ObjectCache, node: str, group: str) -> FarmSettings | None:
-    """None: one node runs the group."""
+    """Return the farm of ``group``, or None if the group runs on a single node."""
     stored = cache.groups.get(farm_of(group))
     if stored is None or stored.spec.mode != pb.GroupSpec.Farm:
         return None
@@ -23,7 +23,7 @@ def find_farm(cache: ObjectCache, node: str, group: str) -> FarmSettings | None:
 
 
 def _sending_peers(cache: ObjectCache, name: str, node: str) -> Iterator[str]:
-    """Other nodes that work, and say that their address is there."""
+    """Yield the other Ready nodes of the farm that report their address as configured."""
     stored = cache.groups.get(name)
     for candidate in stored.spec.nodes if stored is not None else ():
         peer = cache.nodes.get(candidate.name)

@@ -1,7 +1,8 @@
-"""Keeps the guard told of every address that could ever be ours: gated before the first packet, Standby included.
+"""Register with the guard every virtual IP that this node could ever hold.
 
-An address that this machine had before it became a virtual one is not ours, whatever the manifest says: it is neither
-muted nor taken away.
+Addresses are registered on a Standby too, so that they are filtered before their first packet. An address that the
+machine had before it was declared a virtual IP does not belong to hasys, regardless of the manifest. Such an address is
+never blocked or removed.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 class AddressRegistrar:
-    """One per agent."""
+    """Keeps the guard's address filter up to date with the virtual IPs of this node's groups."""
 
     def __init__(
         self,
@@ -31,19 +32,23 @@ class AddressRegistrar:
         node: str,
         find_native: Callable[[str], tuple[str, float] | None] = lambda address: None,
     ) -> None:
-        """``find_native``: where this machine has an address without hasys, and since when (wall clock)."""
+        """Create the registrar.
+
+        If the machine has an address independently of hasys, ``find_native`` returns its interface and the wall-clock
+        time at which it was added.
+        """
         self._cache = cache
         self._guard = guard
         self._node = node
         self._find_native = find_native
         self._is_preexisting: dict[str, bool] = {}
-        """Uid of a virtual IP whose address was found here -> it was here before."""
+        """For each virtual IP whose address was found here, by UID, whether the address predates the resource."""
         self._last_checked: tuple[int, int, int] | None = None
         self._last_sent: tuple[int, frozenset[Address]] | None = None
         self._lock = anyio.Lock()
 
     async def ensure_registered(self) -> None:
-        """Return when the kernel gates every address of every group that this node is a candidate for."""
+        """Return once the kernel filters every address of every group for which this node is a candidate."""
         async with self._lock:
             inputs = self._cache.spec_version, self._guard.session, sum(self._is_preexisting.values())
             if inputs == self._last_checked:
@@ -55,7 +60,7 @@ class AddressRegistrar:
             self._last_checked = inputs
 
     def addresses(self) -> set[Address]:
-        """Every address of every group that this node is a candidate for, on its interface here."""
+        """Return the addresses of all groups for which this node is a candidate, each with its local interface."""
         addresses = set()
         for name, group in self._cache.groups.items():
             if all(candidate.name != self._node for candidate in group.spec.nodes):
@@ -68,14 +73,14 @@ class AddressRegistrar:
         return addresses
 
     def find_conflict(self, resource: pb.VirtualIP) -> str:
-        """Why the address cannot be a virtual one here: this machine has it as its own; "" when it can."""
+        """Return an error message if the virtual IP is one of this machine's own addresses, otherwise ""."""
         address, uid = address_of(resource.spec), resource.metadata.uid
         native = self._find_native(address)
         if native is None:
             return ""
         interface, since = native
         if uid not in self._is_preexisting:
-            # One that an older hasys put there says nothing of whose it is: then the guard has a plan for it.
+            # An address added by an older version of hasys is not marked as ours, but the guard has a plan for it.
             plan = self._guard.plan_of(resource.metadata.group)
             is_managed = any(
                 isinstance(entry, AnyAddress) and entry.address == address for entry in (plan.entries if plan else ())
@@ -87,7 +92,7 @@ class AddressRegistrar:
 
 
 class NetworkWatcher:
-    """Which interfaces this node's groups need: the monitor is told what to watch, the guard what it finds."""
+    """Tells the network monitor which interfaces this node's groups need, and passes its findings to the guard."""
 
     def __init__(
         self,
@@ -105,11 +110,15 @@ class NetworkWatcher:
         self.monitor = NetworkMonitor(addresses, self.targets, guard.set_network_faults)
 
     async def run(self) -> None:
-        """Watch until cancelled."""
+        """Monitor the interfaces until cancelled."""
         await self.monitor.run()
 
     def targets(self) -> MonitoredNetworks | None:
-        """None until the store was read: nothing may be said to be well before it is known what is needed."""
+        """Return the interfaces, addresses and peers to monitor.
+
+        The result is None until the cache is synced, because the network must not be reported as healthy before the
+        required interfaces are known.
+        """
         if not self._cache.synced:
             return None
         if self._spec_version != self._cache.spec_version:

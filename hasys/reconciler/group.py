@@ -1,7 +1,8 @@
-"""Reconciles one group on this node. Called with nothing but "look again"; see the package's docstring.
+"""Reconcile one group on this node.
 
-Quick by construction: it never waits for a resource. Units (hasys/reconciler/unit.py) do the slow work in tasks of
-their own and wake the group when something is different.
+The reconciler is level-triggered (see :mod:`hasys.reconciler`). A pass is quick because it never waits for a resource.
+Resource runners (hasys/reconciler/unit.py) do the slow work in their own tasks and wake the group when something
+changes.
 """
 
 from __future__ import annotations
@@ -49,14 +50,16 @@ from hasys.resources.replicated_directory import ReplicatedDirectoryDriver
 log = logging.getLogger(__name__)
 
 PERMIT_RETRY_SECONDS = 0.5
-"""Seconds until the guard is asked again; normally it tells by itself."""
+"""The delay before a permit is requested again. Normally the guard sends a notification sooner."""
 LEADERLESS_RETRY_SECONDS = 3.0
-"""Seconds without a leader after which the agent itself restarts a group whose replicated directory has failed."""
+"""The time without a leader after which the agent itself restarts a group whose replicated directory failed."""
 RELEASE_RETRY_SECONDS = 0.1
-"""Seconds until a release that was blocked is tried again."""
+"""The delay before a blocked release is retried."""
 
 
 class GroupReconciler:
+    """Starts, stops and reports the resources of one group according to its desired state."""
+
     def __init__(self, name: str, context: NodeContext) -> None:
         self.name = name
         self._context = context
@@ -65,31 +68,34 @@ class GroupReconciler:
         self._farm_readiness = FarmReadiness(name, context.guard)
         self._runners: dict[str, ResourceRunner] = {}
         self._epoch = 0
-        """Epoch that the units belong to."""
+        """The epoch to which the runners belong."""
         self._attempt = 0
         self._started_at = 0.0
-        """When the epoch's work began here."""
+        """The time at which this node began to work on the epoch."""
         self._sent_plan: tuple[int, Plan] | None = None
-        """Guard session, and the plan that it has acknowledged."""
+        """The guard session and the plan that the guard acknowledged in it."""
         self._was_permitted = False
-        """The guard permitted this epoch at least once since we began to hold it."""
+        """Whether the guard has permitted this epoch at least once."""
         self._permit_event = anyio.Event()
         self._is_running = False
-        """It is held, permitted and meant to run."""
+        """Whether the group is assigned here, is permitted, and should run."""
         self._is_restarting = False
-        """Every resource is stopped before any of them starts again."""
+        """Whether all resources are being stopped before any of them starts again."""
         self._state: GroupState | None = None
-        """The state that this agent has seen last. None: the record of an earlier agent, if any, still stands."""
+        """The last state that this agent observed. While it is None, any record of a previous agent remains valid."""
         self._is_recorded = False
         self._has_reconciled = False
-        """This agent has acted on the group at least once, so it knows which resources run here."""
+        """Whether this agent has acted on the group at least once, and so knows which resources run here."""
         self._retry_at: float | None = None
         self._write_back = self._new_write_back()
         self.serving_epoch = 0
-        """Epoch under which everything has come up here, once; 0: not yet, or not here."""
+        """The epoch under which all resources came up here, or 0 if they have not."""
 
     async def reconcile(self) -> float | None:
-        """Do the next thing. Returns the seconds after which to look again (None: the usual resync), or FORGET."""
+        """Take the next step towards the desired state.
+
+        Return the seconds until the next pass, None for the default resync interval, or ``FORGET``.
+        """
         set_log_context(self.name, self._epoch)
         delay = await self._reconcile()
         self.serving_epoch = self._epoch if self._has_come_up() else 0
@@ -100,6 +106,7 @@ class GroupReconciler:
         return PERMIT_RETRY_SECONDS if delay is None and self._failed_directories() else delay
 
     def _record_state(self) -> None:
+        """Record the group's local state, which ``hasys status`` reads when there is no quorum."""
         runners = self._runners.values()
         down = [runner for runner in runners if not runner.is_up]
         if any(runner.has_given_up for runner in down) or (
@@ -109,7 +116,7 @@ class GroupReconciler:
         elif self.serving_epoch or (runners and not down):
             state = GroupState.SERVING
         elif self._state is None and (not self._has_reconciled or (runners and all(runner.adopted for runner in down))):
-            return  # a new agent has not yet checked what its predecessor left running
+            return  # A new agent has not yet checked what its predecessor left running.
         else:
             state = GroupState.INACTIVE
         if state is not self._state or not self._is_recorded:
@@ -132,14 +139,16 @@ class GroupReconciler:
         return True
 
     def _has_come_up(self) -> bool:
-        """Once is enough: what fails afterwards is what monitors are for."""
+        """Return whether all resources have been up at once in this epoch. Monitors handle later failures."""
         if not self._is_running or not self._epoch:
             return False
         return self.serving_epoch == self._epoch or all(runner.is_up for runner in self._runners.values())
 
     def restart(self, name: str) -> str:
-        """Stop a resource in order; it starts again once it has stopped. Returns what was begun. Raises
-        ``TemporaryError``."""
+        """Stop a resource gracefully so that a later pass starts it again, and describe the action.
+
+        Raises ``TemporaryError`` if the resource is not running here.
+        """
         runner = self._runners.get(name)
         if runner is None or runner.stopping or not runner.started:
             raise TemporaryError(f"{name} does not run here now")
@@ -150,7 +159,7 @@ class GroupReconciler:
     async def _reconcile(self) -> float | None:
         context = self._context
         if not (context.cache.synced and context.guard.is_connected):
-            return None  # both wake every group when they come
+            return None  # Every group is woken when the cache syncs or the guard connects.
         await context.registrar.ensure_registered()
         override = context.guard.override_of(self.name)
         desired = compute_desired_state(context.cache.groups.get(self.name), context.node, override)
@@ -166,7 +175,7 @@ class GroupReconciler:
             and max(0, context.guard.released_epoch(self.name)) < plan.epoch
             and 0 < desired.assignment_epoch < plan.epoch
         ):
-            return None  # what we read is older than what was planned here: wait for the newer
+            return None  # The cached assignment is older than the local plan, so wait for a newer one.
         self._has_reconciled = True
         is_unreleased = desired.epoch > context.guard.released_epoch(self.name)
         if desired.role is DesiredRole.HOLD and is_unreleased:
@@ -178,25 +187,25 @@ class GroupReconciler:
         return await self._clean_up()
 
     def announce(self) -> None:
-        """Tell neighbours anew where the addresses are that are held here."""
+        """Announce the addresses that the group holds on this node to the network neighbors again."""
         for runner in self._runners.values():
             runner.driver.announce()
 
-    # ------------------------------------------------------------------------------------------------ hold
+    # ------------------------------------------------------------------------------------------------ holding
 
     async def _hold(self, desired: DesiredState) -> float | None:
+        """Reconcile a group that is assigned to this node."""
         override = self._context.guard.override_of(self.name)
         if override is not None and self._epoch == 0 and override.epoch < desired.epoch:
-            self._begin_epoch(
-                replace(desired, epoch=override.epoch)
-            )  # this agent is new: what runs was started under the oath
+            # A new agent adopts what runs under the override.
+            self._begin_epoch(replace(desired, epoch=override.epoch))
             await self._sync_runners(desired)
         if self._epoch != desired.epoch and override is not None and self._epoch == override.epoch:
             self._continue_after_override(desired)
         if self._epoch != desired.epoch:
             self._context.on_group_start(self.name)
             if not self._stop_all(force=True) and not abandon_stuck_disks(self._runners.values()):
-                return None  # what an older epoch left goes first
+                return None  # Resources of an older epoch must be removed first.
             self._begin_epoch(desired)
         self._is_restarting = self._is_restarting and any(runner.is_present for runner in self._runners.values())
         await self._sync_runners(desired)
@@ -217,7 +226,7 @@ class GroupReconciler:
         self._is_running = desired.should_run and self._was_permitted and not self._is_restarting
         if self._was_permitted or self._reporter.is_report_needed(self._epoch, self._runners):
             self._reporter.report_held(self._epoch, self._runners, self._steps(), should_run=desired.should_run)
-        # else not ours yet: what the previous holder says about its stop is worth more
+        # Otherwise the group is not ours yet, and the previous holder's reports about its stop must not be overwritten.
         return delay
 
     def _begin_epoch(self, desired: DesiredState) -> None:
@@ -229,7 +238,7 @@ class GroupReconciler:
         set_log_context(self.name, self._epoch)
 
     def _continue_after_override(self, desired: DesiredState) -> None:
-        """The leader took an operator's oath over: what runs goes on under the leader's epoch, without a stop."""
+        """Move the running resources to the leader's epoch without stopping them, after it adopted an override."""
         self._epoch, self._attempt, self._was_permitted, self._sent_plan = desired.epoch, desired.attempt, False, None
         for name, runner in list(self._runners.items()):
             driver = self._create_driver(runner.resource)
@@ -243,7 +252,7 @@ class GroupReconciler:
                 del self._runners[name]
 
     async def _sync_runners(self, desired: DesiredState) -> None:
-        """Units for the resources that should be here; the others begin to stop, the stopped ones are dropped."""
+        """Create runners for the desired resources, stop the other runners, and discard those that have stopped."""
         resources = self._context.cache.resources(self.name)
         # Resources that are deleted together, as with their group, stop in reverse order.
         deleted = [
@@ -257,26 +266,27 @@ class GroupReconciler:
                     del self._runners[name]
                 elif name not in needed:
                     runner.stop(force=False)
-            elif (
-                runner.gone and desired.should_run and not self._is_restarting
-            ):  # A new unit could adopt something and stop again.
-                del self._runners[name]  # a changed one stopped: made anew below
+            elif runner.gone and desired.should_run and not self._is_restarting:
+                # A new runner could adopt something and stop again.
+                del self._runners[name]  # It stopped for a spec change and is recreated below.
             elif not runner.stopping and stored.metadata.generation != runner.resource.metadata.generation:
                 self._apply_spec_change(runner, stored)
         if desired.should_run:
-            for name, resource in list(resources.items()):  # a copy: others work while we await
+            for name, resource in list(resources.items()):  # Copied because the cache can change while we await.
                 if name not in self._runners and not resource.metadata.HasField("deleting"):
                     self._runners[name] = runner = self._create_runner(resource)
-                    if not self._stopping_deleted():  # what is there may be of one that is about to go
+                    if not self._stopping_deleted():  # Leftovers could belong to a resource that is being deleted.
                         await runner.adopt()
 
     def _stopping_deleted(self) -> set[str]:
-        """Units that stop because their resource was deleted."""
+        """Return the names of the resources that are stopping because they were deleted."""
         resources = self._context.cache.resources(self.name)
         return {name for name, runner in self._runners.items() if runner.stopping and _is_deleted(resources.get(name))}
 
     def _hand_over(self, runner: ResourceRunner, resources: Iterable[Resource]) -> bool:
-        """What was renamed keeps its address or its mount: the unit goes on under the new name."""
+        """Transfer a runner to a renamed resource so that its address or mount stays, and return whether one
+        matched.
+        """
         for resource in resources if not runner.stopping else ():
             name = resource.metadata.name
             if type(resource) is not type(runner.resource) or name in self._runners:
@@ -289,7 +299,7 @@ class GroupReconciler:
         return False
 
     async def _remove_orphans(self) -> None:
-        """A new agent, or a new epoch: what the guard still has a plan for, but no resource."""
+        """Remove whatever is in the guard's plan but has no resource. This runs for a new agent or a new epoch."""
         plan = self._context.guard.plan_of(self.name)
         desired = {entry.address for entry in plan_entries(self._runners.values()) if isinstance(entry, AnyAddress)}
         planned = {entry.address for entry in (plan.entries if plan else ()) if isinstance(entry, AnyAddress)}
@@ -298,7 +308,7 @@ class GroupReconciler:
         await self._context.cleaner.clean_deleted(self.name, planned - desired, sorted(mounts), known_names)
 
     def _apply_spec_change(self, runner: ResourceRunner, resource: Resource) -> None:
-        """The spec changed: go on as before where that is enough, else stop; it starts again when it has stopped."""
+        """Apply a changed spec in place if possible. Otherwise stop the resource, so that a later pass restarts it."""
         if runtime_spec(runner.resource) == runtime_spec(resource):
             runner.resource = resource
             return
@@ -311,7 +321,7 @@ class GroupReconciler:
             del self._runners[runner.resource.metadata.name]
 
     async def _send_plan(self, desired: DesiredState) -> None:
-        """Before any effect: the guard has on disk what it must undo."""
+        """Send the plan to the guard, which must have persisted what to undo before any resource acts."""
         runners = [runner for runner in self._runners.values() if self._is_restarting or not runner.gone]
         entries = plan_entries(runners) + restart_command_entries(self._context.cache, self._context.cleaner, self.name)
         unmount_timeout = max_unmount_timeout(self._context.cache.resources(self.name).values())
@@ -353,18 +363,21 @@ class GroupReconciler:
                 runner.start()
 
     async def _start_ready(self, *, is_waiting: bool) -> float | None:
-        """Start what may start now; ``is_waiting``: nothing, unless something has begun."""
+        """Start the resources that may start now.
+
+        If ``is_waiting`` is set, nothing starts unless the group has already begun to start.
+        """
         guard = self._context.guard
         is_waiting = is_waiting and not (
             self._was_permitted or any(runner.adopted for runner in self._runners.values())
         )
         if is_waiting or not guard.is_permitted(self.name, self._epoch):
-            async with anyio.create_task_group() as tasks:  # side by side: addresses leave in one call
+            async with anyio.create_task_group() as tasks:  # Concurrently, so that addresses are added in one call.
                 for runner in self._runners.values():
                     if not (runner.resource.spec.after or runner.prepared or runner.started or runner.stopping):
                         tasks.start_soon(runner.prepare)
             if is_waiting or not await guard.request_permit(self.name, self._epoch):
-                if not self._was_permitted:  # who had it before still writes: all of that must arrive here
+                if not self._was_permitted:  # The previous holder's writes must still be replicated here.
                     self._context.replicas.reconcile_standby(self.name)
                 return PERMIT_RETRY_SECONDS
         self._record_permit()
@@ -379,14 +392,14 @@ class GroupReconciler:
         return None
 
     def _record_permit(self) -> None:
-        """Once per epoch, and not by a new agent that finds everything running."""
+        """Record the ``GroupPermitted`` event once per epoch, unless this agent adopted running resources."""
         if not self._was_permitted and not any(runner.adopted for runner in self._runners.values()):
             took = anyio.current_time() - self._started_at
             self._context.reporter.record_event("GroupPermitted", Ref("Group", "", self.name), self._epoch, "", took)
         self._was_permitted = True
 
     async def _wait_for_permit(self, epoch: int, name: str) -> None:
-        """For drivers: wait until the guard says yes, and knows all that the driver may leave."""
+        """Block a driver until the guard permits the epoch and its plan covers all of the driver's fence targets."""
         while True:
             event = self._permit_event
             try:
@@ -399,15 +412,16 @@ class GroupReconciler:
                 await event.wait()
 
     def _is_in_plan(self, name: str) -> bool:
-        """Does the plan that the guard has name what this resource may leave?"""
+        """Return whether the guard's plan contains all fence targets of the resource."""
         runner, sent = self._runners.get(name), self._sent_plan
         if runner is None or sent is None:
             return False
         return all(to_plan_entry(target, runner) in sent[1].entries for target in runner.driver.fence_targets())
 
-    # ------------------------------------------------------------------------------------------------ leave, clean
+    # ------------------------------------------------------------------------------------------------ leaving, cleanup
 
     async def _leave(self, desired: DesiredState) -> float | None:
+        """Stop a group that is moving to another node, and then confirm its release."""
         self._is_running = False
         await self._farm_readiness.mark_not_ready()
         if self._epoch != desired.epoch:
@@ -416,7 +430,7 @@ class GroupReconciler:
             self._begin_epoch(desired)
             for name, resource in list(self._context.cache.resources(self.name).items()):
                 self._runners[name] = runner = self._create_runner(resource)
-                await runner.adopt()  # this agent is new: what runs is stopped in order all the same
+                await runner.adopt()  # A new agent must still stop the resources gracefully.
         if not desired.force and not self._write_back.poll(
             runner.driver for runner in self._runners.values() if runner.is_present
         ):
@@ -435,7 +449,7 @@ class GroupReconciler:
         return None
 
     async def _clean_up(self) -> float | None:
-        """Nothing of it may be here."""
+        """Remove everything of a group that must not be on this node."""
         self._is_running = False
         await self._farm_readiness.mark_not_ready()
         if not self._stop_all(force=True):
@@ -456,21 +470,24 @@ class GroupReconciler:
         return None if exists else FORGET
 
     def _stop_next(self, *, force: bool) -> None:
-        """Stop in reverse order, each step when nothing needs it any more; ``force``: all at once."""
+        """Stop each resource on which no other depends any more, or all resources at once if ``force`` is set."""
         names = self._runners.keys() if force else flow.stoppable(self._steps(leaving=True))
         for name in names:
             if self._runners[name].is_present:
                 self._runners[name].stop(force=force)
 
     def _stop_all(self, *, force: bool) -> bool:
-        """True when nothing of our units is left."""
+        """Continue stopping the resources, and return whether none of them is left."""
         self._stop_next(force=force)
         return not any(runner.is_present for runner in self._runners.values())
 
-    # ------------------------------------------------------------------------------------------------ parts
+    # ------------------------------------------------------------------------------------------------ helpers
 
     def _steps(self, *, leaving: bool = False) -> list[Step]:
-        """What is new begins when what was deleted has stopped: it may need the same port."""
+        """Return the steps of the start order.
+
+        A new resource starts only after the deleted ones have stopped, because it may need the same port.
+        """
         deleted = set() if leaving else self._stopping_deleted()
         return [
             to_step(runner, leaving=leaving, extra_after=() if runner.started else deleted)

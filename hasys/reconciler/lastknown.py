@@ -1,7 +1,8 @@
-"""The last known objects on disk: what an operator's oath runs when there is no store to read.
+"""Keep the last known objects on disk, so that a quorum override has something to run without a store.
 
-A copy of the cache below the data directory, replaced as a whole, at most once a second. Never authority: the guard
-decides what may run, and from this copy only what an operator swore to is touched at all.
+The file is a copy of the object cache in the data directory. It is replaced atomically, at most once per second. It
+authorizes nothing: the guard decides what may run, and the agent uses the copy only for groups that this node may hold
+without quorum.
 """
 
 from __future__ import annotations
@@ -25,18 +26,18 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 STORE_TIMEOUT_SECONDS = 2.0
-"""Seconds without a store after which the last known objects are read from disk."""
+"""The time without a store after which the objects are read from disk."""
 DEBOUNCE_SECONDS = 1.0
-"""Seconds to collect changes before they are written."""
+"""The time for which changes are collected before they are written."""
 
 
 def cache_path(config: NodeConfig) -> Path:
-    """Where a node keeps it."""
+    """Return the path of a node's disk cache."""
     return config.data_dir / "last-known"
 
 
 def read(path: Path) -> WatchBatch | None:
-    """What was kept; None when there is nothing that can be read."""
+    """Return the cached objects, or None if the file is missing or unreadable."""
     try:
         listing = api_pb2.ListResponse.FromString(path.read_bytes())
     except (OSError, DecodeError):
@@ -45,7 +46,7 @@ def read(path: Path) -> WatchBatch | None:
 
 
 class DiskCache(ChangeSender):
-    """Keeps the copy up to date while the cache follows the store."""
+    """Writes the object cache to disk whenever it changes."""
 
     def __init__(self, path: Path, cache: ObjectCache) -> None:
         super().__init__("last known objects not kept", DEBOUNCE_SECONDS)
@@ -53,19 +54,22 @@ class DiskCache(ChangeSender):
         self._cache = cache
 
     async def load_if_no_store(self) -> WatchBatch | None:
-        """What a new agent goes by if no store answers; None: one does, or nothing is kept."""
+        """Wait briefly for a store, and return the objects from disk if none responds.
+
+        Return None if a store responded or the disk cache is unavailable.
+        """
         await anyio.sleep(STORE_TIMEOUT_SECONDS)
         if self._cache.synced:
             return None
         cached = await to_thread.run_sync(read, self._path)
         if self._cache.synced:
-            return None  # the store spoke meanwhile
+            return None  # A store responded in the meantime.
         if cached is None:
             log.warning("no store answers and %s holds nothing: an oath would have nothing to run", self._path)
         return cached
 
     async def _send(self) -> None:
-        """A full disk is said and costs nothing else."""
+        """Write the cache to disk. A failure such as a full disk is logged and otherwise ignored."""
         if not self._cache.synced or self._cache.stale:
             return
         try:
@@ -77,7 +81,7 @@ class DiskCache(ChangeSender):
         listing = api_pb2.ListResponse()
         for node in self._cache.nodes.values():
             listing.objects.append(kinds.wrap(node))
-        for fencing in self._cache.fencings.values():  # how long it is waited for, and no password of its agent
+        for fencing in self._cache.fencings.values():  # Keep only the wait time, never the fence agent's password.
             redacted = pb.Fencing(metadata=fencing.metadata, spec=pb.FencingSpec(wait=fencing.spec.wait))
             listing.objects.append(kinds.wrap(redacted))
         for group in self._cache.groups.values():

@@ -1,4 +1,4 @@
-"""Where the names of a group should lead while it is on this node."""
+"""Determine the addresses to which a group's DNS names should resolve while it runs on this node."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def find_dns_target(cache: ObjectCache, node: str, name: pb.DnsName) -> DnsTarget:
-    """To its virtual IPs here, else to the node itself."""
+    """Return the group's virtual IPs on this node, or the node's first address if there are none."""
     selected, resources = name.spec.addresses, cache.resources(name.metadata.group)
     virtual_ips = [
         settings.address_of(resource.spec)

@@ -1,4 +1,4 @@
-"""The store's record of which copies of a resource's data may take over, as one node knows and changes it."""
+"""Read and change the store's record of which replicas of a resource may take over."""
 
 from __future__ import annotations
 
@@ -17,37 +17,37 @@ from hasys.v1 import objects_pb2 as pb
 
 
 class ReplicaRecordClient:
-    """Of one resource."""
+    """This node's access to the replica record of one resource."""
 
     def __init__(self, node: str, cache: ObjectCache, store: StoreClient, ref: Ref) -> None:
         self.ref = ref
         self._node, self._cache, self._store = node, cache, store
         self._latest = ReplicaRecord()
-        """The newest record that this node heard of: the cache may be behind an answer."""
+        """The latest record that this node has seen. A response from the store can be newer than the cache."""
 
     @property
     def record(self) -> ReplicaRecord:
-        """The newest that this node knows."""
+        """The latest record that this node knows."""
         group = self._cache.groups.get(self.ref.group)
         stored = ReplicaRecord() if group is None else self._extract_record(group)
         self._latest = max(stored, self._latest, key=lambda record: record.generation)
         return self._latest
 
     def restore(self, group: pb.Group) -> None:
-        """What its group said once, which the store may know no more."""
+        """Take the record from an earlier version of the group, which the store may no longer have."""
         self._latest = self._extract_record(group)
 
     def record_store(self, epoch: int) -> ReplicaRecordStore:
-        """The record, changed in the name of an epoch at which this node runs the group."""
+        """Return a view of the record whose changes are made under ``epoch``."""
         return _EpochRecordStore(self, epoch)
 
     def other_nodes(self) -> Sequence[str]:
-        """The other nodes of the group."""
+        """Return the names of the group's other nodes."""
         group = self._cache.groups.get(self.ref.group)
         return [node.name for node in group.spec.nodes if node.name != self._node] if group is not None else []
 
     async def change(self, change: Change, epoch: int) -> ReplicaRecord:
-        """See :class:`hasys.postgresql.port.ReplicaRecordStore`."""
+        """Request a change to the record under ``epoch``. See :class:`hasys.postgresql.port.ReplicaRecordStore`."""
         kind = type(change).__name__
         body = getattr(api_pb2.ChangeCopiesRequest, kind)(**asdict(change))
         request = api_pb2.ChangeCopiesRequest(
@@ -67,7 +67,7 @@ class ReplicaRecordClient:
 
 
 class _EpochRecordStore:
-    """Of one resource, at one epoch."""
+    """The replica record of one resource, bound to one epoch."""
 
     def __init__(self, client: ReplicaRecordClient, epoch: int) -> None:
         self._client, self.epoch = client, epoch

@@ -1,4 +1,4 @@
-"""The agent's lasting connection to the guard: connects again for ever, remembers what the guard last said."""
+"""The agent's persistent connection to the guard, which reconnects forever and caches the guard's state."""
 
 from __future__ import annotations
 
@@ -35,28 +35,34 @@ from hasys.model.networks import InterfaceFault
 log = logging.getLogger(__name__)
 
 RECONNECT_SECONDS = 0.1
-"""Seconds between attempts: a guard that was killed is back in less than a second."""
+"""The delay between connection attempts. A guard that was killed is back in less than a second."""
 RESEND_SECONDS = 1.0
-"""Seconds until a guard that is there and did not take a word hears it again."""
+"""The delay before a message that a connected guard rejected is sent again."""
 
 Connector = Callable[[], AbstractAsyncContextManager[GuardClient]]
 
 
 class GuardConnection:
-    """The gate of all effects; calls raise ``GuardUnavailable`` while there is no guard (hasys/guard/client.py).
+    """The connection through which the agent obtains permission for everything that it does.
 
-    ``wake`` is called with a group's name when the guard said something about it, with None when it concerns all.
+    Requests raise ``GuardUnavailable`` while no guard is connected (see hasys/guard/client.py). ``wake`` is called with
+    a group's name when the guard reports a change to that group, and with None when a change affects all groups.
     """
 
     def __init__(self, connect: Connector, pid: int, cgroup: str, wake: Callable[[str | None], None]) -> None:
         self.session = 0
-        """Grows with each connection: what was told before must be told again. 0: never connected."""
+        """A counter that increases with each connection, and is 0 before the first.
+
+        Anything that was sent in an earlier session must be sent again.
+        """
         self.boot_id = ""
-        """Of the guard that was connected last."""
+        """The boot ID of the guard that was connected last."""
         self._reports_raised = self._reports_fetched = self._reports_stored = 0
-        """Times that the guard had something to report: in all, when it was last asked for it, when that was told."""
+        """How often the guard has had something to report: in total, as of the last fetch, and as of the last fetch
+        that reached the store.
+        """
         self.has_leader = False
-        """A leader answers the guard."""
+        """Whether a leader is responding to the guard."""
         self._leader_since = 0.0
         self._connect = connect
         self._hello_args = (pid, cgroup)
@@ -75,7 +81,7 @@ class GuardConnection:
         return self._client is not None
 
     async def run(self) -> None:
-        """Stay connected until cancelled."""
+        """Maintain the connection until cancelled."""
         last_error = ""
         while True:
             try:
@@ -83,7 +89,7 @@ class GuardConnection:
                     sent_faults = self._network_faults
                     self._on_connect(client, await client.hello(*self._hello_args, sent_faults))
                     last_error = ""
-                    if self._network_faults != sent_faults:  # found while the guard answered
+                    if self._network_faults != sent_faults:  # The faults changed during the handshake.
                         await self._send_network_faults()
                     await self._send_serving(*self._serving)
                     async for event in client.events:
@@ -100,65 +106,67 @@ class GuardConnection:
 
     @property
     def has_unreported(self) -> bool:
-        """The guard has reports or notes that the store may not know."""
+        """Whether the guard has override reports or notes that the store may not have received."""
         return self._reports_raised != self._reports_stored
 
     def is_permitted(self, group: str, epoch: int) -> bool:
-        """As the guard last said."""
+        """Return whether the guard permits the group at ``epoch``, according to its last message."""
         return self._permitted.get(group) == epoch
 
     def plan_of(self, group: str) -> Plan | None:
-        """The plan that the guard has for the group: what this node may hold of it."""
+        """Return the guard's plan for the group, which lists what this node may hold of it."""
         return self._plans.get(group)
 
     def planned_groups(self) -> frozenset[str]:
-        """Groups of which this node may hold something."""
+        """Return the groups of which this node may hold something."""
         return frozenset(self._plans)
 
     def released_epoch(self, group: str) -> int:
-        """Epoch up to which the group is released here."""
+        """Return the epoch up to which this node has released the group."""
         return self._released.get(group, 0)
 
     def override_of(self, group: str) -> OverrideStarted | None:
-        """By which an operator gave the group to this node while there is no majority; None: there is none."""
+        """Return the quorum override under which this node holds the group, or None if there is none."""
         return self._overrides.get(group)
 
     def is_policy_takeover(self, group: str) -> bool:
-        """This node took it over by itself."""
+        """Return whether this node took the group over automatically, under the two-node policy."""
         override = self._overrides.get(group)
         return override is not None and override.by_policy
 
     def overridden_groups(self) -> frozenset[str]:
-        """Groups that an operator's oath gives to this node."""
+        """Return the groups that this node holds under a quorum override."""
         return frozenset(self._overrides)
 
     def has_token(self, group: str) -> bool:
-        """This node held the group last, and may hold it though no store answers."""
+        """Return whether this node held the group last and may therefore keep it while no store responds."""
         return group in self._tokens
 
     async def fetch_override_reports(self) -> Sequence[OverrideReport]:
-        """What happened under oaths and the store may not know."""
-        self._reports_fetched = self._reports_raised  # what comes from now on may be missing in the answer
+        """Return the guard's reports about quorum overrides that the store may not have received."""
+        self._reports_fetched = self._reports_raised  # Later reports may be missing from the response.
         return parse_override_reports(await self._require_client().status())
 
     async def fetch_notes(self) -> Sequence[FenceReport]:
-        """What the guard did, or found after a reset, and the store may not know."""
+        """Return the guard's notes on its actions and on resets that the store may not have received."""
         return parse_fence_reports(await self._require_client().status())
 
     async def ack_notes(self, serial: int) -> None:
+        """Tell the guard that the store has its notes up to ``serial``."""
         await self._require_client().submit(protocol.Noted(serial))
 
     async def ack_override_reports(self, serial: int) -> None:
+        """Tell the guard that the store has its override reports up to ``serial``."""
         await self._require_client().submit(protocol.Told(serial))
         self._reports_stored = self._reports_fetched
 
     async def set_network_faults(self, faults: tuple[InterfaceFault, ...]) -> None:
-        """Every interface that is not well. A guard that is not there hears it when it comes."""
+        """Send the complete list of faulty interfaces. A disconnected guard receives it when it reconnects."""
         self._network_faults = faults
         await self._send_network_faults()
 
     async def _send_network_faults(self) -> None:
-        """Until the guard has taken it, or goes: the next one hears it in the greeting."""
+        """Send the faults until the guard accepts them or disconnects. The next guard gets them in the handshake."""
         while self._client is not None and self._network_faults is not None:
             try:
                 await self._client.submit(protocol.Networks(self._network_faults))
@@ -170,9 +178,11 @@ class GuardConnection:
                 await anyio.sleep(RESEND_SECONDS)
 
     async def set_serving(self, group: str, epoch: int, ready: bool) -> None:
-        """Whether the application of a farm's seat serves clients, at the epoch of its plan: the guard opens its
-        buckets only then, and closes them at once when not. Say it when it changes; a guard that is not
-        there, or comes anew, hears the last word in time."""
+        """Report whether the application of a farm instance is ready for clients at the epoch of its plan.
+
+        The guard opens the instance's buckets only while it is ready, and closes them immediately when it is not. Call
+        this on every change. A guard that is disconnected or restarts receives the latest value when it connects.
+        """
         self._serving[group] = protocol.Serving(group, epoch, ready)
         await self._send_serving(group)
 
@@ -181,13 +191,13 @@ class GuardConnection:
             try:
                 if self._client is not None and group in self._serving:
                     await self._client.submit(self._serving[group])
-            except (GuardUnavailable, StaleEpoch):  # the next one hears it; its epoch is over, and an event says so
+            except (GuardUnavailable, StaleEpoch):  # Resent on reconnect, or an event reports that the epoch ended.
                 pass
             except HasysError as e:
                 log.warning("guard: not told whether %s serves: %s", group, e)
 
     def leader_uptime(self) -> float:
-        """Seconds for which a leader has answered without a break; 0: none does."""
+        """Return the seconds for which a leader has responded without interruption, or 0 if none does."""
         return time.monotonic() - self._leader_since if self.has_leader else 0.0
 
     def _set_has_leader(self, valid: bool) -> None:
@@ -196,30 +206,39 @@ class GuardConnection:
         self.has_leader = valid
 
     async def declare_alone(self, group: str, alone: bool) -> bool:
-        """See :class:`hasys.guard.protocol.GoesAlone`."""
+        """Declare whether this node continues without the other replica.
+
+        See :class:`hasys.guard.protocol.GoesAlone`.
+        """
         return await self._require_client().set_standalone(group, alone)
 
     async def filter_addresses(self, addresses: Iterable[Address]) -> None:
+        """Give the guard the complete set of addresses that the kernel must filter."""
         await self._require_client().submit(protocol.Gate(tuple(addresses)))
 
     async def set_stores(self, stores: Iterable[StoreEndpoint], level: int) -> None:
+        """Give the guard the addresses of the stores and the cluster level."""
         await self._require_client().submit(protocol.Stores(tuple(stores), level))
 
     async def set_standby(self, groups: Mapping[str, StandbyGroup]) -> None:
+        """Give the guard the groups that this node would take over in a two-node cluster."""
         await self._require_client().submit(protocol.Standby(groups))
 
     async def send_plan(self, plan: Plan) -> bool:
+        """Have the guard persist a plan, and return whether it permits the plan's epoch."""
         permitted = await self._require_client().plan(plan)
         self._plans[plan.group] = plan
         self._record_permit(plan.group, plan.epoch, permitted)
         return permitted
 
     async def request_permit(self, group: str, epoch: int) -> bool:
+        """Ask the guard whether it permits the group at ``epoch``."""
         permitted = await self._require_client().is_permitted(group, epoch)
         self._record_permit(group, epoch, permitted)
         return permitted
 
     async def release(self, group: str, epoch: int) -> None:
+        """Tell the guard that nothing of the group is left here, up to and including ``epoch``."""
         await self._require_client().release(group, epoch)
         self._released[group] = max(epoch, self.released_epoch(group))
         self._permitted.pop(group, None)

@@ -1,7 +1,8 @@
-"""The agent process: ``hasys agent run``.
+"""The agent process, ``hasys agent run``.
 
-It can crash, restart and be upgraded without touching what runs: whatever ends it, programs and addresses stay, and the
-next agent adopts them. Handing over before a planned stop of the node is not its business but the supervisor's.
+The agent can crash, restart or be upgraded without affecting running resources. However it exits, programs and
+addresses stay in place and the next agent adopts them. The supervisor, not the agent, hands groups over before a
+planned shutdown of the node.
 """
 
 from __future__ import annotations
@@ -78,13 +79,13 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 REANNOUNCE_REASONS = frozenset({"ForeignAddressRemoved", "OathEnded"})
-"""Reasons of events after which neighbours may believe that an address is where it is not."""
+"""The reasons of events after which network neighbors may associate an address with the wrong node."""
 WORKER_THREADS = 8
-"""Threads for calls that may block: netlink (one at a time) and look-ups of users."""
+"""The number of threads for blocking calls, such as netlink requests (one at a time) and user lookups."""
 
 
 def run(config: NodeConfig) -> None:
-    """Run the agent until SIGTERM or SIGINT. Raises ``HasysError`` when this machine cannot run it."""
+    """Run the agent until SIGTERM or SIGINT. Raises ``HasysError`` if this machine cannot run it."""
     log_to_stderr(config.log.format, "agent", config.name)
     anyio.run(partial(_main, config), backend="asyncio")
 
@@ -99,7 +100,7 @@ async def _main(config: NodeConfig) -> None:
         store = StoreClient(client, config.name)
         agent = Agent(config, store, base_cgroup, agent_cgroup, tasks)
         tasks.start_soon(_stop_on_signal, tasks, stop_requested)
-        tasks.start_soon(Notifier.from_environment().run_pings, anyio.sleep)  # the common start may take its time
+        tasks.start_soon(Notifier.from_environment().run_pings, anyio.sleep)  # The common start can be slow.
         await agent.run_common_start()
         await agent.start()
         tasks.start_soon(run_until_cancelled, "runs", lambda: agent.command_executor.run(store.watch_operations()))
@@ -109,7 +110,7 @@ async def _main(config: NodeConfig) -> None:
 
 
 class Agent:
-    """The parts and how they wake each other."""
+    """Creates the components of the agent and connects them to each other."""
 
     def __init__(
         self, config: NodeConfig, store: StoreClient, base_cgroup: Cgroup, agent_cgroup: Cgroup, tasks: TaskGroup
@@ -281,7 +282,7 @@ class Agent:
         return await self._directories.verify(group)
 
     async def run_common_start(self) -> None:
-        """The common start of this node, if it has one: docs/flow.md."""
+        """Run this node's common start, if it has one. See docs/flow.md."""
         if self._config.common_start is not None:
             cgroup, on_failure = (
                 Cgroup(self._base_cgroup.path / "common"),
@@ -294,12 +295,12 @@ class Agent:
         self._tasks.start_soon(self.reporter.flush)
 
     async def _run_reboot(self, spec: NodeCommand) -> str:
-        """Outside every cgroup that is fenced: a reboot is not stopped half-way by hasys's own end."""
+        """Run the reboot command outside all fenced cgroups, so that the shutdown of hasys cannot interrupt it."""
         cgroup = Cgroup(self._base_cgroup.path / "common")
         return await commonstart.run_node_command(spec.command, spec.timeout, cgroup, self._outputs, "reboot")
 
     async def start(self) -> None:
-        """Start every part. The addresses are read first: all else compares with them."""
+        """Start all components. The local addresses are read first, because the other components rely on them."""
         await self.addresses.refresh_with_retry()
         components = (
             self.addresses, self.queue, self.guard, self.reporter, self._outputs, self.disk_cache, self.guard_reporter,
@@ -319,7 +320,7 @@ class Agent:
         self._tasks.start_soon(self._drills.start)
 
     async def _fall_back_to_disk_cache(self) -> None:
-        """No store answers: what was last known serves whoever holds a group by an operator's oath."""
+        """Load the disk cache if no store responds, so that groups can run under a quorum override."""
         cached = await self.disk_cache.load_if_no_store()
         if cached is None:
             return
@@ -331,8 +332,8 @@ class Agent:
         log.warning("no store answers: %d groups as last known", len(self.cache.groups))
 
     async def _watch_store(self) -> None:
-        """Keep the cache like the store."""
-        previous = ObjectCache()  # an earlier agent may have kept copies whose group was deleted since
+        """Keep the cache in sync with the store, and wake the components that each change affects."""
+        previous = ObjectCache()  # A previous agent may have run replicas of groups that were deleted since.
         if cached := await to_thread.run_sync(lastknown.read, self._cache_path):
             previous.apply(cached)
         async for batch in merge_initial_listing(self._store.watch()):
@@ -358,14 +359,14 @@ class Agent:
                     affected |= (
                         self.guard.planned_groups() | self._groups_with_cgroups() | self._databases.restore(previous)
                     )
-                    previous.clear()  # it would stay in memory as long as this agent
+                    previous.clear()  # Free the memory, which this task would otherwise keep.
                     log.info("store: %d groups known", len(self.cache.groups))
             self.readiness.notify()
             for name in affected:
                 self.queue.wake(name)
 
     def _on_events(self, events: Iterable[pb.Event]) -> None:
-        """Another node has just given an address of ours up: whoever it led astray is told where it really is."""
+        """Announce a group's addresses again after another node gave them up, to correct the neighbors' caches."""
         for event in events:
             group = self._groups.get(event.regarding.group or event.regarding.name)
             if event.reason in REANNOUNCE_REASONS and group is not None:
@@ -382,13 +383,14 @@ class Agent:
         return delay
 
     def _restart_resource(self, group: str, resource: str) -> str:
-        """For monitors: see :meth:`GroupReconciler.restart`."""
+        """Restart a resource on behalf of a monitor. See :meth:`GroupReconciler.restart`."""
         reconciler = self._groups.get(group)
         if reconciler is None:
             raise TemporaryError(f"{group} is not here now")
         return reconciler.restart(resource)
 
     def _on_guard_change(self, group: str | None) -> None:
+        """Wake the components that depend on the guard's state of one group, or of all groups if it is None."""
         self.guard_reporter.notify()
         if group is None:
             self.member_sender.notify()
@@ -400,14 +402,14 @@ class Agent:
             self.queue.wake(group)
 
     def _on_addresses_changed(self, addresses: frozenset[str]) -> None:
-        """Wake the groups whose addresses appeared or went."""
+        """Wake the groups whose addresses were added or removed."""
         groups_by_address = self._address_index.groups_by_address()
         for address in addresses & groups_by_address.keys():
             for name in groups_by_address[address]:
                 self.queue.wake(name)
 
     def _native_addresses(self) -> Mapping[str, str]:
-        """Address -> interface, without those of any group."""
+        """Return this machine's addresses with their interfaces, excluding all virtual IPs."""
         virtual = self._address_index.groups_by_address()
         return {
             address: interface
@@ -416,7 +418,7 @@ class Agent:
         }
 
     def _groups_with_cgroups(self) -> set[str]:
-        """Groups that have cgroups here, whatever the store says of them."""
+        """Return the groups that have cgroups on this node, regardless of what the store says."""
         return {child.path.name for child in Cgroup(self._base_cgroup.path / GROUPS_DIR).children()}
 
 

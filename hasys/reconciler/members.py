@@ -1,7 +1,8 @@
-"""Keeps the node's own processes in step with the members: node.yaml names those of the day on which it was written.
+"""Keep this node's processes informed of the current cluster members.
 
-The guard learns where stores take keep-alives, the agent's client where servers are. The last known list is kept on
-disk with the other objects: a node finds stores after a reboot though none of its node.yaml is left.
+node.yaml lists only the members that existed when it was written. The guard needs to know where to send keep-alives,
+and the agent's client needs the addresses of the servers. The last known list is part of the disk cache, so a rebooted
+node finds the stores even if none of those in its node.yaml is left.
 """
 
 from __future__ import annotations
@@ -22,7 +23,10 @@ log = logging.getLogger(__name__)
 
 
 class MemberSender(ChangeSender):
-    """One per agent. ``notify`` when the members or their level changed, or the guard connected."""
+    """Sends the list of stores to the guard and to the API client.
+
+    Call ``notify`` when the members or the cluster level change, and when the guard connects.
+    """
 
     def __init__(
         self, cache: ObjectCache, guard: GuardConnection, set_servers: Callable[[Sequence[str]], None], local: Member
@@ -34,10 +38,13 @@ class MemberSender(ChangeSender):
         self._local = local
         self._servers: tuple[str, ...] = ()
         self._last_sent: tuple[int, tuple[StoreEndpoint, ...], int] = (0, (), 0)
-        """(session of the guard, and what it was told)."""
+        """The guard session, and the stores and cluster level that were sent in it."""
 
     def _store_members(self) -> tuple[Member, ...]:
-        """Those with a store; first the own one, which notices a lost leader first, and is where node.yaml says."""
+        """Return the members that run a store.
+
+        This node's own store comes first, at the address in node.yaml, because it is the first to notice a lost leader.
+        """
         nodes = [member_from(name, node.spec) for name, node in self._cache.nodes.items() if name != self._local.name]
         local = [self._local] if self._local.has_store and self._local.name in self._cache.nodes else []
         return (
@@ -50,7 +57,7 @@ class MemberSender(ChangeSender):
     async def _send(self) -> None:
         members = self._store_members()
         if not members:
-            return  # nothing is known yet
+            return  # The cache is still empty.
         servers = targets_of(members)
         if servers != self._servers:
             self._servers = servers

@@ -1,4 +1,4 @@
-"""hasys's own processes on this node: one of them is restarted because an operator asks for it."""
+"""Restart one of the hasys processes on this node at an operator's request."""
 
 from __future__ import annotations
 
@@ -15,28 +15,31 @@ from hasys.model.errors import Refused
 from hasys.processes import ProcessIdentity, RoleLock
 
 POLL_SECONDS = 0.05
-"""Seconds between looks for the new process."""
+"""The interval between checks for the new process."""
 KILL_GRACE_SECONDS = 5.0
-"""Seconds between SIGTERM and SIGKILL: a process that hangs is what people want to restart."""
+"""The time between SIGTERM and SIGKILL. Operators typically restart a process because it hangs."""
 RESTART_TIMEOUT_SECONDS = 30.0
-"""Seconds until a new process must have the role."""
+"""The time within which a new process must have taken over the role."""
 
 
 class ProcessRestarter:
-    """``send`` signals a process, if it still lives; tests have another one."""
+    """Restarts hasys processes by role. Tests replace ``send``, which signals a process if it is still alive."""
 
     def __init__(self, run_dir: Path, send: Callable[[ProcessIdentity, signal.Signals], None] | None = None) -> None:
         self._run_dir = run_dir
         self._send = send or _send_signal
 
     def pid_of(self, role: str) -> int:
-        """Of the process that has the role; 0: none."""
+        """Return the PID of the process that has the role, or 0 if there is none."""
         process = RoleLock(self._run_dir, role).recorded_holder()
         return process.pid if process else 0
 
     async def restart(self, role: str) -> str:
-        """Stop the process; whoever started it starts it again. How it went; of our own role the next agent says it.
-        Raises ``Refused`` with the reason."""
+        """Stop the process that has the role, wait for its supervisor to replace it, and describe the outcome.
+
+        When the agent restarts itself, the next agent reports the outcome. Raises ``Refused`` with the reason for a
+        failure.
+        """
         lock = RoleLock(self._run_dir, role)
         old = lock.recorded_holder()
         if old is None:
@@ -65,7 +68,7 @@ def _send_signal(process: ProcessIdentity, number: signal.Signals) -> None:
     with contextlib.suppress(ProcessLookupError):
         descriptor = syscalls.pidfd_open(process.pid)
         try:
-            if process.alive:  # else the pid is another's by now
+            if process.alive:  # Otherwise the PID has been reused.
                 syscalls.pidfd_send_signal(descriptor, number)
         finally:
             os.close(descriptor)

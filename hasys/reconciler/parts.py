@@ -1,4 +1,4 @@
-"""From units to steps of the flow and entries of the guard's plan. Pure."""
+"""Pure helpers that derive start-order steps and entries of the guard's plan from resource runners."""
 
 from __future__ import annotations
 
@@ -25,8 +25,11 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def to_step(runner: ResourceRunner, *, leaving: bool, extra_after: Iterable[str] = ()) -> Step:
-    """The unit for the flow; ``leaving``: what is on this machine counts as up, started or not; ``extra_after``: what it
-    comes after beside what its spec names."""
+    """Return the start-order step for a runner.
+
+    If ``leaving`` is set, a resource that is present on this machine counts as up even if it was never started.
+    ``extra_after`` names steps that must come first in addition to those in the spec.
+    """
     progress = runner.progress
     if leaving and runner.is_present and progress is Progress.WAITING:
         progress = Progress.UP
@@ -40,13 +43,13 @@ def to_step(runner: ResourceRunner, *, leaving: bool, extra_after: Iterable[str]
 
 
 def plan_entries(runners: Iterable[ResourceRunner]) -> tuple[PlanEntry, ...]:
-    """What the guard must undo, each once and always in the same order."""
+    """Return everything that the guard must undo for these runners, without duplicates and in a stable order."""
     entries = {to_plan_entry(target, runner) for runner in runners for target in runner.driver.fence_targets()}
     return tuple(sorted(entries, key=lambda entry: (type(entry).__name__, entry.resource, str(entry))))
 
 
 def to_plan_entry(target: FenceTarget, runner: ResourceRunner) -> PlanEntry:
-    """What a driver may leave, for the guard's plan."""
+    """Convert a driver's fence target to an entry of the guard's plan."""
     resource = runner.resource.metadata.name
     match target:
         case AddressTarget(interface, address):
@@ -68,7 +71,7 @@ def planned_mounts(plan: Plan | None) -> frozenset[MountTarget]:
 
 
 def mounts_in(entries: Iterable[PlanEntry]) -> frozenset[MountTarget]:
-    """The mounts among these entries."""
+    """Return the mounts among these plan entries."""
     return frozenset(
         MountTarget(entry.device, entry.path, entry.number, entry.seq)
         for entry in entries
@@ -77,22 +80,24 @@ def mounts_in(entries: Iterable[PlanEntry]) -> frozenset[MountTarget]:
 
 
 def runtime_spec(resource: Resource) -> bytes:
-    """The part of a spec whose change concerns what runs: all but the flow."""
+    """Serialize the part of a spec that affects the running resource, which is all but the start-order fields."""
     spec = type(resource.spec)()
-    spec.CopyFrom(resource.spec)  # type: ignore[arg-type]  # the same type as the line above says
+    spec.CopyFrom(resource.spec)  # type: ignore[arg-type]  # Both specs have the same type.
     spec.ClearField("after")
     spec.ClearField("on_start_failure")
     return spec.SerializeToString(deterministic=True)
 
 
 def is_recreated(new: Resource, old: Resource) -> bool:
-    """Deleted and made again under the same name."""
+    """Return whether the resource was deleted and created again under the same name."""
     return type(new) is not type(old) or new.metadata.uid != old.metadata.uid
 
 
 def abandon_stuck_disks(runners: Iterable[ResourceRunner]) -> bool:
-    """A group comes back to where it is, because a disk could not leave: that one is taken over as it is. True when
-    nothing else is left."""
+    """If only disks that could not be released are left, stop trying to release them and return True.
+
+    This happens when a move is rolled back because a disk was busy. The new epoch takes the disk over as it is.
+    """
     present = [runner for runner in runners if runner.is_present]
     if not all(runner.driver.can_keep_running for runner in present):
         return False
@@ -102,18 +107,18 @@ def abandon_stuck_disks(runners: Iterable[ResourceRunner]) -> bool:
 
 
 def can_take_over(driver: Driver, runner: ResourceRunner) -> bool:
-    """Another resource leaves the very same on this machine: it takes over what the unit has, without a stop."""
+    """Return whether ``driver`` has the same fence targets as the runner and can take them over without a stop."""
     targets = driver.fence_targets()
     return bool(targets) and targets == runner.driver.fence_targets() and driver.can_take_over(runner.driver)
 
 
 def ref_of(resource: Resource) -> Ref:
-    """The name of a resource among all objects."""
+    """Return the reference that identifies a resource among all objects."""
     return Ref(kind_name(resource), resource.metadata.group, resource.metadata.name)
 
 
 def restart_command_entries(cache: ObjectCache, cleaner: OrphanCleaner, group: str) -> tuple[PlanEntry, ...]:
-    """What restart commands of a group's monitors may leave running, for the guard to undo."""
+    """Return plan entries for the processes that the restart commands of a group's monitors may leave running."""
     return tuple(
         CgroupEntry(str(cleaner.cgroup_path(group, name)), name)
         for name, monitor in sorted(cache.monitors(group).items())

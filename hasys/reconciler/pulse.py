@@ -1,4 +1,4 @@
-"""Does the worker of replicated directories still answer while it writes? One whose disk stands still has no word."""
+"""Check that a primary directory worker is responsive. A worker whose disk has stalled sends nothing."""
 
 from __future__ import annotations
 
@@ -10,23 +10,26 @@ from hasys.directories.client import WorkerConnection, WorkerGone
 from hasys.directories.talk import Settings
 
 PROBE_AFTER_SECONDS = 5.0
-"""Seconds without a word, after which it is asked for one."""
+"""The time without a message after which the worker is probed."""
 PROBE_TIMEOUT_SECONDS = 10.0
-"""Seconds for that word."""
+"""The time that the worker has to respond to a probe."""
 
 
 class LivenessProbe:
-    """Of one worker."""
+    """Tracks the outstanding probe of one worker."""
 
     def __init__(self) -> None:
         self._probed_at: float | None = None
 
     def on_message(self) -> None:
-        """It said something."""
+        """Record that the worker has sent a message."""
         self._probed_at = None
 
     async def check(self, connection: WorkerConnection, settings: Settings) -> str:
-        """It repeats its state when it is told its settings again. Returns why it is to be given up."""
+        """Probe the worker, and return an error message if it has not responded in time, otherwise "".
+
+        The probe consists of the worker's current settings, to which the worker responds with its state.
+        """
         now = anyio.current_time()
         if self._probed_at is None:
             self._probed_at = now

@@ -1,4 +1,4 @@
-"""Raises a ``DataQuarantined`` event for each new entry of this node's quarantine."""
+"""Record a ``DataQuarantined`` event for each new entry in this node's quarantine."""
 
 from __future__ import annotations
 
@@ -19,11 +19,14 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 POLL_SECONDS = 2.0
-"""Seconds between two reads of the index. Directory workers and commands add entries too, so the agent polls."""
+"""The interval between reads of the index. The agent polls because workers and commands also add entries."""
 
 
 class QuarantineReporter:
-    """Marks an entry as reported only after the store has accepted the event, so that a crash cannot hide one."""
+    """Reports new quarantine entries to the store.
+
+    An entry is marked as reported only after the store has accepted its event, so that a crash cannot hide one.
+    """
 
     def __init__(
         self,

@@ -1,7 +1,8 @@
-"""Looks now and then whether this node could run the groups that it stands by for, before it has to.
+"""Check periodically whether this node could run the groups for which it is a Standby.
 
-The leader hears of it with this node's live figures (:mod:`hasys.reconciler.watching`), and the group is not redundant.
-It is a hint: nothing moves for it, and where this node is the only one left, the group comes all the same.
+The results reach the leader with this node's live metrics (see :mod:`hasys.reconciler.watching`), and a group that
+fails the check is shown as not redundant. The result is only a hint. No group moves because of it, and if this node is
+the only one left, the group is assigned to it anyway.
 """
 
 from __future__ import annotations
@@ -19,28 +20,28 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 FULL_CHECK_SECONDS, RECHECK_SECONDS = 30.0, 5.0
-"""Seconds between two looks; the latter at what is lacking, as somebody may be mending it."""
+"""The intervals between checks. Failed groups are rechecked sooner, since a repair may be in progress."""
 MAX_TIME_FRACTION = 0.01
-"""Of the time, at most, with a thousand groups."""
+"""The largest fraction of time spent on full checks, which matters with a thousand groups."""
 DEBOUNCE_SECONDS = 0.2
-"""Seconds to collect changes."""
+"""The time for which changes are collected before a check."""
 MAX_MESSAGE_CHARS = 300
-"""Characters of what is said of one group."""
+"""The maximum length of the message for one group."""
 
 
 PreflightCheck = Callable[[Mapping[str, Resource], Collection[str]], Awaitable[str]]
-"""See :meth:`hasys.resources.lacking.Preflight.check_group`."""
+"""Returns what this node lacks to run some resources. See :meth:`hasys.resources.lacking.Preflight.check_group`."""
 
 
 class StandbyReadiness:
-    """One per agent. ``notify`` when specs may have changed."""
+    """Runs the preflight checks for this node's Standby groups. Call ``notify`` when specs may have changed."""
 
     def __init__(
         self, node: str, cache: ObjectCache, preflight: PreflightCheck, on_change: Callable[[], Awaitable[object]]
     ) -> None:
-        """``on_change``: the leader is to hear :attr:`problems` now."""
+        """Create the checker. ``on_change`` is called to send :attr:`problems` to the leader immediately."""
         self.problems: Mapping[str, str] = {}
-        """Group -> what is lacking here."""
+        """Maps each group that could not run here to a description of what is missing."""
         self._node = node
         self._cache = cache
         self._preflight = preflight
@@ -48,14 +49,15 @@ class StandbyReadiness:
         self._spec_version = -1
         self._wakeup = anyio.Event()
         self._results: dict[str, tuple[object, str]] = {}
-        """Group -> as it was when it was looked at last, and what was lacking."""
+        """Maps each group to the resource versions that were last checked, and to the problem that was found."""
 
     def notify(self) -> None:
+        """Schedule a check if any spec has changed."""
         if self._cache.synced and self._cache.spec_version != self._spec_version:
             self._wakeup.set()
 
     async def run(self) -> None:
-        """Look until cancelled."""
+        """Run checks until cancelled."""
         await self._wakeup.wait()
         due = anyio.current_time()
         while True:
@@ -67,14 +69,15 @@ class StandbyReadiness:
             problems = await self._check_groups(full=started_at >= due)
             if started_at >= due:
                 due = started_at + max(FULL_CHECK_SECONDS, (anyio.current_time() - started_at) / MAX_TIME_FRACTION)
-            if (
-                self._cache.synced and problems != self.problems
-            ):  # else the store is read anew, and tells when it is whole
+            if self._cache.synced and problems != self.problems:  # A relist triggers another check.
                 self.problems = problems
                 await self._on_change()
 
     async def _check_groups(self, *, full: bool) -> dict[str, str]:
-        """``full``: look at every group, not at changed ones and those that lack something alone."""
+        """Check the Standby groups and return their problems.
+
+        Unless ``full`` is set, only the groups that have changed or had a problem are checked again.
+        """
         mount_points = [
             resource.spec.mount_point
             for name in self._cache.groups
@@ -97,7 +100,7 @@ class StandbyReadiness:
     async def _check_group(self, group: str, mount_points: Collection[str]) -> str:
         try:
             return await self._preflight(dict(self._cache.resources(group)), mount_points)
-        except Exception:  # a hint is worth no agent
+        except Exception:  # A mere hint must not crash the agent.
             log.exception("%s: nobody knows whether it could run here", group)
             return ""
 

@@ -1,7 +1,7 @@
-"""Reboots this node when the leader asks for it: a group with ``rebootFailedNode`` has failed over from it.
+"""Reboot this node at the leader's request, after a group with ``rebootFailedNode`` failed over from it.
 
-Off unless node.yaml names a command (``reboot``). Each request is obeyed once, and only by the boot of the machine that
-it speaks of: a node that comes back finds its old request in the store and leaves it alone.
+The feature is disabled unless node.yaml sets a ``reboot`` command. Each request is carried out once, and only during
+the boot to which it refers. A rebooted node that finds its old request in the store ignores it.
 """
 
 from __future__ import annotations
@@ -18,12 +18,15 @@ from hasys.resources.records import RuntimeRecords
 log = logging.getLogger(__name__)
 
 RECORD_GROUP, RECORD_NAME = ".reboot", "request"
-"""Where the note of an obeyed request is kept: no group can have this name."""
+"""The key of the record of the last request that was carried out. It is not a valid group name."""
 
 
 class RebootHandler(ChangeSender):
-    """One per agent. ``notify`` when Node objects changed. ``run`` runs the command and returns why it failed, or "";
-    ``failed`` hears that."""
+    """Carries out reboot requests. Call ``notify`` when Node objects change.
+
+    ``callbacks`` is a pair of functions. The first runs the command and returns why it failed, or "". The second is
+    called with the cause of a failure.
+    """
 
     def __init__(
         self,
@@ -46,12 +49,12 @@ class RebootHandler(ChangeSender):
             await self._reboot(request)
 
     def _pending_request(self) -> str:
-        """The request that is open; "" when there is none."""
+        """Return an identifier for the pending request, or "" if there is none."""
         node = self._cache.nodes.get(self._node)
         if node is None or self._cache.stale or not node.status.reboot.due:
             return ""
         reboot = node.status.reboot
-        kernel_boot_id = reboot.boot_id.partition(".")[0]  # a guard's boot is one of the machine, and its start
+        kernel_boot_id = reboot.boot_id.partition(".")[0]  # A guard's boot ID is the machine's, plus its own start.
         request = f"{reboot.boot_id} {reboot.group} {reboot.epoch}"
         handled = self._records.read(RECORD_GROUP, RECORD_NAME)
         return (

@@ -1,4 +1,8 @@
-"""Drills by the schedules of groups. Of the nodes that could take a group the best one does it: all know the same."""
+"""Run drills according to the groups' schedules.
+
+Of the nodes that could take over a group, the preferred one runs the drill. All nodes decide from the same data, so
+they need no coordination.
+"""
 
 from __future__ import annotations
 
@@ -20,14 +24,17 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 POLL_SECONDS = 60.0
-"""Seconds between two looks at what is due."""
+"""The interval between checks for drills that are due."""
 RETRY_SECONDS = 3600.0
-"""Seconds until a drill that could not be is tried again."""
+"""The delay before a drill that could not run is tried again."""
 
 
 class DrillScheduler:
-    """Of the groups that this node may run. ``drill`` and ``report``: see :class:`hasys.reconciler.runs.CommandExecutor`;
-    ``record_event``: see :class:`hasys.reconciler.reporter.Reporter`."""
+    """Runs the scheduled drills of the groups for which this node is the preferred Standby.
+
+    For ``drill`` and ``report``, see :class:`hasys.reconciler.runs.CommandExecutor`. For ``record_event``, see
+    :class:`hasys.reconciler.reporter.Reporter`.
+    """
 
     def __init__(
         self,
@@ -42,14 +49,14 @@ class DrillScheduler:
         self._attempted_at: dict[str, float] = {}
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Run drills as they become due, until cancelled."""
         while True:
             await anyio.sleep(POLL_SECONDS)
             for group in list(self.due_groups(time.time())):
                 await self._run_drill(group)
 
     def due_groups(self, now: float) -> Iterator[pb.Group]:
-        """Groups whose drill is this node's, now."""
+        """Yield the groups that this node should drill now."""
         for name, group in self._cache.groups.items() if self._cache.synced else ():
             last = group.status.drill.began if group.status.drill.HasField("began") else group.metadata.created
             is_due = group.spec.HasField("drill") and now >= last.seconds + seconds(group.spec.drill.every)
@@ -79,7 +86,7 @@ class DrillScheduler:
             if not result.HasField("began"):
                 result.began.CopyFrom(event_time())
             await self._report(AgentReport(drills=(result,)))
-        except HasysError as e:  # what is overdue is seen in the status
+        except HasysError as e:  # The status shows that the drill is overdue.
             log.warning("%s: no drill: %s", name, e)
             return
         self._attempted_at.pop(name)

@@ -1,4 +1,4 @@
-"""The end of a group on this node: nothing of it is left, and the guard confirms that."""
+"""Release a group on this node by removing everything that is left of it and confirming that to the guard."""
 
 from __future__ import annotations
 
@@ -22,23 +22,24 @@ log = logging.getLogger(__name__)
 
 
 class GroupReleaser:
-    """Of one group, again and again: also what somebody adds by hand later has to go."""
+    """Releases one group. It runs repeatedly, so that anything added manually later is removed too."""
 
     def __init__(self, group: str, context: NodeContext) -> None:
         self._group = group
         self._context = context
         self._foreign: dict[tuple[str, str], str] = {}
-        """(Reason, resource) -> what was last said about a disk that is in use here though it must not be."""
+        """The last message, by event reason and resource, about a disk that is in use here although it must not be."""
 
     async def release(self, epoch: int, *, expected: bool = True) -> str:
-        """Remove what is left, then say so. Returns what blocks it; "" when done. ``expected``: it was here."""
+        """Remove what is left of the group and confirm the release. Return what blocks it, or "" on success.
+
+        ``expected`` says that the group ran here, so that leftover addresses are not reported as foreign.
+        """
         context = self._context
         plan = context.guard.plan_of(self._group)
         addresses = {entry.address for entry in (plan.entries if plan else ()) if isinstance(entry, AnyAddress)}
-        is_remote_instance = node_of(self._group) not in (
-            "",
-            context.node,
-        )  # what this node's own seat has is not in question
+        # Spare the addresses of the local instance.
+        is_remote_instance = node_of(self._group) not in ("", context.node)
         virtual_ips = {
             address_of(resource.spec): resource
             for resource in context.cache.resources(self._group).values()
@@ -69,8 +70,11 @@ class GroupReleaser:
         return ""
 
     async def _remove_foreign(self, planned: Collection[MountTarget]) -> None:
-        """Somebody mounted a disk by hand on a node that does not have the group; or a fence, which unmounts what was
-        ``planned``, left a replicated volume Primary."""
+        """Release disks that are in use here although this node does not hold the group.
+
+        Either an administrator mounted the disk manually, or a fence unmounted the ``planned`` mounts but left a
+        replicated volume in the Primary role.
+        """
         cleaner = self._context.cleaner
         for resource in list(self._context.cache.resources(self._group).values()):
             if isinstance(resource, pb.SharedDisk | pb.ReplicatedVolume):
@@ -82,7 +86,7 @@ class GroupReleaser:
                 self._report_once("ForeignPrimary", resource, message)
 
     def _report_once(self, reason: str, resource: pb.SharedDisk | pb.ReplicatedVolume, message: str) -> None:
-        """Once, as long as it stays the same."""
+        """Record an event unless its message is the same as last time."""
         key = reason, resource.metadata.name
         if message and self._foreign.get(key) != message:
             self._context.reporter.record_event(reason, ref_of(resource), 0, message)

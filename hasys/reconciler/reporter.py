@@ -1,4 +1,4 @@
-"""Tells the store what was observed: in batches, never in anybody's way, again until it is accepted."""
+"""Send the agent's observations to the store in batches, in the background, retrying until accepted."""
 
 from __future__ import annotations
 
@@ -22,22 +22,25 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 DEBOUNCE_SECONDS = 0.01
-"""Seconds to collect before a report leaves: a group's start makes several changes in a few milliseconds."""
+"""The time for which a report is held back, because a starting group makes several changes within milliseconds."""
 MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 0.1, 2.0
-"""Seconds until a report is sent again."""
+"""The bounds of the exponential backoff for resending a report."""
 MAX_EVENTS = 500
-"""Events kept while no server is reached; the oldest go first."""
+"""The number of events that are buffered while no server is reachable. The oldest are dropped first."""
 MAX_BATCH_SIZE = 200
-"""Statuses, and events, in one report."""
+"""The maximum number of statuses, and separately of events, in one report."""
 RATE_LIMITED_REASONS = frozenset({"DriftRepaired", "ForeignAddressRemoved"})
-"""Events that never end when another program undoes each repair."""
+"""The reasons of events that would repeat forever if another program undid each repair."""
 RATE_LIMIT_EVENTS, RATE_LIMIT_SECONDS = 5, 600.0
-"""So many of one kind about one resource are told within so many seconds: the history is for others too."""
+"""The rate limit per reason and resource, which keeps these events from displacing all others."""
 ReportedStatus = pb.ResourceStatus | mpb.MonitorResult
 
 
 class Reporter(ChangeSender):
-    """One per agent. :meth:`status` is level-based: say what is, as often as you like; only differences travel."""
+    """Queues statuses and events and sends them to the store.
+
+    :meth:`set_status` is level-triggered. It can be called any number of times, and only changes are sent.
+    """
 
     def __init__(self, store: StoreClient, node: str, wall_clock: Callable[[], float] = time.time) -> None:
         super().__init__("a report did not leave", DEBOUNCE_SECONDS)
@@ -48,13 +51,16 @@ class Reporter(ChangeSender):
         self._pending: dict[Ref, ReportedStatus] = {}
         self._pending_replicas: dict[Ref, pb.CopyStatus] = {}
         self._events: deque[tuple[float, pb.Event]] = deque(maxlen=MAX_EVENTS)
-        """With the time of the event loop's monotonic clock."""
+        """The buffered events, each with its time on the event loop's monotonic clock."""
         self._recent_repairs: dict[tuple[str, Ref], deque[float]] = {}
-        """When the last ones were told."""
+        """The times at which the latest rate-limited events were recorded."""
 
     def set_status(self, ref: Ref, status: ReportedStatus, stored: ReportedStatus) -> None:
-        """What is observed, or what a monitor found (without ``since``), and what the store has of it. Differences are
-        sent."""
+        """Queue a resource status or monitor result if it differs from the last one reported.
+
+        ``status`` must not have ``since`` set. ``stored`` is the version in the store, which is used for the comparison
+        if nothing has been reported yet.
+        """
         last = self._last_reported.get(ref, stored)
         if last.HasField("since"):
             status.since.CopyFrom(last.since)
@@ -66,22 +72,25 @@ class Reporter(ChangeSender):
         self.notify()
 
     def set_replica_status(self, ref: Ref, status: pb.CopyStatus) -> None:
-        """How this node's copy of a database is from now on."""
+        """Queue the new status of one of this node's replicas."""
         status.since.CopyFrom(self._now())
         self._pending_replicas[ref] = status
         self.notify()
 
     def force_resend(self, ref: Ref) -> None:
-        """Send the next status of this resource even if nothing differs: a new attempt wants fresh word."""
+        """Send the resource's next status even if it is unchanged, because a new attempt needs a fresh report."""
         self._last_reported[ref] = pb.ResourceStatus()
 
     def reset(self) -> None:
-        """The store was read anew: compare with what it has, not with what was said."""
+        """Compare future statuses with the store's versions instead of the reported ones. Call this after a relist."""
         self._last_reported = dict(self._pending)
 
     def record_event(self, reason: str, ref: Ref, epoch: int, cause: str, took: float | None = None) -> None:
-        """Record an event about a resource or group. ``reason`` is in hasys/model/events.py, which also says what
-        ``took`` (seconds) measures."""
+        """Record an event about a resource or a group.
+
+        ``reason`` is defined in hasys/model/events.py, which also says what the duration ``took``, in seconds,
+        measures.
+        """
         if reason in RATE_LIMITED_REASONS and not self._admit_event(reason, ref):
             return
         definition = events.get_reason(reason)
@@ -104,6 +113,7 @@ class Reporter(ChangeSender):
         self.notify()
 
     def _admit_event(self, reason: str, ref: Ref) -> bool:
+        """Count a rate-limited event, and return False if it exceeds the limit."""
         now, times = (
             anyio.current_time(),
             self._recent_repairs.setdefault((reason, ref), deque(maxlen=RATE_LIMIT_EVENTS)),
@@ -117,7 +127,7 @@ class Reporter(ChangeSender):
         await self.flush()
 
     async def flush(self) -> None:
-        """Send what waits, until it is accepted or refused for good."""
+        """Send everything that is queued, retrying until it is accepted or permanently refused."""
         delay = MIN_RETRY_SECONDS
         while self._pending or self._events or self._pending_replicas:
             batch = dict(list(self._pending.items())[:MAX_BATCH_SIZE])
@@ -144,14 +154,14 @@ class Reporter(ChangeSender):
 
     @staticmethod
     def _with_ages(events: tuple[tuple[float, pb.Event], ...]) -> tuple[pb.Event, ...]:
-        """The events with how long ago each happened: the leader makes times of its own clock of it."""
+        """Set the age of each event, from which the leader computes a timestamp on its own clock."""
         now = anyio.current_time()
         for recorded_at, event in events:
             event.age.CopyFrom(duration(round(now - recorded_at, 6)))
         return tuple(event for _, event in events)
 
     def _mark_sent(self, batch: dict[Ref, ReportedStatus], event_batch: tuple[pb.Event, ...]) -> None:
-        """Forget what left; what changed on the way stays."""
+        """Remove the sent items from the queues, but keep any status that changed while the request was in flight."""
         for ref, status in batch.items():
             if self._pending.get(ref) is status:
                 del self._pending[ref]

@@ -1,4 +1,4 @@
-"""What the agent tells the store of one group: the state of each resource, and events for its history."""
+"""Report the resource statuses and events of one group to the store."""
 
 from __future__ import annotations
 
@@ -18,20 +18,23 @@ from hasys.v1 import objects_pb2 as pb
 
 
 class GroupReporter:
-    """Of one group."""
+    """Derives statuses and events from the resource runners of one group."""
 
     def __init__(self, group: str, context: NodeContext) -> None:
         self._group = group
         self._context = context
         self._fenced_epoch = 0
-        """Newest epoch that an event says was fenced."""
+        """The latest epoch for which a ``Fenced`` event was recorded."""
         self._served: tuple[int, set[str]] = 0, set()
         """The epoch at which the group has served here, and the required resources that have run in it."""
         self._is_interrupted = False
 
     def is_report_needed(self, epoch: int, runners: Mapping[str, ResourceRunner]) -> bool:
-        """Has this node something to say of a group that it was not permitted to begin yet? What it said before it was
-        started again is no longer true."""
+        """Return whether to report on a group that the guard has not permitted yet.
+
+        A report is needed if a resource has started or is stopping, or if the store still shows a status from before
+        this node restarted.
+        """
         if any(runner.started or runner.stopping for runner in runners.values()):
             return True
         own_key = (self._context.node, epoch)
@@ -45,7 +48,7 @@ class GroupReporter:
     def report_held(
         self, epoch: int, runners: Mapping[str, ResourceRunner], steps: Sequence[Step], *, should_run: bool
     ) -> None:
-        """This node has the group; ``should_run``: it is meant to run."""
+        """Report the resources of a group that this node holds. ``should_run`` is false if the group is stopped."""
         permitted = self._context.guard.is_permitted(self._group, epoch)
         for name, resource in self._context.cache.resources(self._group).items():
             runner = runners.get(name)
@@ -93,7 +96,7 @@ class GroupReporter:
             self._context.reporter.record_event("GroupRestored", group, epoch, "")
 
     def _record_transition(self, runner: ResourceRunner, epoch: int) -> None:
-        """Events for what matters in a history: it runs, it failed."""
+        """Record an event when a resource has come up or has failed."""
         condition = runner.driver.condition
         if runner.stopping or runner.reported_state is condition.state:
             return
@@ -107,7 +110,10 @@ class GroupReporter:
         self._context.reporter.record_event(reason, ref_of(runner.resource), epoch, condition.message, runner.elapsed)
 
     def report_fenced(self, epoch: int) -> None:
-        """The guard took down what the store still assigns to us: it waits for a newer epoch."""
+        """Report that the guard has fenced a group that is still assigned here.
+
+        It can restart only at a later epoch.
+        """
         cause = f"the guard gave up epoch {epoch}: its lease ended or was revoked"
         if self._fenced_epoch != epoch:
             self._fenced_epoch = epoch
@@ -116,21 +122,21 @@ class GroupReporter:
             self._report_resource(resource, ResourceCondition(message=cause), epoch)
 
     def report_leaving(self, epoch: int, runners: Mapping[str, ResourceRunner], blocker: str = "") -> None:
-        """The group stops here; ``blocker``: what keeps it from being released."""
+        """Report the resources of a group that is stopping here. ``blocker`` says what prevents its release."""
         resources = self._context.cache.resources(self._group)
         for name, runner in runners.items():
             condition = runner.driver.condition
             if blocker:
                 condition = ResourceCondition(State.STOPPING, blocker, servers=condition.servers)
             elif not runner.is_present:
-                condition = ResourceCondition(servers=condition.servers)  # for the node that has it next
+                condition = ResourceCondition(servers=condition.servers)  # The next holder needs the servers.
             if name in resources:
                 self._report_resource(resources[name], condition, epoch, generation=runner.resource.metadata.generation)
 
     def _report_resource(
         self, resource: Resource, condition: ResourceCondition, epoch: int, *, generation: int = 0, gone: bool = False
     ) -> None:
-        """``resource`` as it is stored; its generation is the present one unless given."""
+        """Report the status of a stored resource. The observed generation defaults to the resource's current one."""
         degraded = condition.degraded and condition.state is State.RUNNING
         status = pb.ResourceStatus(
             node=self._context.node,

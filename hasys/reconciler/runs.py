@@ -1,7 +1,7 @@
-"""``hasys run``: commands of an administrator on this node, and fence agents against a lost one. Each at most once,
-bounded in time and output.
+"""Execute the operations that the leader delegates to this node, such as ``hasys run`` and fence agents.
 
-Independent of groups and leases: what is run here is the administrator's own act, and the history says whose.
+Each operation runs at most once, with limits on its duration and output. Operations are independent of groups and
+leases. A command runs on the administrator's own authority, and the event history records who requested it.
 """
 
 from __future__ import annotations
@@ -32,18 +32,21 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 RECORD_GROUP = ".run"
-"""Where records and output are kept: no group can have this name."""
+"""The name under which records and output are kept. It is not a valid group name."""
 REPORT_RETRY_SECONDS = 1.0
-"""Seconds until a result is told again."""
+"""The delay before a result is reported again."""
 MAX_CONCURRENT = 8
-"""Commands that run side by side; more wait."""
+"""The number of operations that run concurrently. Additional ones wait."""
 COMPARE_COMMAND = ("hasys", "directory", "compare")
 DEFAULT_TIMEOUT_SECONDS = 60.0
-"""Seconds for a command when the operation says nothing."""
+"""The timeout for an operation that does not specify one."""
 
 
 class CommandExecutor:
-    """One per agent. ``cgroup`` is the agent's own cgroup: what runs here dies with a fenced agent."""
+    """Executes the operations addressed to this node.
+
+    ``cgroup`` is the agent's own cgroup, so commands are killed when the agent is fenced.
+    """
 
     def __init__(
         self,
@@ -57,8 +60,11 @@ class CommandExecutor:
         drill: Callable[[Sequence[str], float], Awaitable[pb.DrillReport]],
         config_file: Path | None = None,
     ) -> None:
-        """``verify``: all copies of a group's directories; whether they are the same, and what was found. ``drill``:
-        groups, with an end after so many seconds."""
+        """Create the executor.
+
+        ``verify`` compares all replicas of a group's directories and returns whether they are identical, with a report.
+        ``drill`` drills groups with a timeout in seconds.
+        """
         self._node = node
         self._cgroup = cgroup
         self._records = records
@@ -72,7 +78,7 @@ class CommandExecutor:
         self._limiter = anyio.CapacityLimiter(MAX_CONCURRENT)
 
     async def run(self, operations: AsyncIterator[pb.Operation]) -> None:
-        """Run what is asked of this node, until cancelled."""
+        """Execute the operations that are addressed to this node, until cancelled."""
         async with anyio.create_task_group() as tasks:
             async for operation in operations:
                 self._on_operation(operation, tasks)
@@ -92,11 +98,12 @@ class CommandExecutor:
         async with self._limiter:
             try:
                 result = await self._execute_once(name, spec)
-            except OSError as e:  # a full disk, above all: no reason to end what runs the groups
+            except OSError as e:  # Usually a full disk, which must not crash the agent.
                 result = pb.RunResult(outcome=f"{e.filename or self._records.directory}: {e.strerror}")
         await self._send_report(AgentReport(runs=(api_pb2.RunReport(operation=name, result=result),)))
 
     async def _execute_once(self, name: str, spec: pb.OperationSpec) -> pb.RunResult:
+        """Execute an operation unless a record shows that it was already started."""
         if (record := self._records.read(RECORD_GROUP, name)) is not None:
             return self._result_after_restart(spec, record.get("pid"))
         self._records.write(
@@ -105,7 +112,10 @@ class CommandExecutor:
         return await self._dispatch(name, spec)
 
     def _result_after_restart(self, spec: pb.OperationSpec, pid: object) -> pb.RunResult:
-        """An agent before this one had begun it. ``pid``: of the process that was to be restarted; our own, perhaps."""
+        """Return the result of an operation that a previous agent started.
+
+        ``pid`` identifies the process that was to be restarted, which may have been the agent itself.
+        """
         current_pid = self._restarter.pid_of(spec.role) if spec.type == pb.OperationSpec.RestartProcess else 0
         if current_pid and current_pid != pid:
             return pb.RunResult(outcome=f"pid {pid} ended, pid {current_pid} took over", exited=True)
@@ -129,7 +139,7 @@ class CommandExecutor:
             return pb.RunResult(outcome=str(e))
 
     async def _run_verify(self, spec: pb.OperationSpec) -> pb.RunResult:
-        """The agent alone speaks with the worker of a group's directories."""
+        """Compare a group's replicas inside the agent, because only the agent talks to the directory worker."""
         try:
             with anyio.fail_after(spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS):
                 is_identical, details = await self._verify(spec.command[3])
@@ -140,7 +150,7 @@ class CommandExecutor:
         return pb.RunResult(outcome="compared", exited=True, exit_code=0 if is_identical else 1, output=details)
 
     async def _run_drill(self, spec: pb.OperationSpec) -> pb.RunResult:
-        """The groups remember how it went before the operation ends."""
+        """Run a drill, and store its report in the groups before the operation ends."""
         try:
             result = await self._drill(
                 drilled_groups(spec), spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS
@@ -180,7 +190,7 @@ class CommandExecutor:
         return pb.RunResult(outcome=result.cause, exited=exited, exit_code=result.code or 0, output=output_tail)
 
     async def _send_report(self, report: AgentReport) -> None:
-        """Until it is accepted or refused for good."""
+        """Send a report, retrying until it is accepted or permanently refused."""
         while True:
             try:
                 for line in await self._report(report):
@@ -192,5 +202,5 @@ class CommandExecutor:
 
 
 def _resolve_argv(argv: Sequence[str]) -> tuple[str, ...]:
-    """``hasys`` is the one that this agent is of: it need not be on the PATH, and has the same version."""
+    """Resolve ``hasys`` to this agent's installation, which has the same version and need not be on the PATH."""
     return (sys.executable, "-P", "-m", *argv) if argv[0] == "hasys" else tuple(argv)

@@ -1,4 +1,7 @@
-"""Runs one reconcile function for many keys: one worker per key, bursts merged, failures repeated with back-off."""
+"""A work queue that runs one reconcile function for many keys.
+
+Each key has its own task. Bursts of wake-ups are coalesced, and failures are retried with backoff.
+"""
 
 from __future__ import annotations
 
@@ -17,18 +20,18 @@ from hasys.resources.port import PermanentError
 log = logging.getLogger(__name__)
 
 FORGET: Final = -1.0
-"""Result of a reconcile whose key means nothing any more: its worker ends."""
+"""The result with which a reconcile function says that its key no longer exists, which ends the key's task."""
 RESYNC_SECONDS: Final = 30.0
-"""Seconds after which a key is looked at though nothing happened: events are hints."""
+"""The interval at which a key is reconciled even without a wake-up, because events are only hints."""
 MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.1, 5.0
-"""Seconds between repetitions of what failed; doubled each time, with jitter so that many groups do not beat as one."""
+"""The bounds of the exponential backoff after a failure. Jitter keeps many groups from retrying in lockstep."""
 
 ReconcileFunction = Callable[[str], Awaitable[float | None]]
-"""Gets a key; returns the seconds after which to look again, None for the usual resync, or :data:`FORGET`."""
+"""Takes a key and returns the seconds until the next pass, None for the resync interval, or :data:`FORGET`."""
 
 
 class WorkQueue:
-    """See the module. ``wake`` may be called at any time from the same event loop."""
+    """Schedules reconcile passes by key. ``wake`` may be called at any time from the same event loop."""
 
     def __init__(self, reconcile: ReconcileFunction, *, jitter: Callable[[], float] = random.random) -> None:
         self._reconcile = reconcile
@@ -38,7 +41,7 @@ class WorkQueue:
         self._tasks: TaskGroup | None = None
 
     def wake(self, key: str) -> None:
-        """Look at this key soon; many calls before the look are one."""
+        """Schedule a pass for the key. Multiple calls before the pass starts are coalesced."""
         wakeup = self._wakeups.get(key)
         if wakeup is not None:
             wakeup.set()
@@ -50,12 +53,12 @@ class WorkQueue:
             self._tasks.start_soon(self._run_key, key)
 
     def wake_all(self) -> None:
-        """Look at every key that has a worker."""
+        """Schedule a pass for every key that has a task."""
         for wakeup in self._wakeups.values():
             wakeup.set()
 
     async def run(self) -> None:
-        """Work until cancelled."""
+        """Process keys until cancelled."""
         async with anyio.create_task_group() as self._tasks:
             queued, self._queued_before_start = self._queued_before_start, []
             for key in queued:
@@ -75,7 +78,7 @@ class WorkQueue:
                 await wakeup.wait()
 
     async def _reconcile_once(self, key: str, failures: int) -> tuple[float, int]:
-        """The seconds to wait, and the failures in a row."""
+        """Run one pass, and return the seconds to wait and the number of consecutive failures."""
         try:
             delay = await self._reconcile(key)
             return (RESYNC_SECONDS if delay is None else delay), 0
@@ -85,7 +88,7 @@ class WorkQueue:
         except HasysError as e:
             log.warning("%s: %s", key, e)
             return self._backoff(failures), failures + 1
-        except Exception:  # a bug must not take the other groups down; the key is tried again
+        except Exception:  # A bug must not affect the other groups, so retry this key.
             log.exception("%s: reconciling failed", key)
             return self._backoff(failures), failures + 1
 

@@ -1,4 +1,4 @@
-"""What all groups of this node share."""
+"""The dependencies that all group reconcilers on this node share."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from hasys.resources.port import Driver, DriverContext
 
 @dataclass(frozen=True, slots=True)
 class NodeContext:
-    """Made once by the agent."""
+    """The components of the agent that a group reconciler uses. The agent creates one instance."""
 
     node: str
     cache: ObjectCache
@@ -30,11 +30,11 @@ class NodeContext:
     cleaner: OrphanCleaner
     replicas: ReplicaManager
     create_driver: Callable[[Resource, DriverContext], Driver]
-    """Makes the driver of a resource."""
+    """Creates the driver for a resource."""
     tasks: TaskGroup
     wake: Callable[[str], None]
     on_group_start: Callable[[str], None] = lambda group: None
-    """A group begins on this node."""
+    """Called when a group begins to start on this node."""
     has_leader: Callable[[], bool] = lambda: True
     record_state: Callable[[str, GroupState], bool] = lambda group, state: True
-    """Records the state of a group for the status without a majority; see :mod:`hasys.groupstates`."""
+    """Records a group's state for ``hasys status`` to read without quorum. See :mod:`hasys.groupstates`."""

@@ -1,6 +1,7 @@
-"""Tells the guard of two nodes which groups this node would run in their Active's place (docs/two-nodes.md).
+"""Tell the guard of a two-node cluster which groups this node would take over from their Active.
 
-When nobody answers any more it is too late to read the store: the guard knows it beforehand, and decides by the policy.
+Once the other node is unreachable, the store can no longer be read. The guard therefore needs this information in
+advance, and then decides according to the two-node policy. See docs/two-nodes.md.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 class StandbySender(ChangeSender):
-    """One per agent. ``notify`` when objects changed or the guard connected."""
+    """Sends the Standby groups to the guard. Call ``notify`` when objects change or the guard connects."""
 
     def __init__(self, cache: ObjectCache, guard: GuardConnection, node: str) -> None:
         super().__init__("the guard does not know yet what this node stands by for")
@@ -25,9 +26,9 @@ class StandbySender(ChangeSender):
         self._guard = guard
         self._node = node
         self.is_in_sync: Callable[[str], bool] = lambda _group: True
-        """Has this node everything that the group needs? A copy of its data may be left behind."""
+        """Returns whether this node has all the data of a group. Its replica may have been left behind."""
         self._last_sent: tuple[int, Mapping[str, StandbyGroup]] = (0, {})
-        """(session of the guard, what it was told)."""
+        """The guard session, and the groups that were sent in it."""
 
     async def _send(self) -> None:
         if not (self._cache.synced and self._guard.is_connected):
@@ -50,9 +51,12 @@ class StandbySender(ChangeSender):
             self._last_sent = current
 
     def _lease_overrun(self, group: str) -> float:
-        """Seconds: an address is muted by its kernel in time, a mount is taken off by the guard after that, a program
-        ends at the latest when the machine is reset, or when somebody had the time to switch it off: nobody but an
-        operator does that while there is no leader."""
+        """Return the seconds for which the group's resources can remain active after the Active's lease expires.
+
+        The kernel blocks an address on time, and the guard removes mounts after that. A program ends at the latest when
+        the watchdog resets the machine or when there has been time to power it off, which only an operator can do while
+        there is no leader.
+        """
         members = (*self._cache.resources(group).values(), *self._cache.monitors(group).values())
         if not can_outlive_lease(members):
             return 0.0
@@ -65,8 +69,11 @@ class StandbySender(ChangeSender):
 
 
 def takeover_epoch(group: pb.Group, node: str) -> int:
-    """The epoch at which ``node`` would run the group without its Active; 0: it would not. An operator who wants to
-    decide about it (Manual, paused, stopped) is waited for, and so is one who must mend what failed here."""
+    """Return the epoch at which ``node`` would take over the group without its Active, or 0 if it would not.
+
+    There is no takeover if an operator has reserved the decision (the group is Manual, paused or stopped), or has yet
+    to repair a failure of the group on this node.
+    """
     assignment, spec = group.status.assignment, group.spec
     is_automatic = spec.failover.mode == pb.Failover.Auto and not group.status.paused
     should_run = not (assignment.stopped or group.metadata.HasField("deleting")) and node not in group.status.failures

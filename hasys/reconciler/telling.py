@@ -1,4 +1,4 @@
-"""Tells somebody something each time it may be different, and again when it did not get there."""
+"""A base class for components that send state whenever it may have changed, and retry on failure."""
 
 from __future__ import annotations
 
@@ -12,11 +12,15 @@ from hasys.model.errors import HasysError
 log = logging.getLogger(__name__)
 
 RETRY_SECONDS = 1.0
-"""Seconds until what was not told is told again."""
+"""The delay before a failed send is retried."""
 
 
 class ChangeSender(ABC):
-    """One per thing to tell. ``failure_message`` says in the log what did not get there; ``debounce``: seconds to collect news."""
+    """Runs ``_send`` after each notification.
+
+    ``failure_message`` is logged when a send fails. ``debounce`` is the number of seconds for which notifications are
+    collected before a send.
+    """
 
     def __init__(self, failure_message: str, debounce: float = 0.0) -> None:
         self._failure_message = failure_message
@@ -24,11 +28,11 @@ class ChangeSender(ABC):
         self._wakeup = anyio.Event()
 
     def notify(self) -> None:
-        """Something may be different."""
+        """Schedule a send because the state may have changed."""
         self._wakeup.set()
 
     async def run(self) -> None:
-        """Tell until cancelled."""
+        """Send changes until cancelled."""
         while True:
             await self._wakeup.wait()
             await anyio.sleep(self._debounce)
@@ -42,4 +46,4 @@ class ChangeSender(ABC):
 
     @abstractmethod
     async def _send(self) -> None:
-        """Tell what differs from what was told. Raises HasysError: to be tried again."""
+        """Send whatever has changed since the last send. Raise ``HasysError`` to have the send retried."""

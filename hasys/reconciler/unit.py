@@ -1,4 +1,4 @@
-"""One resource of a group on this node: owns the task that runs its driver."""
+"""Run the driver of one resource in a background task."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 MIN_STOP_RETRY_SECONDS, MAX_STOP_RETRY_SECONDS = 0.05, 1.0
-"""Seconds between attempts to stop what does not stop."""
+"""The bounds of the exponential backoff between attempts to stop a resource."""
 
 _PROGRESS_BY_STATE = {
     State.RUNNING: Progress.UP,
@@ -25,22 +25,25 @@ _PROGRESS_BY_STATE = {
 
 
 class ResourceRunner:
-    """Waiting -> started -> stopping -> gone. A unit that is gone is thrown away; a new one starts anew."""
+    """The life cycle of one resource on this node: waiting, started, stopping, and gone.
+
+    A runner that is gone is discarded. Starting the resource again requires a new runner.
+    """
 
     def __init__(self, resource: Resource, driver: Driver, tasks: TaskGroup) -> None:
         self.resource = resource
-        """The object that the driver was made from."""
+        """The resource object from which the driver was created."""
         self.driver = driver
         self.started = False
         self.stopping = False
         self.gone = False
-        """Nothing of it is left on this machine."""
+        """Whether the resource has stopped and nothing of it is left on this machine."""
         self.adopted = False
         self.prepared = False
         self.reported_state: State | None = None
-        """The state that the last event spoke of."""
+        """The state for which the last event was recorded."""
         self._began_at = 0.0
-        """When the present start, or stop, began."""
+        """The time at which the current start or stop began."""
         self._force = False
         self._tasks = tasks
         self._scope = anyio.CancelScope()
@@ -49,7 +52,7 @@ class ResourceRunner:
 
     @property
     def progress(self) -> Progress:
-        """For the flow. What was prepared or adopted but not started counts as waiting."""
+        """The progress in the start order. A resource that is prepared or adopted but not started is waiting."""
         if self.stopping:
             return Progress.WAITING if self.gone else Progress.BUSY
         if not self.started:
@@ -58,31 +61,31 @@ class ResourceRunner:
 
     @property
     def is_up(self) -> bool:
-        """It runs, or its failure is tolerated."""
+        """Whether the resource is running, or has failed and its failure is tolerated."""
         tolerated = self.resource.spec.on_start_failure == pb.Continue and self.progress is Progress.FAILED
         return tolerated or self.progress is Progress.UP
 
     @property
     def elapsed(self) -> float:
-        """Seconds since its start, or its stop, began."""
+        """The number of seconds since the current start or stop began."""
         return anyio.current_time() - self._began_at
 
     @property
     def is_present(self) -> bool:
-        """Something of it may be on this machine."""
+        """Whether something of the resource may exist on this machine."""
         return not self.gone and (self.started or self.adopted or self.prepared or self.stopping)
 
     @property
     def has_given_up(self) -> bool:
-        """It failed, and its driver tries no more."""
+        """Whether the resource has failed and its driver has stopped retrying."""
         return self.started and self._idle.is_set() and self.driver.condition.state is State.FAILED
 
     async def adopt(self) -> None:
-        """Look whether it runs from before this agent."""
+        """Check whether the resource was already running before this agent started."""
         self.adopted = await self.driver.adopt()
 
     async def prepare(self) -> None:
-        """Do what may be done before the permit. Failures do not matter: the start does it again."""
+        """Do the work that needs no permit. Failures are only logged, because the start repeats this work."""
         if not self.prepared:
             self.prepared = True
             try:
@@ -91,7 +94,7 @@ class ResourceRunner:
                 log.info("%s: %s", self.resource.metadata.name, e)
 
     def start(self) -> None:
-        """Run the driver from now on; also again, after it gave up."""
+        """Start the driver, or start it again after it has given up."""
         assert not self.stopping, "a unit that stops is not started again"
         assert self._idle.is_set(), "it runs already"
         self.started = True
@@ -99,7 +102,7 @@ class ResourceRunner:
         self._launch()
 
     def replace(self, resource: Resource, driver: Driver) -> None:
-        """Carry on with a driver made from a changed spec, without a stop."""
+        """Switch to a driver created from a changed spec without stopping the resource."""
         running = self.started and not self.has_given_up
         self._scope.cancel()
         driver.take_over(self.driver)
@@ -108,7 +111,7 @@ class ResourceRunner:
             self._launch()
 
     def stop(self, *, force: bool) -> None:
-        """Begin to stop; a later ``force`` overtakes an orderly stop."""
+        """Begin to stop the resource. A later call with ``force`` supersedes a graceful stop."""
         if self.gone or (self.stopping and (self._force or not force)):
             return
         self._force = force
@@ -122,7 +125,7 @@ class ResourceRunner:
         self._tasks.start_soon(self._stop, self._scope, previous_done, self._idle)
 
     def abandon(self) -> None:
-        """Stop no more: it stays as it is."""
+        """Cancel a stop in progress and leave the resource as it is."""
         self._scope.cancel()
 
     def _launch(self) -> None:

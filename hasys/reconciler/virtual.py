@@ -1,4 +1,4 @@
-"""Which groups have an address."""
+"""An index from virtual IP addresses to the groups that have them."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from hasys.v1 import objects_pb2 as pb
 
 
 class AddressIndex:
-    """Of all groups, kept while no spec changes."""
+    """Indexes the virtual IPs of all groups. The index is rebuilt only after a spec has changed."""
 
     def __init__(self, cache: ObjectCache) -> None:
         self._cache = cache
         self._spec_version = -1
-        """Of the cache, for which the groups are known."""
+        """The spec version of the cache from which the index was built."""
         self._groups: dict[str, set[str]] = {}
 
     def groups_by_address(self) -> Mapping[str, set[str]]:
-        """By address."""
+        """Return the names of the groups that have each address."""
         if self._spec_version != self._cache.spec_version:
             self._spec_version, self._groups = self._cache.spec_version, {}
             for name in self._cache.groups:

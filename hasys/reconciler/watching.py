@@ -1,7 +1,7 @@
-"""Which monitors look on this node, and what becomes of what they find.
+"""Run the monitors that belong on this node and report their results.
 
-Level-based like the groups: told the name of a group and the epoch under which it has come up here, it starts, restarts
-and ends watchers until they are those that the stored monitors ask for.
+Like the group reconciler, the manager is level-triggered. Given a group and the epoch under which it came up here, it
+starts, restarts and stops monitor tasks until they match the stored monitors.
 """
 
 from __future__ import annotations
@@ -36,48 +36,50 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 SERVICE_CHECKS = ("tcp", "http", "script")
-"""What a monitor watches when its good look means that clients are answered."""
+"""The kinds of check whose success means that the service responds to clients."""
 METRICS_INTERVAL_SECONDS = 3.0
-"""Seconds between two reports of live figures."""
+"""The interval between reports of live metrics."""
 CONFIRM_TIMEOUT_SECONDS, CONFIRM_RETRY_SECONDS = 0.5, 0.1
-"""Seconds for one attempt to confirm what the store says of this node, and until the next one."""
+"""The timeout of one attempt to confirm this node's Node object, and the delay before the next attempt."""
 
 
 @dataclass(frozen=True, slots=True)
 class MonitorDependencies:
-    """What watchers touch beside the machine."""
+    """The parts of the agent on which the monitor manager depends."""
 
     node: str
     cache: ObjectCache
     reporter: Reporter
     store: StoreClient
     base_cgroup: Cgroup
-    """Directory of this node's cgroups."""
+    """The root of this node's cgroups."""
     restart: Callable[[str, str], str]
-    """Group and resource: begin to stop and start it; returns what was begun. Raises ``HasysError``."""
+    """Begins to restart a resource, given its group and name, and describes the action. Raises ``HasysError``."""
     request_permit: Callable[[str, int], Awaitable[bool]]
-    """Group and epoch: does the guard allow effects?"""
+    """Returns whether the guard permits actions for a group and epoch."""
     own_processes: Callable[[], Iterable[mpb.OwnProcess]] = tuple
-    """hasys's own processes here, now."""
+    """Returns the hasys processes that currently run on this node."""
     addresses: Callable[[], Mapping[str, str]] = dict
-    """This machine's own addresses, with their interfaces."""
+    """Returns this machine's own addresses with their interfaces."""
     standby_problems: Callable[[], Mapping[str, str]] = dict
-    """Groups that this machine could not run now, and what it lacks."""
+    """Returns the groups that could not run on this machine now, each with what is missing."""
     wait_for_address_change: Callable[[], Awaitable[None]] = anyio.sleep_forever
-    """Returns when they are others."""
+    """Returns when this machine's own addresses have changed."""
 
 
 @dataclass(slots=True)
 class _RunningMonitor:
+    """The task that runs one monitor."""
+
     key: tuple[str, int, int]
-    """Uid, generation and epoch that it was made for."""
+    """The UID, generation and epoch for which the task was started."""
     scope: anyio.CancelScope
     since: float
     task: MonitorTask | None = None
 
 
 class MonitorManager:
-    """One per agent."""
+    """Runs this node's monitors and sends its live metrics to the leader."""
 
     def __init__(self, deps: MonitorDependencies, agent_state: AgentState, tasks: TaskGroup) -> None:
         self._deps = deps
@@ -89,10 +91,13 @@ class MonitorManager:
         self._host_metrics = HostMetrics()
         self._is_confirming = False
         self._confirmed_version = 0
-        """Version of this node's own object that the leader was told of last."""
+        """The version of this node's Node object that was last confirmed to the leader."""
 
     def reconcile(self, group: str, serving_epoch: int) -> None:
-        """Make it so for one group; ``serving_epoch``: the epoch under which it has come up here, or 0."""
+        """Start and stop the monitors of one group.
+
+        ``serving_epoch`` is the epoch under which it came up here, or 0.
+        """
         monitors = self._deps.cache.monitors(group)
         desired = {
             name: key
@@ -109,24 +114,26 @@ class MonitorManager:
             elif (group, name) not in self._running:
                 self._start(monitor, desired[name])
             else:
-                self._report_current(monitor, desired[name])  # the store was read anew, perhaps
+                self._report_current(monitor, desired[name])  # The cache may have been relisted.
 
     async def run(self) -> None:
-        """Tell the leader the live figures until cancelled."""
+        """Send live metrics to the leader until cancelled."""
         while True:
             with anyio.move_on_after(max(METRICS_INTERVAL_SECONDS, self._deps.store.metrics_interval)):
-                await self._deps.wait_for_address_change()  # told at once: no virtual IP may take one of them
+                await self._deps.wait_for_address_change()  # Report at once, so that no virtual IP takes one.
             await self.send_metrics()
 
     def on_nodes_changed(self) -> None:
-        """The store said something of nodes. What it says of this one is confirmed at once: after a silence that is the
-        proof that it would hear of a group to take over."""
+        """Confirm a change to this node's Node object to the leader immediately.
+
+        After the node was unreachable, the confirmation proves that the agent would learn of a group assigned to it.
+        """
         if self._node_version() != self._confirmed_version and not self._is_confirming:
             self._is_confirming = True
             self._tasks.start_soon(self._confirm_version)
 
     async def _confirm_version(self) -> None:
-        """Until it got there: after a silence the first attempts may go over a connection that hangs."""
+        """Retry until the confirmation arrives. After an outage, the first attempts may use a connection that hangs."""
         while self._node_version() != self._confirmed_version:
             if not await self.send_metrics(CONFIRM_TIMEOUT_SECONDS):
                 await anyio.sleep(CONFIRM_RETRY_SECONDS)
@@ -137,7 +144,7 @@ class MonitorManager:
         return node.metadata.resource_version if node is not None else 0
 
     async def send_metrics(self, timeout: float = METRICS_INTERVAL_SECONDS) -> bool:
-        """Tell them now. Did it get there?"""
+        """Send the live metrics now, and return whether the leader received them."""
         metrics = self._host_metrics.read()
         metrics.monitors.extend(self._metrics.values())
         metrics.own.extend(self._deps.own_processes())
@@ -154,7 +161,7 @@ class MonitorManager:
         return True
 
     def _desired_key(self, group: str, monitor: pb.Monitor, serving_epoch: int) -> tuple[str, int, int] | None:
-        """Identity of the watcher that should run; None: none should."""
+        """Return the key of the task that should run for a monitor, or None if it should not run on this node."""
         stored = self._deps.cache.groups.get(group)
         if stored is None or stored.metadata.HasField("deleting"):
             return None
@@ -200,7 +207,7 @@ class MonitorManager:
             running.task = MonitorTask(check, evaluation_policy(spec), check_schedule(spec), callbacks)
             await running.task.run()
 
-    # ------------------------------------------------------------ what becomes of a finding
+    # ------------------------------------------------------------ results and actions
 
     def _report_verdict(self, ref: Ref, running: _RunningMonitor) -> None:
         if running.task is not None and self._running.get((ref.group, ref.name)) is running:
@@ -209,7 +216,7 @@ class MonitorManager:
             )
 
     def _on_first_success(self, ref: Ref, monitor: pb.Monitor, running: _RunningMonitor) -> None:
-        """For the history of a start: the service itself answered. Not after a mere restart of this agent."""
+        """Record the first response of the service after a start, but not after a mere restart of the agent."""
         epoch, stored = running.key[2], self._stored_result(ref)
         is_already_reported = (stored.epoch, stored.state) == (epoch, MonitorState.OK.value)
         if epoch and monitor_type(monitor.spec) in SERVICE_CHECKS and not is_already_reported:
@@ -222,7 +229,7 @@ class MonitorManager:
         self._report_verdict(ref, running)
 
     def _report_idle(self, monitor: pb.Monitor) -> None:
-        """It does not look here; say so if the store believes otherwise."""
+        """Report that a monitor does not run on this node, if the store has a result for it from this node."""
         ref = Ref("Monitor", monitor.metadata.group, monitor.metadata.name)
         stored = self._stored_result(ref)
         if stored.state and self._deps.cache.synced and not self._deps.cache.stale:
@@ -248,11 +255,12 @@ class MonitorManager:
         self._metrics[ref.group, ref.name] = mpb.MonitorFigure(group=ref.group, name=ref.name, value=value, unit=unit)
 
     def _is_starting(self, group: str, resource: str, epoch: int) -> bool:
-        """As the store has it, while that is heard."""
+        """Return whether the store shows the resource as starting. Return False while the cache is stale."""
         stored = self._deps.cache.resources(group).get(resource) if resource and not self._deps.cache.stale else None
         return stored is not None and (stored.status.epoch, stored.status.state) == (epoch, port.State.STARTING)
 
     async def _restart(self, ref: Ref, epoch: int, spec: mpb.MonitorRestart, environment: Mapping[str, str]) -> str:
+        """Run a monitor's restart action and describe the outcome. Raises ``HasysError`` if it fails."""
         if not await self._deps.request_permit(ref.group, epoch):
             raise HasysError("the guard does not permit it now")
         if spec.resource:

@@ -1,5 +1,7 @@
-"""Tells the store what an operator did here while there was no majority, and what the guard did or found after a
-reset, when the store is there: nothing of it is lost."""
+"""Forward the guard's reports to the store as soon as one is reachable, so that none is lost.
+
+The reports cover quorum overrides on this node, the guard's own actions, and what it found after a reset.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +26,10 @@ log = logging.getLogger(__name__)
 
 
 class GuardReporter(ChangeSender):
-    """One per agent. ``notify`` when the store was read anew, or the guard said something about an oath."""
+    """Turns the guard's reports into events.
+
+    Call ``notify`` after a relist, and when the guard reports a change to a quorum override.
+    """
 
     def __init__(
         self,
@@ -38,7 +43,7 @@ class GuardReporter(ChangeSender):
         self._report = report
         self._node = node
         self._recorder = recorder
-        """None: nothing is kept aside."""
+        """The recorder for split-brain episodes, or None to record none."""
 
     async def _send(self) -> None:
         if not self._guard.has_unreported:
@@ -54,7 +59,9 @@ class GuardReporter(ChangeSender):
         await self._guard.ack_override_reports(reports[-1].serial if reports else 0)
 
     async def _record_split_brain(self, report: OverrideReport) -> OverrideReport:
-        """What did not become the cluster's history is written down first; the report then says where."""
+        """Write a split-brain record for an override that ended without being adopted, and add its path to the
+        report.
+        """
         if report.begun or self._recorder is None or report.cause.startswith(ADOPTED_CAUSE):
             return report
         path = self._recorder.path_for(report)
@@ -80,10 +87,9 @@ class GuardReporter(ChangeSender):
 
 
 def note_to_event(note: FenceReport, node: str) -> pb.Event:
-    """What the guard of a node noted, for the store."""
-    definition = events.CATALOG.get(
-        note.reason, events.get_reason("GuardFenced")
-    )  # a newer guard may have more reasons
+    """Convert a note from the guard of ``node`` to an event."""
+    # A newer guard may have more reasons.
+    definition = events.CATALOG.get(note.reason, events.get_reason("GuardFenced"))
     return pb.Event(
         type=definition.severity.value,
         reason=definition.name,

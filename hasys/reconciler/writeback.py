@@ -1,4 +1,4 @@
-"""Disks write back while the service still runs: then nobody waits for that between its stop and its next start."""
+"""Flush disks while the service is still running, so that the flush does not add to the downtime of a move."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from hasys.resources.port import Driver
 
 
 class WriteBack:
-    """Once for each orderly stop of a group."""
+    """Flushes a group's disks once before a graceful stop."""
 
     def __init__(self, tasks: TaskGroup, wake: Callable[[], None]) -> None:
         self._tasks = tasks
@@ -19,7 +19,7 @@ class WriteBack:
         self._is_started = self._is_done = False
 
     def poll(self, drivers: Iterable[Driver]) -> bool:
-        """True once it is over; begins it at the first call."""
+        """Start the flush on the first call, and return whether it has finished."""
         if not self._is_started:
             self._is_started = True
             disks = [driver for driver in drivers if driver.supports_flush]
