@@ -1,11 +1,16 @@
-"""One node's copy of a PostgreSQL cluster: a primary, or a standby of it, by PostgreSQL's own streaming.
+"""Manage one node's replica of a PostgreSQL cluster, as the primary or as a streaming standby.
 
-Read in this order: :mod:`port` (what it needs of the store and what it says of itself), :mod:`copy` (what the agent
-calls), :mod:`leading` (how a copy becomes the primary), :mod:`pairing` (how another becomes its partner, and leaves),
-:mod:`following` (how a copy follows, is rewound or made anew), :mod:`decisions` (who may do what, as functions).
+Read the modules in this order:
 
-Before a rewind or a clone, :mod:`preservation` quarantines the data that the primary lacks, and :mod:`archive` archives
-the WAL that a former primary still owes to the archive.
+- :mod:`hasys.postgresql.port`: what a replica needs from the store, and the status that it reports.
+- :mod:`hasys.postgresql.copy`: the interface that the agent calls.
+- :mod:`hasys.postgresql.leading`: how a replica becomes the primary.
+- :mod:`hasys.postgresql.pairing`: how the synchronous standby is added and dropped.
+- :mod:`hasys.postgresql.following`: how a standby streams, and when it is rewound or cloned.
+- :mod:`hasys.postgresql.decisions`: the rules behind these steps, as pure functions.
 
-The library that speaks to PostgreSQL is imported when the first copy runs.
+Before a rewind or a clone, :mod:`hasys.postgresql.preservation` quarantines the data that the primary lacks, and
+:mod:`hasys.postgresql.archive` archives the WAL that a former primary still owes to the archive.
+
+The PostgreSQL client library is imported when the first replica runs.
 """

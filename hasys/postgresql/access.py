@@ -1,4 +1,4 @@
-"""Who may speak to this server as hasys: the copies of the group, by its password."""
+"""Maintain the ``hasys`` database role, which the agent and the group's other replicas log in as."""
 
 from __future__ import annotations
 
@@ -18,23 +18,26 @@ select coalesce(rolpassword, '') as password,
 from pg_authid where rolname = $1
 """
 RETRY_SECONDS = 0.01
-"""Seconds between two attempts: the server reads its files when it has time."""
+"""The delay between login attempts. The server reloads its files asynchronously."""
 ACCESS_DENIED_SQLSTATES = ("42501", "28")
-"""Codes of PostgreSQL for a role that was made an ordinary one, or may not come in, or is gone."""
+"""The SQLSTATE prefixes for a role that has lost its privileges, may not log in, or was dropped."""
 _DATABASE_REPAIRS = {
-    None: f"create database {DATABASE} template template0",  # template1 has sessions of ours
+    None: f"create database {DATABASE} template template0",  # Our own sessions use template1.
     False: f"alter database {DATABASE} with allow_connections true",
 }
-"""What to do where the database that hasys asks in was dropped, or lets nobody in."""
+"""The statements that repair our database if it was dropped (None) or rejects connections (False)."""
 _CREATE_TIMEOUT_SECONDS = 60.0
-"""Seconds that a new database may take."""
+"""The timeout for creating a database."""
 _ROLE_ATTRIBUTES = "login superuser replication connection limit -1 valid until 'infinity'"
 
 
 async def ensure_login(context: ReplicaContext, hosts: Iterable[str]) -> None:
-    """People tidy up roles that they do not know, and a copy hears of it when it replays that: see that this server
-    answers us, as its first superuser where our own role may not ask. :func:`repair_access` puts that right on a primary.
-    ``hosts``: of the other copies. Raises ``QueryFailed``."""
+    """Make sure that the agent can query this server, as the bootstrap superuser if our own role does not work.
+
+    Administrators tend to clean up roles that they do not recognize, and a standby replays that change.
+    :func:`repair_access` restores the role on a primary. ``hosts`` are the addresses of the other replicas. Raise
+    ``QueryFailed`` on failure.
+    """
     server, deadline = context.server, anyio.current_time() + QUERY_TIMEOUT_SECONDS
     while True:
         try:
@@ -53,8 +56,11 @@ async def ensure_login(context: ReplicaContext, hosts: Iterable[str]) -> None:
 
 
 async def repair_access(context: ReplicaContext, peers: Iterable[Peer]) -> None:
-    """Of a primary. Nodes join a group, other tools rewrite pg_hba.conf, people tidy up, and the data may come from
-    before the group got its password. Raises ``QueryFailed``."""
+    """Restore the role, its database and the access rules on a primary. Raise ``QueryFailed`` on failure.
+
+    They can become outdated when nodes join the group, other tools rewrite pg_hba.conf, or administrators clean up. The
+    data may also predate the group's password.
+    """
     server, hosts = context.server, [peer.host for peer in peers]
     await ensure_login(context, hosts)
     roles = await server.session.query(_ROLE_QUERY, ROLE)

@@ -1,4 +1,4 @@
-"""Checks that come before hasys stops or changes a PostgreSQL cluster that it did not start. They only read."""
+"""Read-only checks that run before hasys stops or changes a PostgreSQL cluster that it did not start."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from hasys.resources.port import PermanentError
 
 
 def check_can_promote(cluster: PostgresCluster, *, is_managed: bool) -> None:
-    """Raise ``PermanentError`` if promoting this data would cut a restore short, or create a second primary.
+    """Raise ``PermanentError`` if promoting this data would cut a restore short or create a second primary.
 
     ``is_managed`` means that hasys has started this data before, and so has written ``standby.signal`` itself.
     """
@@ -31,7 +31,10 @@ def check_can_promote(cluster: PostgresCluster, *, is_managed: bool) -> None:
 
 
 def _was_shut_down_as_primary(cluster: PostgresCluster) -> bool:
-    """hasys keeps ``standby.signal`` in a primary too, so a cold backup of a primary has one."""
+    """Return whether the data comes from a cleanly stopped primary.
+
+    hasys keeps ``standby.signal`` in a primary too, so a cold backup of a primary contains that file.
+    """
     control = disk.read_control(cluster)
     return control is not None and control.is_clean_shutdown and not (cluster.data / "backup_label").exists()
 

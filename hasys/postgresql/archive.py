@@ -20,11 +20,14 @@ from hasys.postgresql.port import ReplicaState
 from hasys.postgresql.source import Upstream
 
 COMMAND_TIMEOUT_SECONDS = 30.0
-"""Seconds that ``archive_command`` may take for one file."""
+"""The time that ``archive_command`` may take for one file."""
 TOTAL_TIMEOUT_SECONDS = 300.0
-"""Seconds for which archiving may delay the return of the replica."""
+"""The longest time for which archiving may delay the return of the replica."""
 MAX_FAILURES = 3
-"""One failure does not stop the rest, because a command may refuse the file that it was copying at the crash."""
+"""The number of failures that ends archiving.
+
+One is tolerated, because a command may refuse the file that it was copying at the crash.
+"""
 _ARCHIVE_LIBRARY_VERSION = 15
 _INSTRUCTIONS = """\
 These WAL files were not in the archive when this server stopped being the primary, and hasys could not archive them.
@@ -36,7 +39,7 @@ Run your archive_command for each file in wal/, or take a new base backup. Then 
 async def catch_up(context: ReplicaContext, upstream: Upstream) -> None:
     """Archive the pending files of a stopped former primary, and quarantine those that cannot be archived.
 
-    Raises ``Permanent`` if they do not fit into the quarantine.
+    Raise ``PermanentError`` if they do not fit into the quarantine.
     """
     threads = context.cluster.threads
     names = await threads.run(pending_files, context.cluster, upstream)
@@ -70,10 +73,10 @@ async def catch_up(context: ReplicaContext, upstream: Upstream) -> None:
 
 
 def pending_files(cluster: PostgresCluster, upstream: Upstream) -> list[str]:
-    """Return the unarchived files that belong to the history of the source, the history files first.
+    """Return the unarchived files that belong to the upstream's history, with the timeline history files first.
 
-    Diverged WAL is left out. In the archive it could lead a restore onto the abandoned timeline. The segment in which
-    a timeline ended is not needed either, because the next timeline begins with a copy of it.
+    Diverged WAL is left out, because in the archive it could lead a restore onto the abandoned timeline. The segment in
+    which a timeline ended is not needed either, because the next timeline begins with a copy of it.
     """
     control, marker = disk.read_control(cluster), disk.read_marker(cluster)
     if control is None or control.system_id != upstream.system_id or not _status_dir(cluster).is_dir():

@@ -1,4 +1,4 @@
-"""Changes of the store's record that must be known to have happened, or not."""
+"""Change the store's replica record, retrying until the outcome is known."""
 
 from __future__ import annotations
 
@@ -9,14 +9,15 @@ from hasys.model.errors import HasysError, Refused
 from hasys.postgresql.port import ReplicaRecordStore
 
 RETRY_SECONDS = 0.1
-"""Seconds before the store is asked again."""
+"""The delay before a request to the store is retried."""
 
 
 async def apply_with_retry(store: ReplicaRecordStore, change: Change) -> ReplicaRecord:
-    """Ask until the store answers: each change may be asked for twice. Raises ``Refused`` when a rule says no.
+    """Send ``change`` until the store answers, and return the new record. Raise ``Refused`` if a rule forbids it.
 
-    A refusal because the record is newer than what this node knew is none: our own change, whose answer was lost, may
-    have made it so. Then the next request is on the newer record, and the lost one can never come into force.
+    Every change is safe to request twice. A refusal because this node's record was outdated is not final: the newer
+    record may result from our own request, whose response was lost. The next request is then based on the newer record,
+    so the lost request can never take effect later.
     """
     while True:
         generation = store.record.generation

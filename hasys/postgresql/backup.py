@@ -1,7 +1,7 @@
-"""Lets somebody copy the files of a running standby, by PostgreSQL's own interface for backups: "Making a Base Backup
-Using the Low Level API" in its manual.
+"""Put a running standby into backup mode so that its files can be copied.
 
-What is copied is opened by :mod:`.opened`.
+See "Making a Base Backup Using the Low Level API" in the PostgreSQL manual. :mod:`hasys.postgresql.opened` starts a
+server on the copied files.
 """
 
 from __future__ import annotations
@@ -17,28 +17,31 @@ from hasys.postgresql.port import ReplicaState, ReplicaStatus
 from hasys.postgresql.sql import QueryFailed, Session
 
 COPY_LAST = ("global/pg_control", "pg_wal")
-"""Copied after all else, in this order: how far the files reach, and the log up to there."""
+"""The paths that are copied last, in this order: the control file, then the WAL up to the position that it names."""
 CHECKPOINT_TIMEOUT_SECONDS = 3600.0
-"""Seconds that its checkpoint may take."""
+"""The timeout for the checkpoint of a backup."""
 _PG_BACKUP_START_VERSION = 15
-"""The PostgreSQL that calls it ``pg_backup_start``."""
+"""The first PostgreSQL version that has ``pg_backup_start``."""
 
 
 class BaseBackup:
-    """Of one copy."""
+    """The base backup interface of one replica."""
 
     def __init__(self, cluster: PostgresCluster, get_status: Callable[[], ReplicaStatus]) -> None:
         self.cluster = cluster
         self._get_status = get_status
 
     async def directories(self) -> Sequence[str]:
-        """Where it has files: the log may have a disk of its own, and comes last."""
+        """Return the directories that hold the replica's files. A separate WAL directory comes last."""
         return await self.cluster.threads.run(_list_directories, self.cluster.data)
 
     @asynccontextmanager
     async def backup_mode(self, clone: str) -> AsyncIterator[float]:
-        """Inside the files are copied, those of its data directory to ``clone``; given is the age of the data, in
-        seconds. Raises ``Refused`` when the copy is no standby, or ends meanwhile."""
+        """Keep the replica in backup mode while the caller copies its data directory to ``clone``.
+
+        Yield the age of the data in seconds. Raise ``Refused`` if the replica is not a standby or stops during the
+        backup.
+        """
         status, session, has_new_api = (
             self._get_status(),
             Session(self.cluster),
@@ -52,7 +55,8 @@ class BaseBackup:
         try:
             await session.query(f"select {begin}", timeout=CHECKPOINT_TIMEOUT_SECONDS)
             yield status.behind
-            label = await session.query_value(f"select labelfile from {end}", timeout=CHECKPOINT_TIMEOUT_SECONDS)  # noqa: S608  one of two names
+            # The SQL is one of two constants.
+            label = await session.query_value(f"select labelfile from {end}", timeout=CHECKPOINT_TIMEOUT_SECONDS)  # noqa: S608
         except QueryFailed as e:
             raise Refused(f"the copy cannot be cloned: {e}") from None
         finally:

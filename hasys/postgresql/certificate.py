@@ -1,4 +1,4 @@
-"""Prints a key and a certificate that it signs itself. A process of its own: the library is large."""
+"""Print a private key and a self-signed certificate. This runs as a separate process because the library is large."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 VALIDITY_YEARS = 30
-"""Nobody looks at its end: who connects checks the password, which is bound to this very key."""
+"""The expiry is never checked. Clients authenticate the server by the password, which is bound to this key."""
 
 
 def main() -> None:

@@ -1,4 +1,4 @@
-"""Where a database cluster is on this node: Debian's layout (``15/main``) or a plain data directory."""
+"""Locate a PostgreSQL cluster on this node, in Debian's layout (``15/main``) or as a plain data directory."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from hasys.postgresql.threads import DiskThreadPool
 from hasys.resources.port import PermanentError, TemporaryError
 
 MIN_VERSION = 13
-"""The first version whose standbys take another source without a restart."""
+"""The first version whose standbys can switch to another primary without a restart."""
 SETTING_TIMEOUT_SECONDS = 10.0
-"""Seconds in which a program of PostgreSQL reads its settings, unless the disk hangs."""
+"""The time within which ``postgres -C`` reads a setting, unless the disk hangs."""
 BIN_DIR_PATTERNS = (
     "/usr/lib/postgresql/{}/bin",
     "/usr/pgsql-{}/bin",
@@ -25,10 +25,10 @@ BIN_DIR_PATTERNS = (
     "/usr/local/pgsql/bin",
     "/usr/bin",
 )
-"""Where distributions put the programs of one version."""
+"""The directories in which distributions install the programs of one version."""
 _DEBIAN_NAME = re.compile(r"(\d+)/([\w.-]+)")
 MANAGED_CONFIG_NAME = "zz-hasys.conf"
-"""The file among them that hasys writes."""
+"""The name of the configuration file that hasys writes."""
 _QUERIED_SETTINGS = (
     "data_directory",
     "port",
@@ -44,52 +44,58 @@ _QUERIED_SETTINGS = (
 
 @dataclass(slots=True)
 class PostgresCluster:
-    """Paths and settings, as PostgreSQL itself reads them; made by :func:`find_cluster`, and shared by all that need them."""
+    """The paths and settings of a cluster, as PostgreSQL itself reads them.
+
+    :func:`find_cluster` creates the object, and all components of a replica share it.
+    """
 
     name: str
-    """As the user calls it: ``15/main``, or the data directory."""
+    """The name that the user gave: ``15/main``, or the data directory."""
     version: int
     bin_dir: Path
-    """Where ``postgres`` and its tools are."""
+    """The directory that contains ``postgres`` and its tools."""
     data: Path
     config: Path
-    """postgresql.conf."""
+    """The path of postgresql.conf."""
     hba: Path
     ident: Path
     user: str
-    """Who the server runs as."""
+    """The operating system user that the server runs as."""
     port: int
     sockets: tuple[Path, ...]
-    """The directories of its sockets."""
+    """The directories of the server's Unix sockets."""
     log: Path | None
-    """Where the distribution has its log; None: hasys keeps the end of what it prints."""
+    """The distribution's log file. If it is None, hasys captures the end of the server's output."""
     listen: str = "localhost"
-    """The user's listen_addresses."""
+    """The user's ``listen_addresses``."""
     ssl: bool = False
     level: str = "replica"
-    """The user's wal_level."""
+    """The user's ``wal_level``."""
     senders: int = 10
-    """The user's max_wal_senders."""
+    """The user's ``max_wal_senders``."""
     threads: DiskThreadPool = field(default_factory=DiskThreadPool, repr=False, compare=False)
-    """For what touches its files."""
+    """The thread pool for calls that touch the cluster's files."""
     config_mtimes: tuple[int, ...] = ()
-    """Of which times the files were in which this stands."""
+    """The modification times of the configuration files when the settings were read."""
 
     @property
     def is_debian_layout(self) -> bool:
-        """Are the settings apart from the data?"""
+        """Whether the configuration is kept outside the data directory."""
         return self.config.parent != self.data
 
     @property
     def socket_dir(self) -> Path:
-        """Where hasys asks it."""
+        """The socket directory through which hasys connects."""
         return self.sockets[0]
 
     def program(self, name: str) -> str:
         return str(self.bin_dir / name)
 
     def refresh(self) -> None:
-        """Read the settings again if their files have changed. Raises ``PermanentError``, ``TemporaryError``."""
+        """Read the settings again if their files have changed.
+
+        Raise ``PermanentError`` or ``TemporaryError`` on failure.
+        """
         if self.config_mtimes != (mtimes := _config_mtimes(self.config, self.data)):
             for name, value in _read_settings(self.bin_dir, self.config.parent, self.user).items():
                 setattr(self, name, value)
@@ -99,14 +105,17 @@ class PostgresCluster:
 def find_cluster(
     name: str, *, etc: Path = Path("/etc/postgresql"), logs: Path = Path("/var/log/postgresql")
 ) -> PostgresCluster:
-    """Look it up; may block for a moment: call it in a thread. Raises ``PermanentError``, which says what is missing."""
+    """Locate the cluster ``name``. Raise ``PermanentError`` naming whatever is missing.
+
+    The call may block briefly, so run it in a thread.
+    """
     if matched := _DEBIAN_NAME.fullmatch(name):
         version, config_dir = int(matched[1]), etc / name
         log = logs / f"postgresql-{version}-{matched[2]}.log" if logs.is_dir() else None
         create_command = f"pg_createcluster {version} {matched[2]}"
     elif name.startswith("/"):
         config_dir, log = Path(name), None
-        localfiles.copy_back(config_dir)  # a rewind or a clone may have been interrupted
+        localfiles.copy_back(config_dir)  # A rewind or a clone may have been interrupted.
         version, create_command = _version_of(config_dir), f"initdb -D {name}"
     else:
         raise PermanentError(f"cluster {name!r}: write VERSION/NAME as pg_lsclusters shows it, or the data directory")
@@ -126,7 +135,10 @@ def find_cluster(
 
 
 def _read_settings(bin_dir: Path, config_dir: Path, user: str) -> dict[str, Any]:
-    """Fields of a cluster. Raises ``PermanentError``, ``TemporaryError``."""
+    """Return the :class:`PostgresCluster` fields that come from settings.
+
+    Raise ``PermanentError`` or ``TemporaryError``.
+    """
     queries = {setting: _spawn_query(bin_dir, config_dir, user, setting) for setting in _QUERIED_SETTINGS}
     values = {setting: read_setting(config_dir, query) for setting, query in queries.items()}
     return {
@@ -143,13 +155,13 @@ def _read_settings(bin_dir: Path, config_dir: Path, user: str) -> dict[str, Any]
 
 
 def _config_mtimes(config: Path, data: Path) -> tuple[int, ...]:
-    """When the files were written last in which the user's settings are."""
+    """Return the modification times of the user's configuration files."""
     files = [config, data / "postgresql.auto.conf", *sorted(config.parent.glob("conf.d/*.conf"))]
     return tuple(file.stat().st_mtime_ns for file in files if file.exists() and file.name != MANAGED_CONFIG_NAME)
 
 
 def _server_user(*paths: Path) -> str:
-    """Who the server runs as: never root, to whom a file belongs that was edited or brought by other tools."""
+    """Return the user that the server runs as. It is never root, which may own files that other tools wrote."""
     owners = [pwd.getpwuid(path.stat().st_uid).pw_name for path in paths]
     return next((owner for owner in owners if owner != "root"), "postgres")
 
@@ -162,7 +174,7 @@ def _version_of(data: Path) -> int:
 
 
 def _find_bin_dir(version: int) -> Path:
-    """Raises ``PermanentError``."""
+    """Return the program directory of a version. Raise ``PermanentError`` if it is not installed."""
     for pattern in BIN_DIR_PATTERNS:
         directory = Path(pattern.format(version))
         if (directory / "postgres").exists() and (directory / "pg_rewind").exists():
@@ -171,13 +183,19 @@ def _find_bin_dir(version: int) -> Path:
 
 
 def start_setting_query(cluster: PostgresCluster, name: str) -> subprocess.Popen[str]:
-    """What would this setting be now? :func:`read_setting` has the answer; several may be asked at a time."""
+    """Start a query for the configured value of a setting. Several queries may run at a time.
+
+    :func:`read_setting` returns the result.
+    """
     return _spawn_query(cluster.bin_dir, cluster.config.parent, cluster.user, name)
 
 
 def setpriv_prefix(name: str) -> list[str]:
-    """Words before those of a program that this user is to run. Not by user= of subprocess: Python then forks, and a
-    fork runs the handlers of gRPC, which may abort it."""
+    """Return the command prefix that runs a program as the user ``name``.
+
+    The ``user`` argument of subprocess is not an option. It makes Python fork, which runs gRPC's fork handlers, and
+    those may abort the process.
+    """
     if os.geteuid() != 0:
         return []
     account = pwd.getpwnam(name)
@@ -196,7 +214,10 @@ def _spawn_query(bin_dir: Path, config_dir: Path, user: str, name: str) -> subpr
 
 
 def read_setting(config_dir: Path, query: subprocess.Popen[str]) -> str:
-    """Raises ``PermanentError`` with PostgreSQL's own words, ``TemporaryError`` when there are none."""
+    """Return the result of a setting query.
+
+    Raise ``PermanentError`` with PostgreSQL's error message, or ``TemporaryError`` on a timeout.
+    """
     with query:
         try:
             stdout, stderr = query.communicate(timeout=SETTING_TIMEOUT_SECONDS)

@@ -1,4 +1,4 @@
-"""One node's copy of a database: what the agent calls."""
+"""The interface through which the agent controls this node's replica of a database."""
 
 from __future__ import annotations
 
@@ -27,18 +27,19 @@ from hasys.resources.port import PermanentError, TemporaryError
 from hasys.resources.service import ServiceExit, ServicePaths, StartFailed
 
 REPLICA_GROUP_PREFIX = ".copies."
-"""Prefixes the group name in the home of a replica, so that a cleanup of the group leaves its records alone."""
+"""A prefix for the group name in a replica's paths, so that a cleanup of the group leaves its records alone."""
 STOP_TIMEOUT_SECONDS = 60.0
-"""Seconds that a stop in order may take before the rest is killed."""
+"""The time that a graceful stop may take before the remaining processes are killed."""
 EXIT_TIMEOUT_SECONDS = 1.0
-"""Seconds in which a server that does not answer is seen to have ended."""
+"""The time to wait for an unresponsive server to exit by itself."""
 
 
 class PostgresReplica:
-    """One per node and database, for as long as the agent lives; it adopts a server that runs from before this agent.
+    """This node's replica of one database.
 
-    The caller runs at most one of :meth:`follow`, :meth:`lead` and :meth:`stop` at a time. A cancelled one leaves the
-    server running.
+    The object lives as long as the agent, and adopts a server that an earlier agent started. The caller runs at most
+    one of :meth:`run_standby`, :meth:`run_primary` and :meth:`stop` at a time. Cancelling one of them leaves the server
+    running.
     """
 
     def __init__(
@@ -53,17 +54,20 @@ class PostgresReplica:
         *,
         quarantine: Quarantine,
     ) -> None:
-        """``on_change``: :attr:`status` is different. ``record_event``: an event happened: its reason, and the cause in one line
-        (PartnerJoined, PartnerDropped, CommitUnconfirmed, CommitsDropped, ForeignStart). ``clients``: the networks
-        whose clients are let in by a password."""
-        run_dir = paths.records.directory.parent  # only root may look into that
+        """Create the replica.
+
+        ``on_change`` is called when :attr:`status` changes. ``record_event`` receives the reason and the one-line cause
+        of an event (PartnerJoined, PartnerDropped, CommitUnconfirmed, CommitsDropped, ForeignStart). ``clients``
+        returns the networks whose clients may log in with a password.
+        """
+        run_dir = paths.records.directory.parent  # Only root can access this directory.
         runtime_file = (
             run_dir.with_name(f"{run_dir.name}-postgresql") / f"{paths.instance.group}-{paths.instance.name}.conf"
         )
         settings = ManagedConfig(cluster, runtime_file, clients)
 
         def on_foreign_start(cause: str) -> None:
-            if settings.persistent_file.exists():  # else hasys has this cluster for the first time: of course it ran
+            if settings.persistent_file.exists():  # A running server is expected when hasys first adopts it.
                 record_event("ForeignStart", cause)
 
         server, write_probe = PostgresServer(cluster, paths, settings.main_file, on_foreign_start), WriteProbe(cluster)
@@ -80,18 +84,21 @@ class PostgresReplica:
 
     @property
     def is_disk_hung(self) -> bool:
-        """Is it a primary whose disk does not write any more? It goes on when that does."""
+        """Whether this is a primary whose disk no longer completes writes. It resumes when the disk does."""
         return bool(self._context.write_probe.error)
 
     @property
     def backup(self) -> BaseBackup:
-        """By which its files can be copied while it follows."""
+        """The interface for copying the replica's files while it is a standby."""
         return BaseBackup(self._context.cluster, lambda: self.status)
 
     async def run_standby(self, store: ReplicaRecordStore, get_primary: Callable[[], Peer | None]) -> None:
-        """Be a standby of the record's primary, wherever it moves, until cancelled: start, rewind or copy as needed.
-        ``get_primary``: the node that the record names, None while it is this one or nobody. Does not return; what fails is
-        shown in :attr:`status` and tried again. Raises ``PermanentError`` when that cannot help: then it is ``Broken``."""
+        """Run as a standby of the recorded primary until cancelled, starting, rewinding or cloning as needed.
+
+        ``get_primary`` returns the node that the replica record names, or None if that is this node or no node.
+        Failures are shown in :attr:`status` and retried. If a retry cannot help, set the state to ``Broken`` and raise
+        ``PermanentError``.
+        """
         try:
             await StandbyRole(self._context, store, get_primary).run()
         except PermanentError as e:
@@ -105,13 +112,16 @@ class PostgresReplica:
         peers: Callable[[], Sequence[Peer]],
         allow_alone: bool,
     ) -> ServiceExit:
-        """Become the primary and stay it until cancelled; ``status`` says Primary once commits are confirmed.
+        """Become the primary and run until cancelled. :attr:`status` shows Primary once commits are acknowledged.
 
-        Returns how the server ended, if it did by itself: calling again is the restart in place. Raises ``PermanentError``
-        when that cannot help, ``Refused`` when the store says that this copy may not, ``TemporaryError`` else, as for a disk
-        that is full: it would end again and again.
-        ``wait_for_permit`` is awaited before the promotion. ``allow_alone``: false: commits wait rather than be on one copy
-        alone."""
+        If the server exits by itself, return how it exited. Calling the method again restarts it in place. Raise
+        ``PermanentError`` if a restart cannot help, and ``Refused`` if the store does not allow this replica to be the
+        primary. Raise ``TemporaryError`` for other failures, such as a full disk, on which the server would crash
+        repeatedly.
+
+        ``wait_for_permit`` is awaited before the promotion. If ``allow_alone`` is false, commits wait for a synchronous
+        standby instead of being acknowledged by a single replica.
+        """
         context = self._context
         try:
             await PrimaryRole(context, store, wait_for_permit).run(peers, allow_alone)
@@ -134,14 +144,14 @@ class PostgresReplica:
         return result
 
     async def _diagnose_failure(self, error: QueryFailed) -> ServiceExit:
-        """Why the server did not answer. One that lives on is of no use."""
+        """Return why the server did not answer. If it is still running it is useless, so kill it."""
         with anyio.move_on_after(EXIT_TIMEOUT_SECONDS):
             return await self._context.server.wait_for_exit()
         await self._context.server.kill()
         return ServiceExit(str(error))
 
     async def stop(self, *, force: bool) -> None:
-        """In order, or at once: nothing of it runs any more. Raises ``TemporaryError`` naming what does."""
+        """Stop the server gracefully, or at once if ``force`` is true. Raise ``TemporaryError`` naming what remains."""
         server = self._context.server
         if force or self.is_disk_hung or not server.is_running():
             await server.kill(allow_hung=True)
@@ -151,26 +161,29 @@ class PostgresReplica:
         self._context.set_state(ReplicaState.STOPPED)
 
     async def unmanage(self, *, was_primary: bool) -> None:
-        """After :meth:`stop`: the distribution starts it again. Only the last ``was_primary`` can be written to then; any
-        other copy stays a standby, which somebody may promote."""
+        """Return the stopped cluster to the distribution's control. Call :meth:`stop` first.
+
+        Only the last primary (``was_primary``) becomes writable. Any other replica remains a standby, which an
+        administrator may promote.
+        """
         context = self._context
         await context.cluster.threads.run(remaking.restore_local_files, context.cluster)
         await context.cluster.threads.run(unlogged.restore_init_forks, context.cluster)
         is_restore = await context.cluster.threads.run((context.cluster.data / "recovery.signal").exists)
-        if was_primary and not is_restore:  # opening a restored backup would end its recovery before the target
+        if was_primary and not is_restore:  # Opening a restore would end its recovery early.
             await context.cluster.threads.run(disk.remove_signal_files, context.cluster)
-            await context.server.run_single_user(f"drop role {ROLE};")  # nobody needs a superuser whom nobody knows
-        await context.cluster.threads.run(context.settings.uninstall)  # last: from then on it may be started
+            await context.server.run_single_user(f"drop role {ROLE};")  # Do not leave an unknown superuser.
+        await context.cluster.threads.run(context.settings.uninstall)  # Last, because it allows starts again.
         await context.cluster.threads.run(disk.set_marker, context.cluster, MarkerKind.NONE)
 
     async def checkpoint(self) -> None:
-        """Write the dirty buffers of a primary that still serves, which shortens its stop. May overlap :meth:`run_primary`."""
+        """Write the dirty buffers of a serving primary, which shortens its stop. May overlap :meth:`run_primary`."""
         if self.status.state is not ReplicaState.PRIMARY or self.is_disk_hung:
             return
         session = Session(self._context.cluster)
         try:
             await session.query("checkpoint", timeout=STOP_TIMEOUT_SECONDS)
         except QueryFailed:
-            return  # the shutdown checkpoint does the work
+            return  # The shutdown checkpoint does the work instead.
         finally:
             session.close()

@@ -1,4 +1,4 @@
-"""Who may do what, as functions of what was seen. No clock, no file, no question is in here."""
+"""The replication decisions, as pure functions of observed state. The module uses no clock, file or query."""
 
 from __future__ import annotations
 
@@ -11,27 +11,27 @@ from hasys.postgresql.disk import ControlData, MarkerKind, ReplicaMarker
 from hasys.postgresql.source import Upstream
 
 STALL_TIMEOUT_SECONDS = 1.0
-"""Seconds that a commit waits for a partner which confirms nothing, before that is dropped."""
+"""The time that commits wait for a synchronous standby that acknowledges nothing, before it is dropped."""
 MAX_LAG_SECONDS = 1.0
-"""A copy that has what the primary had written so many seconds ago may become partner."""
+"""A standby may become synchronous if it has all WAL that the primary had written this long ago."""
 
 
 class RejoinMethod(StrEnum):
-    """How a copy that is down comes to follow."""
+    """The way in which a stopped replica becomes a standby of the primary."""
 
     FOLLOW = "follow"
     WAIT = "wait"
-    """The primary has not written its new line into its control file, which ``pg_rewind`` reads."""
+    """Wait until the primary has written its new timeline to its control file, which ``pg_rewind`` reads."""
     REWIND = "rewind"
     CLONE = "copy"
 
 
 def choose_rejoin_method(control: ControlData | None, marker: ReplicaMarker, upstream: Upstream) -> RejoinMethod:
-    """How the copy with these data comes to follow this source, of the same cluster."""
+    """Return how a replica with this data can follow ``upstream``, which belongs to the same cluster."""
     if control is None or marker.note in (MarkerKind.COPYING, MarkerKind.REWINDING):
         return RejoinMethod.CLONE
     if was_opened_without_hasys(control, marker):
-        return RejoinMethod.CLONE  # somebody promoted it without hasys: the number of its line may be used twice
+        return RejoinMethod.CLONE  # Its timeline number may be in use twice.
     rewind = RejoinMethod.REWIND if upstream.checkpoint_timeline == upstream.timeline else RejoinMethod.WAIT
     if marker.note is MarkerKind.PRIMARY:
         fork = upstream.forks.get(control.timeline)
@@ -50,13 +50,15 @@ def was_opened_without_hasys(control: ControlData, marker: ReplicaMarker) -> boo
 
 
 def is_ancestor(timeline: int, position: int, upstream: Upstream) -> bool:
-    """Is what a standby has a part of what the source has?"""
+    """Return whether a standby's WAL up to ``position`` on ``timeline`` is part of the upstream's history."""
     return timeline == upstream.timeline or position <= upstream.forks.get(timeline, -1)
 
 
 def is_wal_removed(position: int, upstream: Upstream) -> bool:
-    """Has the source removed the log that a standby needs next? The file in which a line was left is read under the
-    name of the next line."""
+    """Return whether the upstream has removed the WAL that a standby at ``position`` needs next.
+
+    The segment in which a timeline ended is read under the name of the next timeline.
+    """
     later = sorted((fork, timeline) for timeline, fork in upstream.forks.items() if position < fork)
     if not position or not later:
         return 0 < position < upstream.oldest_lsn
@@ -67,13 +69,16 @@ def is_wal_removed(position: int, upstream: Upstream) -> bool:
 
 
 def can_modify_data(node: str, record: ReplicaRecord, upstream: Upstream) -> bool:
-    """May the files of this copy be changed? Never those of one that may take over, or is about to become partner."""
+    """Return whether the files of the replica on ``node`` may be changed.
+
+    They may not if the replica is allowed to take over, or is about to become the synchronous standby.
+    """
     return node not in (record.partner, record.primary) and f'"{node}"' not in upstream.standby_names
 
 
 @dataclass(frozen=True, slots=True)
 class StandbyInfo:
-    """A row of pg_stat_replication."""
+    """A row of ``pg_stat_replication``. The field names match the column aliases of the query."""
 
     name: str
     streams: bool
@@ -83,7 +88,7 @@ class StandbyInfo:
 
 @dataclass(frozen=True, slots=True)
 class WalSample:
-    """How far the log was at a time."""
+    """The primary's WAL position at one time."""
 
     at: float
     position: int
@@ -96,7 +101,10 @@ def sync_candidates(
     nodes: Sequence[str],
     remote: Collection[str] = (),
 ) -> list[str]:
-    """Which copies may become partner, the nearest first, those at another site last. ``samples``: from old to new."""
+    """Return the nodes that may become the synchronous standby, the most advanced first and remote ones last.
+
+    ``samples`` is ordered from oldest to newest.
+    """
     targets = [item.position for item in samples if item.at <= now - MAX_LAG_SECONDS] or [
         item.position for item in samples[:1]
     ]
@@ -109,7 +117,7 @@ def sync_candidates(
 
 
 def have_senders_reloaded(standbys: Sequence[StandbyInfo], sync_standby: str) -> bool:
-    """Has every sender read that commits wait for this one alone? Empty: for none."""
+    """Return whether every WAL sender knows that commits wait only for ``sync_standby``, or for none if it is ""."""
     return all((standby.priority == 1) == (standby.name == sync_standby) for standby in standbys) and (
         not sync_standby or any(standby.name == sync_standby for standby in standbys)
     )
@@ -117,7 +125,7 @@ def have_senders_reloaded(standbys: Sequence[StandbyInfo], sync_standby: str) ->
 
 @dataclass(frozen=True, slots=True)
 class AckStall:
-    """Since when commits wait for a partner that confirms nothing new."""
+    """A period in which commits wait and the synchronous standby acknowledges nothing new."""
 
     since: float
     flushed: int
@@ -127,7 +135,7 @@ class AckStall:
 
 
 def track_stall(previous: AckStall | None, waiting: bool, flushed: int, now: float) -> AckStall | None:
-    """None: it confirms, or nobody waits."""
+    """Return the current stall, or None if no commit is waiting. Progress by the standby starts a new period."""
     if not waiting:
         return None
     return previous if previous is not None and previous.flushed == flushed else AckStall(now, flushed)
@@ -135,17 +143,19 @@ def track_stall(previous: AckStall | None, waiting: bool, flushed: int, now: flo
 
 @dataclass(frozen=True, slots=True)
 class CommitSample:
-    """At a primary with a partner."""
+    """One observation of a primary that has a synchronous standby."""
 
     waiting: frozenset[int]
-    """Processes whose commits wait."""
+    """The PIDs of the backends whose commits are waiting."""
     flushed: int
-    """What the partner had confirmed, a moment later."""
+    """The position that the synchronous standby had acknowledged a moment later."""
 
 
 def unacknowledged_commits(samples: Sequence[CommitSample]) -> frozenset[int]:
-    """Processes whose commits ended though the partner confirmed nothing from the first of three looks to the last:
-    clients see them, and a takeover would lose them."""
+    """Return the backends that stopped waiting although the standby acknowledged nothing over three samples.
+
+    Clients can see those commits, but a failover would lose them.
+    """
     if len(samples) < 3 or samples[0].flushed != samples[-1].flushed:
         return frozenset()
     return samples[-2].waiting - samples[-1].waiting

@@ -1,6 +1,6 @@
-"""What stands on the disk of a copy: its control data, its history of lines, and a note of hasys beside it.
+"""Read and change the on-disk state of a replica: control data, timeline history and hasys's marker file.
 
-All of it may block: it is called in threads.
+The functions that access files may block, so they are called in threads.
 """
 
 from __future__ import annotations
@@ -21,49 +21,49 @@ from hasys.postgresql.ownfiles import copy_file, write_file
 from hasys.resources.port import PermanentError
 
 PLACEHOLDER_REASON = "not used here"
-"""The reason in a history file that only takes a number."""
+"""The reason that is written to a history file which only reserves a timeline number."""
 FIRST_USER_OID = 16384
 """Every object that is created after ``initdb`` has at least this OID."""
 _HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 
 
 def parse_lsn(text: str) -> int:
-    """``0/3000060`` in bytes."""
+    """Convert an LSN such as ``0/3000060`` to a byte position."""
     high, _, low = text.partition("/")
     return int(high, 16) << 32 | int(low, 16)
 
 
 def format_lsn(position: int) -> str:
-    """As PostgreSQL writes it."""
+    """Format a byte position as an LSN, the way PostgreSQL does."""
     return f"{position >> 32:X}/{position & 0xFFFFFFFF:X}"
 
 
 @dataclass(frozen=True, slots=True)
 class ControlData:
-    """What ``pg_controldata`` says."""
+    """The fields of ``pg_controldata`` that hasys uses."""
 
     system_id: str
     state: str
     timeline: int
     checkpoint: int
-    """Where the last one begins."""
+    """The position at which the latest checkpoint begins."""
     min_recovery_lsn: int
-    """A standby must replay so far before it can be read, so it has been there; 0: it is no standby."""
+    """The position to which a standby must replay before it can be read, and so has reached before. 0 for a primary."""
     min_recovery_timeline: int
 
     @property
     def was_primary(self) -> bool:
-        """It was a primary when it ran last."""
+        """Whether the server was a primary when it last ran."""
         return self.state in ("in production", "shut down", "shutting down", "in crash recovery")
 
     @property
     def is_clean_shutdown(self) -> bool:
-        """It was stopped as a primary and wrote everything."""
+        """Whether the server was shut down cleanly as a primary."""
         return self.state == "shut down"
 
 
 def read_control_fields(cluster: PostgresCluster) -> dict[str, str]:
-    """All that ``pg_controldata`` says; nothing if there are no data, or they cannot be read."""
+    """Return all fields of ``pg_controldata``. The result is empty if the data is missing or unreadable."""
     result = subprocess.run(
         [cluster.program("pg_controldata"), "-D", cluster.data],
         capture_output=True,
@@ -75,7 +75,7 @@ def read_control_fields(cluster: PostgresCluster) -> dict[str, str]:
 
 
 def read_control(cluster: PostgresCluster) -> ControlData | None:
-    """None: there are no data, or they cannot be read."""
+    """Return the control data, or None if the data is missing or unreadable."""
     fields = read_control_fields(cluster)
     try:
         return ControlData(
@@ -91,33 +91,36 @@ def read_control(cluster: PostgresCluster) -> ControlData | None:
 
 
 class MarkerKind(StrEnum):
-    """What a copy is when it is not simply a standby."""
+    """The special state of a replica that is not an ordinary standby. The values are stored on disk."""
 
     NONE = ""
     COPYING = "copying"
     REWINDING = "rewinding"
-    """Half-made, both: it is never started, only copied anew."""
+    """After an interrupted clone or rewind the data is inconsistent. It is never started, only cloned again."""
     PRIMARY = "primary"
-    """It was opened by hasys, and may hold commits that nobody else has."""
+    """hasys promoted this replica, so it may have commits that no other replica has."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReplicaMarker:
-    """The note beside the data; it survives a power cut, and goes when the copy streams."""
+    """The content of the marker file next to the data directory. The field names are its JSON keys.
+
+    The file survives a power loss, and is removed once the replica streams.
+    """
 
     note: MarkerKind = MarkerKind.NONE
     line: int = 0
-    """Of a primary: that it was opened on."""
+    """For a primary, the timeline to which it was promoted."""
     spaces: tuple[str, ...] = ()
-    """Of one that is being copied: directories of tablespaces that are its own, though nothing else may say so."""
+    """During a clone, the tablespace directories that belong to this replica. Nothing else may show that meanwhile."""
     wal: str = ""
     """During a clone, the WAL directory if it lies outside the data directory. The link to it is removed meanwhile."""
     preserved: str = ""
-    """Identifies the state of the data that is already in the quarantine."""
+    """A key that identifies the state of the data that is already in the quarantine."""
 
 
 def read_marker(cluster: PostgresCluster) -> ReplicaMarker:
-    """Raises ``PermanentError`` for a note that cannot be read: what it forbids is not known."""
+    """Return the marker. Raise ``PermanentError`` if it is unreadable, because it is then unknown what it forbids."""
     file = _marker_path(cluster)
     try:
         stored = json.loads(file.read_bytes())
@@ -130,12 +133,12 @@ def read_marker(cluster: PostgresCluster) -> ReplicaMarker:
 
 
 def set_marker(cluster: PostgresCluster, kind: MarkerKind, timeline: int = 0, tablespaces: Iterable[str] = ()) -> None:
-    """On disk when it returns."""
+    """Replace the marker durably with one that has these fields."""
     write_marker(cluster, ReplicaMarker(kind, timeline, tuple(tablespaces)))
 
 
 def write_marker(cluster: PostgresCluster, marker: ReplicaMarker) -> None:
-    """Replace the note durably. An empty note has no file."""
+    """Replace the marker durably. An empty marker has no file."""
     if marker == ReplicaMarker():
         _marker_path(cluster).unlink(missing_ok=True)
         sync_directory(_marker_path(cluster).parent)
@@ -148,36 +151,39 @@ def _marker_path(cluster: PostgresCluster) -> Path:
 
 
 def write_standby_signal(cluster: PostgresCluster) -> None:
-    """Whoever starts this directory next gets a standby."""
+    """Make sure that the next start of this data directory, by anyone, results in a standby."""
     write_file(cluster.data / "standby.signal", "", cluster.user)
 
 
 def remove_signal_files(cluster: PostgresCluster) -> None:
-    """``pg_rewind`` recovers it alone, which a standby cannot."""
+    """Let the data start as a primary. ``pg_rewind`` needs single-user recovery, which a standby cannot do."""
     for name in ("standby.signal", "recovery.signal"):
         (cluster.data / name).unlink(missing_ok=True)
 
 
 def drop_slots(cluster: PostgresCluster) -> None:
-    """A former primary follows without them, as after a rewind: who uses them is with the new one."""
+    """Remove the replication slots of a former primary, as a rewind does. Their consumers use the new primary."""
     for slot in (cluster.data / "pg_replslot").iterdir():
         shutil.rmtree(slot)
 
 
 def history_files(cluster: PostgresCluster) -> dict[int, Path]:
-    """The history files that are here."""
+    """Return the timeline history files of this replica, by timeline."""
     matches = (_HISTORY.fullmatch(name) for name in os.listdir(cluster.data / "pg_wal"))
     return {int(match[1], 16): cluster.data / "pg_wal" / match[0] for match in matches if match}
 
 
 def parse_history(history: str) -> dict[int, int]:
-    """A history file: each earlier line and where it was left."""
+    """Parse a timeline history file into the position at which each earlier timeline ended."""
     rows = (line.split("\t") for line in history.splitlines() if line.strip() and not line.startswith("#"))
     return {int(row[0]): parse_lsn(row[1]) for row in rows if len(row) > 1}
 
 
 def reserve_timelines(cluster: PostgresCluster, after: int, below: int) -> None:
-    """PostgreSQL gives a new line the first number that has no history: see that this is ``below``."""
+    """Write placeholder history files so that the next promotion chooses the timeline ``below``.
+
+    PostgreSQL gives a new timeline the first number that has no history file.
+    """
     existing = history_files(cluster)
     for timeline in range(after + 1, below):
         if timeline not in existing:
@@ -187,7 +193,7 @@ def reserve_timelines(cluster: PostgresCluster, after: int, below: int) -> None:
 
 
 def remove_placeholders(cluster: PostgresCluster) -> None:
-    """A standby takes the newest history that it has: that must not be one which only takes a number."""
+    """Remove the newest history files if they are placeholders, because a standby follows the newest one it has."""
     for _, file in sorted(history_files(cluster).items(), reverse=True):
         if PLACEHOLDER_REASON not in file.read_text("utf-8", "replace"):
             break
@@ -195,8 +201,11 @@ def remove_placeholders(cluster: PostgresCluster) -> None:
 
 
 def restore_partial_segments(cluster: PostgresCluster) -> None:
-    """PostgreSQL with an archive renames the file in which a line was left. A standby that was away for two changes of
-    lines in one file still asks for it: let it have a copy. The archive, which takes the renamed one, does not get it.
+    """Copy every ``.partial`` segment back to its plain name.
+
+    With archiving on, PostgreSQL renames the segment in which a timeline ended. A standby that missed two timeline
+    switches within that segment still requests it. The copy is marked as archived, because the archive receives the
+    renamed file.
     """
     for partial in (cluster.data / "pg_wal").glob("*.partial"):
         segment = partial.with_suffix("")

@@ -132,7 +132,7 @@ def local_history(
 
 
 def list_segments(cluster: PostgresCluster, segment_size: int) -> list[WalSegment]:
-    """Return the segment files in ``pg_wal``, ordered by name. ``segment_size`` is the size of a segment in bytes."""
+    """Return the segment files in ``pg_wal``, ordered by name. ``segment_size`` is in bytes."""
     segments = []
     for match in filter(None, map(_SEGMENT.fullmatch, sorted(os.listdir(cluster.data / "pg_wal")))):
         start = (int(match[2], 16) << 32) + int(match[3], 16) * segment_size
@@ -180,13 +180,13 @@ def _count_span(cluster: PostgresCluster, control: ControlData, span: WalSpan, s
         return 0 if not present and max(control.checkpoint + 1, control.min_recovery_lsn) <= span.start else None
     argv = [cluster.program("pg_waldump"), "-p", str(cluster.data / "pg_wal"), "-s", disk.format_lsn(span.start)]
     argv += ["-e", disk.format_lsn(span.end)] if span.end is not None else []
-    argv += [present[0].name, present[-1].name]  # otherwise it may read the segment size from a preallocated file
+    argv += [present[0].name, present[-1].name]  # Or it may take the segment size from a preallocated file.
     with tempfile.TemporaryFile("w+", errors="replace") as errors:
         try:
             dump = subprocess.Popen(
                 argv, stdout=subprocess.PIPE, stderr=errors, text=True, errors="replace", env={"LC_ALL": "C"}
             )
-        except OSError:  # Red Hat ships pg_waldump in postgresql-contrib
+        except OSError:  # Red Hat ships pg_waldump in postgresql-contrib.
             return None
         with dump:
             assert dump.stdout is not None

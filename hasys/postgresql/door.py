@@ -1,4 +1,4 @@
-"""Does a primary let new clients in? The sessions that it has, ours too, may go on when it does not."""
+"""Detect a primary that no longer accepts connections. Existing sessions, including ours, may still work."""
 
 from __future__ import annotations
 
@@ -8,13 +8,16 @@ from hasys.postgresql.cluster import PostgresCluster
 from hasys.postgresql.sql import QueryFailed, Session
 
 CHECK_SECONDS = 10.0
-"""Seconds between two looks."""
+"""The interval between connection attempts."""
 FAILURE_TIMEOUT_SECONDS = 45.0
-"""Seconds in which every attempt fails before the server is of no use: a busy one may let clients wait for long."""
+"""The time for which all attempts must fail before the server counts as failed. A busy server may be very slow."""
 
 
 async def wait_until_unreachable(cluster: PostgresCluster) -> str:
-    """Returns when nobody was let in for so long: why. One that has no room, or refuses us alone, serves others."""
+    """Wait until connections have failed for the whole timeout, and return the reason.
+
+    A server that has no free connection slots, or rejects only us, still serves others and does not count as failed.
+    """
     failing_since: float | None = None
     while True:
         session, started_at = Session(cluster), anyio.current_time()

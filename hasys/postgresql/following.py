@@ -1,4 +1,4 @@
-"""How a copy follows the primary, wherever that moves: it streams, and is rewound or made anew when it cannot."""
+"""Run a replica as a standby of the current primary, and rewind or clone it when it cannot stream."""
 
 from __future__ import annotations
 
@@ -28,17 +28,17 @@ from hasys.resources.port import PermanentError, TemporaryError
 from hasys.resources.service import StartFailed
 
 POLL_SECONDS = 0.2
-"""Seconds between two looks."""
+"""The interval between checks of the standby."""
 RECHECK_SECONDS = 1.0
-"""Seconds until the primary is asked why a standby does not stream, and until a failed step is retried."""
+"""The delay before the primary is asked why a standby does not stream, and before a failed step is retried."""
 MAX_FAILURES = 3
-"""Starts that fail in a row before it counts as broken."""
+"""The number of consecutive failed starts after which the replica counts as broken."""
 STOP_TIMEOUT_SECONDS = 60.0
-"""Seconds that a server gets to end."""
+"""The timeout for stopping the server."""
 PACKAGE_UPDATE_SECONDS = 30.0
-"""Seconds that an update of the package may take."""
+"""The time that an update of the PostgreSQL package may take."""
 MISSING_WAL_SECONDS = 3.0
-"""Seconds for which a recovery waits for one WAL segment before the primary is asked whether it still has it."""
+"""The time that recovery waits for one WAL segment before the primary is asked whether it still has it."""
 _WAITING_FOR_SEGMENT = re.compile(r"waiting for [0-9A-F]{8}([0-9A-F]{8})([0-9A-F]{8})")
 _DIGITS = re.compile(r"[0-9A-F/]+")
 _STANDBY_STATUS_QUERY = """
@@ -55,7 +55,7 @@ from (select 1) as one left join pg_stat_wal_receiver r on r.status = 'streaming
 
 
 class StandbyRole:
-    """Of one copy, until cancelled."""
+    """The standby role of one replica, which runs until cancelled."""
 
     def __init__(
         self, context: ReplicaContext, store: ReplicaRecordStore, get_primary: Callable[[], Peer | None]
@@ -64,39 +64,41 @@ class StandbyRole:
         self._failed_starts = 0
         self._receiver_pid = 0
         self._accepted_pid = 0
-        """The WAL receiver for which the primary has confirmed that it has the WAL to continue this standby."""
+        """The WAL receiver for which the primary has confirmed that it has the WAL that this standby needs."""
         self._streamed_at = anyio.current_time()
         self._followed_peer: Peer | None = None
         self._streamed_timeline = 0
-        """The newest that it streamed: PostgreSQL writes down later which line it is on."""
+        """The newest timeline that was streamed. PostgreSQL records the timeline in its control file only later."""
         self._wal_removed = False
-        """The primary has removed the log that it needs."""
+        """Whether the primary has removed the WAL that this standby needs."""
         self._recovery_activity = "", 0.0
-        """What the startup process says that it does, and since when."""
+        """The activity that the startup process reports, and the time at which it began."""
         self._paused = False
         self._failed_queries = 0
-        """Questions in a row to a server that is up."""
+        """The number of consecutive failed queries to a running server."""
         self._config_error, self._config_checked_at = "", 0.0
-        """In the user's settings, and when that was looked for last."""
+        """The error in the user's configuration, and the time of the last check for one."""
         self._library_warning = ""
-        """What the primary has beside the data, and this server has not."""
+        """A warning about extensions and collation versions in which this server differs from the primary."""
         self._compared_stream: tuple[Peer | None, int] = None, 0
-        """The primary, and the stream, at which that was looked for last."""
+        """The primary and the WAL receiver for which the libraries were last compared."""
         self._outdated_since: float | None = None
-        """Since when its program is not the one that is installed."""
+        """The time since which the running executable has differed from the installed one."""
         self._may_have_marker = True
-        """There may be a note beside the data."""
+        """Whether a marker file may exist next to the data directory."""
         self._rebuilt = False
-        """It was remade, and did not stream yet: a start that fails for another reason is no reason to do it again."""
+        """Whether the replica was rewound or cloned and has not streamed yet.
+
+        A start that fails for another reason must not trigger a second rebuild.
+        """
 
     async def run(self) -> NoReturn:
-        """Raises ``PermanentError`` when it is broken."""
+        """Follow the primary until cancelled. Raise ``PermanentError`` if the replica is broken."""
         while True:
             peer = self._get_primary()
             try:
-                if (
-                    self._context.server.is_running() or self._context.server.is_starting
-                ):  # one that died at once says why, too
+                # Also diagnose a server that died at once.
+                if self._context.server.is_running() or self._context.server.is_starting:
                     await self._check_running(peer)
                 elif peer is not None:
                     await self._rejoin(peer)
@@ -104,24 +106,21 @@ class StandbyRole:
                     self._context.set_state(ReplicaState.STOPPED, "no other copy is the primary")
             except UpstreamUnavailable as e:
                 self._context.set_state(ReplicaState.STARTING, str(e))
-                await self._context.cluster.threads.run(
-                    self._context.cluster.refresh
-                )  # the port was changed, on every node
+                # The port may have changed on all nodes.
+                await self._context.cluster.threads.run(self._context.cluster.refresh)
                 await self._stop_if_port_changed()
-            except (OSError, SubprocessError, TemporaryError) as e:  # its disk is full, or hangs
+            except (OSError, SubprocessError, TemporaryError) as e:  # The disk is full or hangs.
                 self._context.set_state(ReplicaState.STARTING, f"{self._context.cluster.data}: {e}")
                 await anyio.sleep(RECHECK_SECONDS)
             except QueryFailed as e:
-                self._context.server.session.close()  # it ends, or is busy: the next look knows
+                self._context.server.session.close()  # It is exiting or busy. The next check decides.
                 self._failed_queries += 1
                 if self._failed_queries >= MAX_FAILURES:
                     self._context.set_state(ReplicaState.STARTING, str(e))
                 await self._stop_if_port_changed()
             except StartFailed as e:
-                self._failed_starts, self._rebuilt = (
-                    self._failed_starts + 1,
-                    self._rebuilt and e.code is not None,
-                )  # it hangs: copy it
+                # If it hangs, clone it.
+                self._failed_starts, self._rebuilt = self._failed_starts + 1, self._rebuilt and e.code is not None
                 await self._context.server.kill()
                 if self._failed_starts >= MAX_FAILURES:
                     raise PermanentError(str(e)) from None
@@ -129,12 +128,12 @@ class StandbyRole:
             await anyio.sleep(POLL_SECONDS)
 
     async def _stop_if_port_changed(self) -> None:
-        """Its port was changed since its start: nobody finds it there, and it finds nobody."""
+        """Stop a server whose port has changed since its start, because it can neither be reached nor reach others."""
         if await self._context.server.has_stale_endpoint():
             await self._context.server.stop(STOP_TIMEOUT_SECONDS)
 
     async def _rejoin(self, peer: Peer) -> None:
-        """From a server that is down to one that follows."""
+        """Turn a stopped server into a standby of ``peer``, rewinding or cloning it if necessary."""
         context = self._context
         await context.cluster.threads.run(self._protect_foreign_server, peer)
         await context.server.ensure_stopped()
@@ -153,7 +152,7 @@ class StandbyRole:
                 or self._is_unmanaged(marker)
             ):
                 raise
-            await self._start(peer)  # a mere standby: it may be needed before the primary is back
+            await self._start(peer)  # A plain standby may be needed before the primary is back.
             return
         if primary.version != context.cluster.version:
             raise PermanentError(
@@ -177,7 +176,7 @@ class StandbyRole:
             await self._resume(peer, primary, marker)
         elif method is RejoinMethod.WAIT:
             context.set_state(ReplicaState.REWINDING, f"waits for the first checkpoint on {peer.name}")
-        elif self._store.record.line != primary.timeline:  # an outdated record proves nothing about this data
+        elif self._store.record.line != primary.timeline:  # An outdated record proves nothing about this data.
             context.set_state(
                 ReplicaState.STARTING, f"waits until the store confirms timeline {primary.timeline} of {peer.name}"
             )
@@ -195,7 +194,7 @@ class StandbyRole:
     async def _preserve(
         self, peer: Peer, primary: Upstream, marker: ReplicaMarker, *, rewrites: bool
     ) -> preservation.Verdict:
-        """Quarantine what would be lost. Raises ``PermanentError`` if there is no space for it."""
+        """Quarantine the data that would be lost. Raise ``PermanentError`` if there is no space for it."""
         context = self._context
         if marker.note is MarkerKind.PRIMARY:
             await archive.catch_up(context, primary)
@@ -204,7 +203,10 @@ class StandbyRole:
         return await context.cluster.threads.run(lambda: preserve(is_new=self._is_unmanaged(marker), rewrites=rewrites))
 
     def _is_reusable(self, control: disk.ControlData, marker: ReplicaMarker, peer: Peer, primary: Upstream) -> bool:
-        """Have these data a history in common with the source? Raises ``PermanentError`` if somebody may want them."""
+        """Return whether this data shares a history with the primary.
+
+        Raise ``PermanentError`` if it is unrelated and someone may still need it.
+        """
         cluster = self._context.cluster
         if self._is_unrelated(control, marker, peer, primary.system_id):
             return False
@@ -218,7 +220,10 @@ class StandbyRole:
             self._is_unrelated(control, marker, peer, self._store.record.system or control.system_id)
 
     def _is_unrelated(self, control: disk.ControlData, marker: ReplicaMarker, peer: Peer, system_id: str) -> bool:
-        """Return whether this data is not a replica of the cluster ``system_id``. Raise ``PermanentError`` if it has tables."""
+        """Return whether this data is not a replica of the cluster ``system_id``.
+
+        Raise ``PermanentError`` if it has tables.
+        """
         cluster = self._context.cluster
         if control.system_id == system_id and not (control.was_primary and self._is_unmanaged(marker)):
             return False
@@ -230,7 +235,7 @@ class StandbyRole:
         return True
 
     def _is_unmanaged(self, marker: ReplicaMarker) -> bool:
-        """Did hasys never have these data, or give them back since?"""
+        """Return whether hasys has never managed this data, or has since returned it to the distribution."""
         return marker.note is MarkerKind.NONE and not self._context.settings.persistent_file.exists()
 
     def _clone_reason(self, control: disk.ControlData | None, kind: MarkerKind) -> str:
@@ -243,7 +248,10 @@ class StandbyRole:
         return "it was opened without hasys"
 
     async def _request_release(self, peer: Peer, primary: Upstream) -> bool:
-        """Files are changed only when no commit waits for this copy and it may not take over."""
+        """Return whether the replica's files may be changed. If not, ask the primary to drop this standby.
+
+        Files may be changed only when no commit waits for this replica and it is not allowed to take over.
+        """
         context = self._context
         if can_modify_data(context.node, self._store.record, primary):
             return True
@@ -254,6 +262,7 @@ class StandbyRole:
     async def _rebuild(
         self, peer: Peer, primary: Upstream, method: RejoinMethod, marker: ReplicaMarker, clone_reason: str
     ) -> None:
+        """Preserve diverged data, rewind or clone the replica, and start it. A failed rewind falls back to a clone."""
         context = self._context
         verdict = await self._preserve(peer, primary, marker, rewrites=True)
         error = await remaking.rewind(context, peer, primary) if method is RejoinMethod.REWIND else clone_reason
@@ -261,7 +270,7 @@ class StandbyRole:
         if error and method is RejoinMethod.REWIND and new_marker.note is MarkerKind.PRIMARY:
             latest = await source.query_state(context.cluster, peer, context.node, context.password)
             if latest.timeline != primary.timeline:
-                return  # the primary had ended: that is no reason to give these data up
+                return  # The primary went down, which is no reason to discard this data.
         if error:
             error = await remaking.clone(context, peer, primary, error)
         if error:
@@ -293,7 +302,7 @@ class StandbyRole:
         disk.write_standby_signal(context.cluster)
 
     def _set_primary(self, peer: Peer | None, **settings: str) -> None:
-        """Take this source from now on."""
+        """Make the server stream from ``peer``, or from no node if it is None."""
         context = self._context
         conninfo = context.settings.primary_conninfo(peer.host, context.node, context.password) if peer else ""
         context.settings.write_standby_settings(primary_conninfo=conninfo, **settings)
@@ -301,19 +310,18 @@ class StandbyRole:
         self._followed_peer = peer
 
     async def _check_running(self, peer: Peer | None) -> None:
-        """One look at a server that runs."""
+        """Check a running server once, update the status, and stop the server if it needs a restart or a rebuild."""
         context = self._context
         if peer != self._followed_peer:
             if await context.cluster.threads.run(unlogged.has_hidden_forks, context.cluster):
-                await context.server.stop(
-                    STOP_TIMEOUT_SECONDS
-                )  # it was started to be promoted, and must not replay WAL like that
+                # It was started for promotion and must not replay WAL like that.
+                await context.server.stop(STOP_TIMEOUT_SECONDS)
                 return
             self._set_primary(peer)
-            self._config_checked_at = -typos.CHECK_SECONDS  # one may keep the server from reading that
+            self._config_checked_at = -typos.CHECK_SECONDS  # An error may block the reload.
         if not await context.server.wait_until_ready(self._on_recovery, RECHECK_SECONDS):
             await self._check_recovery(peer)
-            self._streamed_at = anyio.current_time()  # nothing can stream yet
+            self._streamed_at = anyio.current_time()  # Nothing can stream yet.
             return
         row = (await context.server.session.query(_STANDBY_STATUS_QUERY))[0]
         self._failed_queries = 0
@@ -326,7 +334,7 @@ class StandbyRole:
             and not self._paused
             and await context.cluster.threads.run(insufficient_limits, context.cluster)
         ):
-            context.server.check_limits = True  # the primary has more room now: it starts with as much
+            context.server.check_limits = True  # The primary raised its limits. Restart with the same.
             await context.server.stop(STOP_TIMEOUT_SECONDS)
             return
         self._paused = row["paused"]
@@ -373,9 +381,8 @@ class StandbyRole:
             primary = await source.query_state(context.cluster, peer, context.node, context.password)
             if await self._request_release(peer, primary):
                 await context.server.stop(STOP_TIMEOUT_SECONDS)
-        elif (
-            not receiver and now > self._streamed_at + RECHECK_SECONDS and peer is not None
-        ):  # a new one gets another look
+        elif not receiver and now > self._streamed_at + RECHECK_SECONDS and peer is not None:
+            # A new receiver gets a second check.
             self._streamed_at = now
             await self._diagnose_not_streaming(
                 peer, max(row["settled"], self._streamed_timeline), row["replayed"], position
@@ -391,11 +398,14 @@ class StandbyRole:
         try:
             primary = await source.query_state(context.cluster, peer, context.node, context.password, position=position)
         except UpstreamUnavailable:
-            return timeline >= self._store.record.line  # the primary may have no connection to spare
+            return timeline >= self._store.record.line  # The primary may have no free connection.
         return is_ancestor(timeline, replayed, primary) and not is_wal_removed(position, primary)
 
     async def _compare_libraries(self, peer: Peer | None) -> None:
-        """Once for each stream: an update of either side ends it."""
+        """Compare extensions and collations with the primary once per stream.
+
+        An update of either side ends the stream.
+        """
         if peer is None or self._compared_stream == (peer, self._receiver_pid):
             return
         self._compared_stream, context = (peer, self._receiver_pid), self._context
@@ -404,7 +414,7 @@ class StandbyRole:
             self._library_warning = await source.compare_libraries(context.cluster, peer, context.password, local)
 
     async def _check_recovery(self, peer: Peer | None) -> None:
-        """It cannot be read yet: does it wait for something that the primary does not have any more?"""
+        """Stop a server that is not readable yet if it has diverged, or waits for WAL that the primary has removed."""
         context = self._context
         control = await context.cluster.threads.run(disk.read_control, context.cluster)
         if peer is None or control is None:
@@ -434,13 +444,13 @@ class StandbyRole:
         return (int(match[1], 16) << 32) + int(match[2], 16) * segment_size
 
     async def _diagnose_not_streaming(self, peer: Peer, timeline: int, replayed: int, position: int) -> None:
-        """It does not stream: does it have what the primary does not, or is the log gone?"""
+        """Find out why the standby does not stream, and stop it if it has diverged or its WAL is gone."""
         context = self._context
         try:
             primary = await source.query_state(context.cluster, peer, context.node, context.password, position=position)
         except UpstreamUnavailable:
             if self._store.record.partner == context.node:
-                return  # it may be needed now
+                return  # The synchronous standby may be needed for a failover.
             raise
         self._wal_removed = is_wal_removed(position, primary)
         if self._wal_removed or not is_ancestor(timeline, replayed, primary):
@@ -448,15 +458,16 @@ class StandbyRole:
                 self._rebuilt = False
                 await context.server.stop(STOP_TIMEOUT_SECONDS)
             return
-        await restore_precedence(context.server, context.settings)  # another tool rewrote the user's file
+        await restore_precedence(context.server, context.settings)  # Another tool may have rewritten the user's file.
         if self._store.record.partner != context.node:
             error = await context.server.last_error()
             message = f"does not stream from {peer.name} yet{': ' if error else ''}{error}"
-            if _DIGITS.sub("", message) != _DIGITS.sub("", context.status.message):  # of processes and positions
+            # Ignore changing PIDs and positions.
+            if _DIGITS.sub("", message) != _DIGITS.sub("", context.status.message):
                 context.set_state(ReplicaState.STARTING, message)
 
     def _is_outdated(self, now: float) -> bool:
-        """For so long that the update is over."""
+        """Return whether the executable was replaced so long ago that the package update must be complete."""
         if not self._context.server.is_outdated():
             self._outdated_since = None
             return False
@@ -464,7 +475,7 @@ class StandbyRole:
         return now > self._outdated_since + PACKAGE_UPDATE_SECONDS
 
     async def _clear_marker(self) -> None:
-        """It streams: whatever was noted of it is over."""
+        """Remove the marker file, which is obsolete once the standby streams."""
         cluster = self._context.cluster
         if self._may_have_marker and (await cluster.threads.run(disk.read_marker, cluster)) != ReplicaMarker():
             await cluster.threads.run(disk.set_marker, cluster, MarkerKind.NONE)

@@ -1,4 +1,4 @@
-"""What the two roles of a copy share."""
+"""The state and components that the primary and standby roles of a replica share."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from hasys.postgresql.writes import WriteProbe
 
 @dataclass
 class ReplicaContext:
-    """One copy on this node."""
+    """The components and status of one replica on this node."""
 
     cluster: PostgresCluster
     node: str
@@ -26,11 +26,15 @@ class ReplicaContext:
     quarantine_writer: QuarantineWriter
     on_change: Callable[[], None]
     record_event: Callable[[str, str], None]
-    """An event: its reason, and the cause in one line."""
+    """Record an event, given its reason and a one-line cause."""
     status: ReplicaStatus = field(default_factory=ReplicaStatus)
 
     def set_state(self, state: ReplicaState, message: str = "", **fields: object) -> None:
-        """Figures that are not named stay, but for those of another state."""
+        """Update the status, and call ``on_change`` if a reported field has changed.
+
+        Fields that are not given keep their values. A change of state resets them, except for the timeline and the
+        position.
+        """
         previous = self.status
         base = previous if previous.state is state else ReplicaStatus(line=previous.line, position=previous.position)
         self.status = base.with_(state=state, message=message, **fields)

@@ -1,7 +1,8 @@
-"""How a copy becomes the primary: one way for a failover, a restart in place and a cold start.
+"""Promote a replica to primary. A failover, a restart in place and a cold start all use this procedure.
 
-It runs as a standby that follows nobody until it has everything there is; then it takes a line that nobody ever had,
-and confirms nothing before the store knows that it is the only copy that counts.
+The server first runs as a standby without an upstream until it has replayed all of its WAL. It is then promoted to a
+timeline that has never been used. It acknowledges no commit before the store has recorded it as the only authoritative
+replica.
 """
 
 from __future__ import annotations
@@ -32,13 +33,13 @@ from hasys.resources.port import PermanentError, TemporaryError
 from hasys.resources.service import StartFailed
 
 READER_GRACE_SECONDS = 0.2
-"""Seconds that readers may hold the replay up."""
+"""The time for which read-only queries may delay the replay."""
 PROMOTE_TIMEOUT_SECONDS = 60
-"""Seconds that PostgreSQL may take to end its recovery."""
+"""The time that PostgreSQL may take to end its recovery."""
 STOP_TIMEOUT_SECONDS = 60.0
-"""Seconds for a server that runs without right."""
+"""The timeout for stopping a server that runs as a primary without authorization."""
 _FAST_REPLAY_SETTINGS = {"restore_command": "", "recovery_min_apply_delay": "0"}
-"""Settings of a copy that is to have everything soon."""
+"""The settings that make a standby finish its replay without delay."""
 _TIMELINE_QUERY = "select ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int"
 _REPLAY_STATUS_QUERY = """
 select (select count(*) from pg_stat_wal_receiver where pid is not null) as receivers,
@@ -54,7 +55,7 @@ _TERMINATE_READERS = (
 
 
 class PrimaryRole:
-    """One run of the group on this node."""
+    """The primary role of a replica, for one run of the group on this node."""
 
     def __init__(
         self, context: ReplicaContext, store: ReplicaRecordStore, wait_for_permit: Callable[[], Awaitable[None]]
@@ -63,24 +64,24 @@ class PrimaryRole:
         self._sync_names = SyncStandbyNames(context.server, context.settings)
 
     async def run(self, peers: Callable[[], Sequence[Peer]], allow_alone: bool) -> None:
-        """Until cancelled. Raises what ended it."""
+        """Promote the replica and run it until cancelled. Raise the error that ends the role."""
         context, record = self._context, self._store.record
         if (record.primary, record.epoch) != (context.node, self._store.epoch):
-            context.set_state(ReplicaState.STARTING)  # whatever it was under an earlier epoch
+            context.set_state(ReplicaState.STARTING)  # Reset the state of an earlier epoch.
         hosts = [peer.host for peer in peers()]
         adopted = await self._adopt_primary(hosts)
         if not adopted:
-            context.write_probe.reset()  # of an earlier server
+            context.write_probe.reset()  # The results concern an earlier server.
             await self._wait_for_permit()
             await self._start_as_standby(hosts)
             await self._replay_all_wal(hosts)
             await self._promote()
-        errors: list[Exception] = []  # the first is raised as it is, not in a group of one
+        errors: list[Exception] = []  # The first is raised directly, not in an exception group.
         async with anyio.create_task_group() as tasks:
 
             async def fail_when_unreachable() -> None:
                 cause = await wait_until_unreachable(context.cluster)
-                while context.write_probe.error:  # that says more, and may pass
+                while context.write_probe.error:  # A hung disk is more specific and may recover.
                     cause = await wait_until_unreachable(context.cluster)
                 errors.append(QueryFailed(cause))
                 tasks.cancel_scope.cancel()
@@ -97,7 +98,10 @@ class PrimaryRole:
             raise errors[0]
 
     async def _serve(self, peers: Callable[[], Sequence[Peer]], allow_alone: bool, *, adopted: bool) -> None:
-        """``adopted``: it did already, under an earlier agent."""
+        """Open the primary for commits and manage its synchronous standby.
+
+        ``adopted`` means that the server was already the primary under an earlier agent.
+        """
         replication = SyncReplication(self._context, self._store, self._sync_names, peers, allow_alone)
         if adopted:
             await replication.resume()
@@ -114,7 +118,10 @@ class PrimaryRole:
         self._context.set_state(self._context.status.state, self._context.write_probe.error)
 
     async def _adopt_primary(self, hosts: Sequence[str]) -> bool:
-        """Does it run from before this agent, opened under this very epoch?"""
+        """Return whether an earlier agent left the server running as the primary of this epoch.
+
+        Stop any other primary.
+        """
         server, record = self._context.server, self._store.record
         if not server.is_running():
             return False
@@ -130,7 +137,7 @@ class PrimaryRole:
         return False
 
     async def _start_as_standby(self, hosts: Sequence[str]) -> None:
-        """S2: closed, with no source."""
+        """Run the server as a standby that has no upstream and acknowledges no commits."""
         context, record = self._context, self._store.record
         context.set_state(ReplicaState.STARTING)
         limits_checked = context.server.check_limits
@@ -180,7 +187,7 @@ class PrimaryRole:
         await bypass_config_errors(context.server, context.settings)
 
     def _validate_data(self, record: ReplicaRecord) -> None:
-        """May these data be opened? Raises ``PermanentError``."""
+        """Raise ``PermanentError`` if this data must not be promoted."""
         cluster = self._context.cluster
         control, marker = disk.read_control(cluster), disk.read_marker(cluster)
         if control is None:
@@ -195,14 +202,21 @@ class PrimaryRole:
             raise PermanentError(f"{cluster.data} was never on line {record.line}: was this machine set back?")
 
     def _recovery_target(self, record: ReplicaRecord) -> str:
-        """As a setting. It outlives a crash, and whoever then starts the server by hand shall find its newest line."""
+        """Return the value for ``recovery_target_timeline``, preferring "latest" where that is equivalent.
+
+        The setting survives a crash, and an administrator who then starts the server manually should get its newest
+        timeline.
+        """
         disk.remove_placeholders(self._context.cluster)
         target, newest = self._base_timeline(record), max(disk.history_files(self._context.cluster), default=1)
         return "latest" if target == str(newest) else target
 
     def _base_timeline(self, record: ReplicaRecord) -> str:
-        """The line to go on from: the record's. It is never the one of the control file, which may be older; but it may
-        be a later one of this copy, that the store did not hear of: nothing on it was confirmed."""
+        """Return the timeline to continue from, which is normally the one in the replica record.
+
+        The timeline in the control file may be older, so it is not used as such. A later timeline of this replica that
+        the store never learned of is acceptable, because no commit on it was acknowledged.
+        """
         control = disk.read_control(self._context.cluster)
         newest = max(control.timeline, control.min_recovery_timeline) if control else 0
         file = disk.history_files(self._context.cluster).get(newest)
@@ -210,8 +224,11 @@ class PrimaryRole:
         return str((newest if is_unrecorded else record.line) or "latest")
 
     async def _apply_lowered_limits(self) -> None:
-        """The user made settings smaller that a standby takes from its primary: this copy was the primary, and says so
-        in its log."""
+        """Record lowered limits, such as ``max_connections``, in the WAL of a former primary.
+
+        A standby cannot run with lower limits than its primary had. This replica was the primary, so a brief
+        single-user run updates them.
+        """
         control = await self._context.cluster.threads.run(disk.read_control, self._context.cluster)
         if (
             control is not None
@@ -222,7 +239,10 @@ class PrimaryRole:
             await self._context.server.run_single_user("select 1;")
 
     async def _create_role(self) -> None:
-        """What hasys and the copies speak to the server as. The first time nobody else can make it."""
+        """Create the role that hasys and the replicas log in as.
+
+        At the first start only single-user mode can do that.
+        """
         context = self._context
         await context.cluster.threads.run(disk.remove_signal_files, context.cluster)
         error = await context.server.run_single_user(
@@ -233,7 +253,10 @@ class PrimaryRole:
             raise PermanentError(f"{context.cluster.data} cannot be opened: {error}")
 
     async def _replay_all_wal(self, hosts: Sequence[str]) -> None:
-        """S3: it has every whole record that it was sent. Readers do not hold that up for long."""
+        """Wait until every complete WAL record that was received is replayed.
+
+        Terminate readers that delay the replay.
+        """
         context, record = self._context, self._store.record
         terminated_at = anyio.current_time()
         while True:
@@ -242,10 +265,10 @@ class PrimaryRole:
             is_idle = not row["receivers"] and row["idle"]
             if is_idle and not backlog:
                 break
-            await ensure_login(context, hosts)  # what it replayed may have taken our rights
+            await ensure_login(context, hosts)  # The replayed WAL may have revoked our privileges.
             if is_idle and await is_torn(context.server.session, row["replayed"], row["received"], record.line):
                 break
-            if row["paused"]:  # by a user; or its settings are too small, then it ends and starts with larger ones
+            if row["paused"]:  # By a user, or for low limits: then it exits and restarts with higher ones.
                 await context.server.session.query("select pg_wal_replay_resume()")
             context.set_state(ReplicaState.STARTING, position=row["received"] or row["replayed"], rest=backlog)
             if anyio.current_time() > terminated_at + READER_GRACE_SECONDS:
@@ -257,7 +280,7 @@ class PrimaryRole:
             raise PermanentError(f"{context.cluster.data} ends at {reached}: was this machine set back?")
 
     async def _promote(self) -> None:
-        """S4 to S6: a line of its own, then the store's word that no other copy counts."""
+        """Promote the server to a new timeline, then have the store record it as the only authoritative replica."""
         context = self._context
         context.set_state(ReplicaState.PROMOTING)
         control = await context.cluster.threads.run(disk.read_control, context.cluster)
@@ -267,11 +290,10 @@ class PrimaryRole:
         await context.cluster.threads.run(disk.reserve_timelines, context.cluster, control.timeline, new_timeline)
         await context.cluster.threads.run(disk.set_marker, context.cluster, MarkerKind.PRIMARY, new_timeline)
         await self._wait_for_permit()
-        await context.server.session.query(
-            "select pg_promote(false)"
-        )  # when it waits, it looks ten times a second only
+        await context.server.session.query("select pg_promote(false)")  # Its own wait polls only ten times a second.
         with anyio.move_on_after(PROMOTE_TIMEOUT_SECONDS):
-            while await context.server.session.query_value("select pg_is_in_recovery()"):  # noqa: ASYNC110  # it has no event
+            # There is no event.
+            while await context.server.session.query_value("select pg_is_in_recovery()"):  # noqa: ASYNC110
                 await anyio.sleep(0.005)
         await context.cluster.threads.run(disk.write_standby_signal, context.cluster)
         await unlogged.finish_promotion(context.server)
@@ -283,6 +305,10 @@ class PrimaryRole:
         context.set_state(ReplicaState.PROMOTING, line=new_timeline, position=min_position)
 
     async def _checkpoint(self) -> None:
-        """S8: others can compare themselves with this copy only after one; and a join needs an idle checkpointer."""
-        with suppress(QueryFailed):  # somebody ended it, or the server: what comes next knows
+        """Run a checkpoint.
+
+        Other replicas can be compared with this one only after a checkpoint, and adding a synchronous standby needs an
+        idle checkpointer.
+        """
+        with suppress(QueryFailed):  # It was cancelled or the server exited. The next step finds out.
             await self._context.server.session.query("checkpoint", timeout=3600)

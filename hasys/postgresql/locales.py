@@ -1,4 +1,4 @@
-"""Does this machine know the languages of a database? Without them its server runs, and nobody can connect."""
+"""Check that this machine has the locales of a database. Without them the server runs, but clients cannot connect."""
 
 from __future__ import annotations
 
@@ -7,8 +7,11 @@ from collections.abc import Iterable
 
 
 def find_missing_locale(names: Iterable[str]) -> str:
-    """The first that it does not know; "" it knows all. A program is asked: a process that lives for long does not see
-    what was installed meanwhile."""
+    """Return the first locale that is not installed, or "" if all are.
+
+    The check runs a separate program, because a long-running process does not see locales that were installed after its
+    start.
+    """
     return next((name for name in names if not _is_installed(name)), "")
 
 
@@ -16,6 +19,6 @@ def _is_installed(name: str) -> bool:
     environment = {"LC_ALL": name, "PATH": "/usr/bin:/bin"}
     try:
         result = subprocess.run(["locale", "charmap"], capture_output=True, timeout=10, env=environment)
-    except FileNotFoundError:  # a distribution without it
+    except FileNotFoundError:  # The distribution has no locale program.
         return True
     return b"Cannot set" not in result.stderr

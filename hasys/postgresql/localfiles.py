@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 _PATTERNS = ("PG_VERSION", "*.conf", "conf.d", "conf.d/*", "*.crt", "*.key", "*.pem")
 _REPLACED = ("postgresql.auto.conf", "zz-hasys.conf")
-"""The first comes from the primary, and hasys writes the second at each start."""
+"""The files that are not saved. The first comes from the primary, and hasys writes the second at each start."""
 
 
 def config_files(cluster: PostgresCluster) -> list[Path]:
@@ -78,7 +78,7 @@ def _list_files(directory: Path) -> list[Path]:
 def _copy(files: list[Path], source: Path, target: Path) -> None:
     for file in files:
         copy = target / file.relative_to(source)
-        if copy.parent != target and copy.parent.is_symlink():  # root must not write where such a link leads
+        if copy.parent != target and copy.parent.is_symlink():  # Root must not write where such a link leads.
             copy.parent.unlink()
         if not copy.parent.exists():
             copy.parent.mkdir(mode=0o700)
@@ -90,7 +90,7 @@ def _copy(files: list[Path], source: Path, target: Path) -> None:
         else:
             write_new(temp_path, file.read_bytes(), stat.S_IMODE(file.stat().st_mode))
         _copy_owner(file, temp_path)
-        if copy.is_dir() and not copy.is_symlink():  # the primary has a directory where this node has a link
+        if copy.is_dir() and not copy.is_symlink():  # The primary has a directory where this node has a link.
             shutil.rmtree(copy)
         temp_path.replace(copy)
         sync_directory(copy.parent)

@@ -1,8 +1,8 @@
-"""For whom the commits of a running primary wait: synchronous_standby_names, and whether it acts.
+"""Change ``synchronous_standby_names`` on a running primary, and verify that each change has taken effect.
 
-PostgreSQL's own view of the setting is not enough. A commit waits only once the checkpointer, which may be busy for
-minutes, has taken the change; and a standby counts only once its sender has. So each change is seen to act before the
-next one: a commit waits, or returns though nobody confirmed it.
+The value that PostgreSQL shows is not sufficient proof. Commits wait only once the checkpointer, which may be busy for
+minutes, has processed the change. A standby counts only once its WAL sender has processed it. Each change is therefore
+verified before the next one, by observing that a commit waits or returns unacknowledged.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from hasys.postgresql.sql import QueryFailed
 from hasys.postgresql.typos import bypass_config_errors
 
 POLL_SECONDS = 0.01
-"""Seconds between two looks."""
+"""The interval between checks."""
 RELOAD_SECONDS = 0.1
-"""Seconds in which a server reads its settings again."""
+"""The time that a server needs to reload its configuration."""
 _PROBE_COMMIT = "select (pg_logical_emit_message(true, 'hasys', '') - '0/0')::bigint"
 _IS_WAITING_QUERY = "select count(*) > 0 from pg_stat_activity where pid = $1 and wait_event = 'SyncRep'"
 _SNAPSHOT_QUERY = """
@@ -43,38 +43,42 @@ from pg_stat_replication
 
 @dataclass(frozen=True, slots=True)
 class PrimarySnapshot:
-    """The primary at one moment."""
+    """The replication state of the primary at one moment."""
 
     standby_names: str
     is_overridden: bool
-    """Somebody else's setting holds, be it the same."""
+    """Whether the setting comes from a source other than hasys, even if its value is the same."""
     is_crash_safe: bool
-    """What it writes survives a power cut."""
+    """Whether the server's writes survive a power loss."""
     flush_lsn: int
-    """Up to where the log is on disk, which may be within a record."""
+    """The position up to which the WAL is on disk. It may lie within a record."""
     waiting: frozenset[int]
-    """Processes whose commits wait for a partner."""
+    """The PIDs of the backends whose commits wait for a synchronous standby."""
     session_names: tuple[str, ...]
-    """Names of those who speak to it as hasys."""
+    """The application names of the sessions that are logged in as the hasys role."""
     standbys: tuple[StandbyInfo, ...]
     is_archive_failing: bool
-    """The archive took the last file of the log not yet, so all of it stays here."""
+    """Whether the last attempt to archive a segment failed, so that WAL accumulates here."""
 
     def flushed(self, node: str) -> int:
+        """Return the position that the standby on ``node`` has flushed, or 0 if it is not connected."""
         return max((standby.flushed for standby in self.standbys if standby.name == node), default=0)
 
 
 class SyncStandbyNames:
-    """The setting of one primary. Not concurrent with itself."""
+    """The ``synchronous_standby_names`` setting of one primary. Its methods must not be called concurrently."""
 
     def __init__(self, server: PostgresServer, settings: ManagedConfig) -> None:
         self._server = server
         self._settings = settings
         self.value = BLOCK_COMMITS
-        """As it was set last."""
+        """The value that was set last."""
 
     async def snapshot(self) -> PrimarySnapshot:
-        """Raises ``QueryFailed``. Its arrays are of text: what others are, a new connection must ask first."""
+        """Return the current replication state. Raise ``QueryFailed`` on failure.
+
+        The query returns only text arrays, because a new connection would first have to look up any other array type.
+        """
         row = (await self._server.session.query(_SNAPSHOT_QUERY))[0]
         standbys = await self._server.session.query(_STANDBYS_QUERY)
         return PrimarySnapshot(
@@ -89,21 +93,24 @@ class SyncStandbyNames:
         )
 
     async def set_value(self, value: str) -> None:
-        """Write it, and have it read; when it acts is another question."""
+        """Write the setting and signal a reload, without waiting for the change to take effect."""
         self._settings.write_primary_settings(value)
         self.value = value
         try:
             await bypass_config_errors(self._server, self._settings)
-        finally:  # though nobody can be asked: commits may wait for this
+        finally:  # Reload even if the query failed, because commits may be waiting.
             self._server.reload()
 
     async def emit_wal_record(self) -> int:
-        """A small record in the log: who waits is let go only at the next word of a standby. Returns its end, which is
-        on this disk: a position that every copy with all of this can reach."""
+        """Commit a small WAL record and return its end position.
+
+        Waiting commits are released only by the next reply from a standby, which this record provokes. The position is
+        on the local disk, so every replica that has all of this WAL can reach it.
+        """
         return int(await self._server.session.query_value(_PROBE_COMMIT))
 
     async def wait_for_flush(self, standby: str) -> int:
-        """A position that this standby has on its disk, with everything before it. Returns when it has."""
+        """Wait until ``standby`` has flushed all WAL up to a new position, and return that position."""
         position = await self.emit_wal_record()
         while (await self.snapshot()).flushed(standby) < position:
             await self.emit_wal_record()
@@ -111,11 +118,14 @@ class SyncStandbyNames:
         return position
 
     async def disable(self) -> None:
-        """Wait for nobody. Returns when a commit did so: minutes, if the checkpointer is busy."""
+        """Let commits proceed without a standby, and wait until one does.
+
+        A busy checkpointer can delay this for minutes.
+        """
         await self.set_value("")
         while True:
             snapshot = await self.snapshot()
-            if snapshot.is_overridden:  # as long as that holds, commits may wait for somebody who never comes
+            if snapshot.is_overridden:  # Commits may be waiting for a standby that never connects.
                 await restore_precedence(self._server, self._settings)
                 await self.set_value("")
                 await anyio.sleep(RELOAD_SECONDS)
@@ -125,17 +135,19 @@ class SyncStandbyNames:
             await anyio.sleep(POLL_SECONDS)
 
     async def block_commits(self, timeout: float) -> bool:
-        """Let every commit wait. Was one seen to do so in time?"""
+        """Make every commit wait. Return whether a waiting commit was observed within ``timeout`` seconds."""
         await self.set_value(BLOCK_COMMITS)
         with anyio.move_on_after(timeout):
-            while not await self.probe_commit_waits():  # noqa: ASYNC110  # the server has no other way to tell
+            while not await self.probe_commit_waits():  # noqa: ASYNC110  # The server offers no event.
                 await anyio.sleep(POLL_SECONDS)
             return True
         return False
 
     async def require_standby(self, standby: str, timeout: float) -> int | None:
-        """Let every commit wait for this standby alone. Returns the position from which on that is so, once the standby
-        has everything before it; None: not in time."""
+        """Make every commit wait for ``standby`` alone.
+
+        Return the position from which that holds, once the standby has all WAL before it. Return None on a timeout.
+        """
         await self.set_value(f'"{standby}"')
         with anyio.move_on_after(timeout):
             while not have_senders_reloaded((await self.snapshot()).standbys, standby):
@@ -145,13 +157,13 @@ class SyncStandbyNames:
         return None
 
     async def probe_commit_waits(self) -> bool:
-        """Send a tiny commit: is it seen waiting, or does it return? Raises ``QueryFailed``."""
+        """Send a tiny commit and return whether it waits for a standby. Raise ``QueryFailed`` on failure."""
         client = self._server.sync_session
         pid = await client.query_value("select pg_backend_pid()")
         finished, is_waiting, error = anyio.Event(), False, None
 
         async def commit() -> None:
-            with suppress(QueryFailed):  # the server ends, as the next question shows
+            with suppress(QueryFailed):  # The next query shows if the server is exiting.
                 await client.query(_PROBE_COMMIT, timeout=3600)
             finished.set()
 
@@ -160,8 +172,8 @@ class SyncStandbyNames:
             try:
                 while not (is_waiting or finished.is_set()):
                     is_waiting = await self._server.session.query_value(_IS_WAITING_QUERY, pid)
-                    await anyio.sleep(0.001)  # its disk may hang
-                if is_waiting:  # else it waits until a partner comes
+                    await anyio.sleep(0.001)  # The disk may hang.
+                if is_waiting:  # It would wait until a standby connects.
                     await self._server.session.query("select pg_cancel_backend($1)", pid)
             except QueryFailed as e:
                 error = e

@@ -1,4 +1,4 @@
-"""A clone of a copy that is opened by itself, as after the loss of all others. Its place is a drill."""
+"""Start a clone of a replica as a standalone primary for a drill, as if all other replicas were lost."""
 
 from __future__ import annotations
 
@@ -16,26 +16,26 @@ from hasys.resources.service import Service, ServiceExit, ServicePaths
 
 STOP_TIMEOUT_SECONDS = 60.0
 _CONFIG_DIR = Path("/run/hasys-postgresql")
-"""The server's user must get there."""
+"""The directory for the runtime configuration. The server's user must be able to access it."""
 _STANDALONE_SETTINGS = {
-    "restore_command": "/bin/false",  # all there is lies in the clone
+    "restore_command": "/bin/false",  # All available WAL is in the clone.
     "recovery_target_timeline": "latest",
     "recovery_min_apply_delay": "0",
     "recovery_end_command": "",
     "archive_cleanup_command": "",
     "primary_conninfo": "",
     "primary_slot_name": "",
-    "hot_standby": "off",  # so it is ready when it can be written to
+    "hot_standby": "off",  # So "ready" means writable.
     "synchronous_standby_names": "",
     "archive_mode": "off",
     "huge_pages": "off",
-    "shared_buffers": "128MB",  # the copy that follows has its memory beside it
+    "shared_buffers": "128MB",  # The real standby needs its memory too.
 }
-"""Beats every file."""
+"""Settings that override every configuration file."""
 
 
 class DrillClone(Service):
-    """``name``: as the manifest calls the cluster."""
+    """The PostgreSQL server of a drill. ``name`` is the cluster name from the manifest."""
 
     inherits_environment = False
 
@@ -71,7 +71,7 @@ class DrillClone(Service):
 
 
 def _prepare_recovery(cluster: PostgresCluster) -> None:
-    """It recovers by itself and is open then."""
+    """Make the clone recover at its next start and then open for writing."""
     disk.remove_signal_files(cluster)
     disk.remove_placeholders(cluster)
     write_file(cluster.data / "recovery.signal", "", cluster.user, durable=False)

@@ -1,4 +1,4 @@
-"""Files that PostgreSQL reads and hasys writes."""
+"""Read and atomically replace the files that hasys writes for PostgreSQL."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ _CLIENTS_END = "# hasys clients end"
 
 
 def read_file(path: Path) -> str:
-    """A file of a user, in whatever encoding its comments are; empty when there is none. Raises ``OSError``."""
+    """Return the text of a user's file, whatever its encoding, or "" if it is missing. Raise ``OSError`` on failure."""
     return path.read_text("utf-8", "surrogateescape") if path.exists() else ""
 
 
 def write_file(path: Path, text: str, user: str, mode: int = 0o600, *, durable: bool = True) -> None:
-    """Replace the file as a whole, or make it; it belongs to ``user``. Raises ``OSError``."""
+    """Create or atomically replace a file that belongs to ``user``. Raise ``OSError`` on failure."""
     account = pwd.getpwnam(user)
     _replace(path, text, (account.pw_uid, account.pw_gid), mode, durable=durable)
 
 
 def edit_file(path: Path, text: str, user: str) -> None:
-    """Replace the content of one of the user's files, and keep its owner and mode. Raises ``OSError``."""
+    """Replace the content of one of the user's files, keeping its owner and mode. Raise ``OSError`` on failure."""
     if not path.exists():
         write_file(path, text, user, 0o640)
         return
@@ -43,7 +43,7 @@ def _replace(path: Path, text: str, owner: tuple[int, int], mode: int, *, durabl
     if durable:
         write_new(temp_file, content, mode)
     else:
-        temp_file.touch(0o600, exist_ok=False)  # it may be a secret
+        temp_file.touch(0o600, exist_ok=False)  # The content may be a secret.
         temp_file.write_bytes(content)
     temp_file.chmod(mode)
     if os.geteuid() == 0:
@@ -54,12 +54,16 @@ def _replace(path: Path, text: str, owner: tuple[int, int], mode: int, *, durabl
 
 
 def _resolve_trusted_link(path: Path) -> Path:
-    """Settings may be links into a folder of other tools. One that root did not make may lead anywhere."""
+    """Follow ``path`` if it is a symbolic link that root owns.
+
+    Configuration files may be links into the directory of another tool. A link that root did not create could lead
+    anywhere.
+    """
     return path.resolve() if path.is_symlink() and path.lstat().st_uid == 0 else path
 
 
 def copy_file(source: Path, path: Path, user: str) -> None:
-    """The same for a large file with the content of another."""
+    """Atomically create ``path`` as a copy of the large file ``source``, owned by ``user``."""
     temp_file = path.with_name(f".{path.name}.new")
     with source.open("rb") as reader, temp_file.open("wb") as writer:
         shutil.copyfileobj(reader, writer, 1 << 20)
@@ -72,7 +76,9 @@ def copy_file(source: Path, path: Path, user: str) -> None:
 
 
 def with_managed_blocks(text: str, lines: Sequence[str], trailing: Sequence[str] = ()) -> str:
-    """Return the user's text with ``lines`` in a marked block before it, and ``trailing`` in a marked block after it."""
+    """Return the user's text with ``lines`` in a marked block before it, and ``trailing`` in a marked block after
+    it.
+    """
     text = "\n".join([_BEGIN, *lines, _END, ""]) + without_managed_blocks(text)
     if not trailing:
         return text
@@ -80,13 +86,11 @@ def with_managed_blocks(text: str, lines: Sequence[str], trailing: Sequence[str]
 
 
 def without_managed_blocks(text: str) -> str:
-    """The text as its owner wrote it."""
+    """Return the text as the user wrote it, without the blocks that hasys added."""
     return _strip_block(_strip_block(text, _BEGIN, _END), _CLIENTS_BEGIN, _CLIENTS_END)
 
 
 def _strip_block(text: str, begin: str, end: str) -> str:
     before, has_begin, rest = text.partition(begin + "\n")
     block, has_end, after = rest.partition(end + "\n")
-    return (
-        before + (after if has_end else block) if has_begin else text
-    )  # without its end, somebody's lines may be in it
+    return before + (after if has_end else block) if has_begin else text  # An unterminated block may hold user lines.

@@ -1,7 +1,7 @@
-"""A primary and its partner: the one other copy that has every confirmed commit.
+"""Manage the primary's synchronous standby, which is the one other replica that has every acknowledged commit.
 
-A join ends in the store, and a drop begins there. So at each moment the store names only copies that commits wait for,
-and whoever it names may take over.
+When a standby is added, the store is updated last. When one is dropped, the store is updated first. At every moment the
+store therefore names only a standby that commits wait for, and that standby may safely take over.
 """
 
 from __future__ import annotations
@@ -36,25 +36,31 @@ from hasys.postgresql.sql import QueryFailed
 from hasys.postgresql.typos import bypass_config_errors
 
 POLL_SECONDS = 0.2
-"""Seconds between two looks."""
+"""The interval between checks of the primary."""
 BLOCK_TIMEOUT_SECONDS, CATCH_UP_TIMEOUT_SECONDS = 3.0, 2.0
-"""Seconds that commits may wait for a join: until one is seen waiting, and until the new partner has everything."""
+"""The limits on how long commits wait while a standby is added.
+
+The first applies until a waiting commit is observed, and the second until the new standby has caught up.
+"""
 MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 2.0, 30.0
-"""Seconds after a join that did not succeed, or a partner that was left out; twice as many after each, up to so many,
-until all went well for that long: commits wait a moment for each."""
+"""The bounds of the backoff after a standby was dropped or could not be added.
+
+Every attempt delays commits briefly. The backoff doubles after each failure, and is reset after the maximum has passed
+without one.
+"""
 POSITION_UPDATE_SECONDS = 60.0
-"""Seconds after which the store hears again how far every copy is that may take over."""
+"""The interval at which the store is told the position that every failover candidate has reached."""
 
 RECONNECT_TIMEOUT_SECONDS = 30.0
-"""Seconds in which a busy server must answer again."""
+"""The time within which a busy server must answer again."""
 ACCESS_CHECK_SECONDS = 10.0
-"""Seconds between two looks whether the other copies may come in."""
+"""The interval between checks that the other replicas can log in."""
 SLOT_CHECK_SECONDS = 1.0
-"""Seconds between two checks of the replication slots."""
+"""The interval between checks of the replication slots."""
 
 
 class SyncReplication:
-    """Of a primary that is open, for as long as it runs."""
+    """The manager of synchronous replication for a promoted primary, for as long as that primary runs."""
 
     def __init__(
         self,
@@ -64,7 +70,7 @@ class SyncReplication:
         peers: Callable[[], Sequence[Peer]],
         allow_alone: bool,
     ) -> None:
-        """``allow_alone``: it goes on when no other copy is in reach."""
+        """Create the manager. If ``allow_alone`` is true, commits continue when no other replica is reachable."""
         self._context, self._store, self._sync_names, self._peers, self._allow_alone = (
             context,
             store,
@@ -78,17 +84,20 @@ class SyncReplication:
         self._stall: AckStall | None = None
         self._commit_samples: deque[CommitSample] = deque(maxlen=3)
         self._waiting_at_join: frozenset[int] = frozenset()
-        """Who waited already when the partner joined: it had their commits, and lets them go at its next word."""
+        """The backends that were already waiting when the standby was added.
+
+        The standby had their commits, and its next reply releases them.
+        """
         self._retry_at, self._backoff = 0.0, MIN_BACKOFF_SECONDS
         self._recorded_at = anyio.current_time()
         self._superseded = ""
         self._next_access_check = 0.0
         self._config_error = ""
-        """In the user's settings."""
+        """The error in the user's configuration, if there is one."""
         self._slots, self._next_slot_check = SlotTracker(context.server.session, context.record_event), 0.0
 
     async def run(self) -> None:
-        """Until cancelled. Raises ``QueryFailed`` when the server does not answer."""
+        """Manage the standby until cancelled. Raise ``QueryFailed`` if the server stops answering."""
         while True:
             try:
                 await self._reconcile_forever()
@@ -96,7 +105,11 @@ class SyncReplication:
                 await self._reconnect()
 
     async def _reconnect(self) -> None:
-        """Somebody may have ended all sessions, and taken their places: that is no reason to end the server."""
+        """Reconnect and resume.
+
+        Someone may have terminated all sessions and used up their connection slots, which is no reason to stop the
+        server.
+        """
         deadline = anyio.current_time() + RECONNECT_TIMEOUT_SECONDS
         while True:
             try:
@@ -120,19 +133,21 @@ class SyncReplication:
                 self._config_error = await bypass_config_errors(self._context.server, self._context.settings)
             snapshot = await self._sync_names.snapshot()
             if await self._has_drifted(snapshot):
-                if self.standby or anyio.current_time() >= self._retry_at:  # else it was in vain a moment ago
+                if self.standby or anyio.current_time() >= self._retry_at:  # Otherwise a repair has just failed.
                     await self._repair_drift(snapshot)
             elif not self._superseded:
                 await self._update_standby(snapshot, anyio.current_time())
             if anyio.current_time() >= self._next_slot_check and not self._superseded:
                 self._next_slot_check = anyio.current_time() + SLOT_CHECK_SECONDS
-                with suppress(QueryFailed):  # the next view shows whether the server has failed
+                with suppress(QueryFailed):  # The next snapshot shows whether the server has failed.
                     await self._slots.reconcile(self._context.status.line)
             self._report(snapshot)
             await anyio.sleep(POLL_SECONDS)
 
     async def resume(self) -> None:
-        """Go on from what an earlier agent left, whose last request to the store may still be under way."""
+        """Continue from the state that an earlier agent left, whose last request to the store may still be in
+        flight.
+        """
         snapshot = await self._sync_names.snapshot()
         self.standby, self._waiting_at_join = self._store.record.partner, snapshot.waiting
         self._sync_names.value = snapshot.standby_names
@@ -142,6 +157,7 @@ class SyncReplication:
             await self._drop_standby("another agent had begun to change the partner", ())
 
     async def _update_standby(self, snapshot: PrimarySnapshot, now: float) -> None:
+        """Add, drop or replace the synchronous standby as the current state requires."""
         self._wal_samples.append(WalSample(now, snapshot.flush_lsn))
         while len(self._wal_samples) > 2 and self._wal_samples[1].at <= now - MAX_LAG_SECONDS:
             self._wal_samples.popleft()
@@ -184,16 +200,23 @@ class SyncReplication:
         self._waiting_at_join &= snapshot.waiting
 
     async def _add_standby(self, node: str) -> None:
-        """From alone: no commit may be confirmed by one copy any more when the store hears of two."""
+        """Make ``node`` the synchronous standby of a primary that has none.
+
+        Commits are blocked first. Once the store records two replicas, no commit may be acknowledged by one alone.
+        """
         if not (await self._sync_names.block_commits(BLOCK_TIMEOUT_SECONDS) and await self._switch_to(node)):
             await self._continue_without_standby()
 
     async def _switch_to(self, node: str) -> bool:
-        """Commits wait already, for nobody or for an earlier partner that the store has forgotten."""
+        """Make commits wait for ``node`` and record it in the store. Return False if it does not catch up in time.
+
+        Commits must already be waiting, either for no standby or for a previous one that the store no longer names.
+        """
         position = await self._sync_names.require_standby(node, CATCH_UP_TIMEOUT_SECONDS)
         if position is None:
             return False
-        # From here on only the store's answer ends the need for this partner: the request may come into force late.
+        # From here on only the store's answer can end the need for this standby, because the request may take effect
+        # late.
         if await self._update_record(Pair(node, position)):
             self.standby, self._stall = node, None
             self._commit_samples.clear()
@@ -202,7 +225,11 @@ class SyncReplication:
         return True
 
     async def _drop_standby(self, cause: str, candidates: Sequence[str]) -> None:
-        """The store first: nothing is confirmed without a partner that may still be given the group."""
+        """Drop the synchronous standby, and switch to the first of ``candidates`` if there is one.
+
+        The store is updated first, so that no commit is acknowledged without a standby that could still be given the
+        group.
+        """
         if not await self._update_record(Pair("", await self._sync_names.emit_wal_record())):
             return
         dropped, self.standby, self._stall = self.standby, "", None
@@ -212,6 +239,7 @@ class SyncReplication:
             await self._continue_without_standby()
 
     async def _continue_without_standby(self) -> None:
+        """Extend the backoff, and let commits proceed or wait according to ``allow_alone``."""
         now = anyio.current_time()
         self._backoff = (
             MIN_BACKOFF_SECONDS
@@ -225,7 +253,7 @@ class SyncReplication:
             await self._sync_names.set_value(self._no_standby_value)
 
     async def _update_record(self, change: Pair) -> bool:
-        """False: this node does not lead any more, and changes nothing from now on."""
+        """Apply ``change`` in the store. Return False if this node was superseded and must change nothing more."""
         try:
             await apply_with_retry(self._store, change)
         except Refused as e:
@@ -235,7 +263,10 @@ class SyncReplication:
         return True
 
     async def _has_drifted(self, snapshot: PrimarySnapshot) -> bool:
-        """Did somebody else change what commits wait for? The server may merely not have read it yet."""
+        """Return whether someone else has changed the durability settings.
+
+        The check is repeated after a reload, because the server may simply not have read our change yet.
+        """
         for _ in range(3):
             if (
                 snapshot.is_crash_safe
@@ -249,7 +280,11 @@ class SyncReplication:
         return True
 
     async def _repair_drift(self, snapshot: PrimarySnapshot) -> None:
-        """The store first: what was confirmed since is perhaps on this copy alone."""
+        """Drop the standby and restore the settings.
+
+        The store is updated first, because commits that were acknowledged since the change may exist only on this
+        replica.
+        """
         if not await self._update_record(Pair("", await self._sync_names.emit_wal_record())):
             return
         dropped, self.standby, self._stall = self.standby, "", None

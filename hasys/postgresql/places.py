@@ -1,4 +1,4 @@
-"""Room for a copy: the directories of its tablespaces, which are at the same place on every node, and enough space."""
+"""Prepare the directories of a replica and check their free space. Tablespaces have the same paths on every node."""
 
 from __future__ import annotations
 
@@ -13,14 +13,17 @@ from hasys.postgresql.cluster import PostgresCluster
 from hasys.resources.port import PermanentError
 
 MIN_FREE_BYTES = 1 << 25
-"""Bytes without which a server ends soon: two files of its log."""
+"""The free space below which a server soon fails: two WAL segments."""
 CLONE_HEADROOM_BYTES = 1 << 26
-"""Bytes that are left beside a new copy, at least."""
+"""The minimum space that must remain free after a clone."""
 
 
 def check_clone_target(cluster: PostgresCluster, tablespaces: Iterable[str], required_bytes: int) -> tuple[str, ...]:
-    """The directories that belong to this copy, and may be emptied for a new one of ``required_bytes`` bytes with tablespaces
-    at ``tablespaces``. Raises ``PermanentError`` if one of those holds anything else, or if the new copy has no room."""
+    """Return the tablespace directories that belong to this replica and may be emptied for a clone.
+
+    ``tablespaces`` are those of the primary. Raise ``PermanentError`` if one of them holds other files, or if
+    ``required_bytes`` do not fit.
+    """
     links = [str(link.resolve()) for link in (cluster.data / "pg_tblspc").glob("*") if link.is_symlink()]
     owned = dict.fromkeys([*links, *disk.read_marker(cluster).spaces])
     for directory in tablespaces:
@@ -34,7 +37,7 @@ def check_clone_target(cluster: PostgresCluster, tablespaces: Iterable[str], req
 
 
 def _check_free_space(cluster: PostgresCluster, tablespaces: Iterable[str], required_bytes: int) -> None:
-    """Where everything is on one disk: with several, PostgreSQL finds out."""
+    """Check the free space if all data is on one file system. With several, PostgreSQL reports a shortage itself."""
     existing = [directory for directory in (cluster.data, *map(Path, tablespaces)) if directory.exists()]
     if not existing or len({directory.stat().st_dev for directory in existing}) > 1:
         return
@@ -46,14 +49,16 @@ def _check_free_space(cluster: PostgresCluster, tablespaces: Iterable[str], requ
 
 
 def create_tablespace_dirs(cluster: PostgresCluster, tablespaces: Iterable[str]) -> None:
-    """PostgreSQL makes no directory for a tablespace by itself, and ends when it is to replay one without."""
+    """Create the tablespace directories. PostgreSQL does not, and exits if it replays a tablespace that has none."""
     for directory in map(Path, tablespaces):
         ensure_private_dir(directory, cluster.user)
 
 
 def ensure_private_dir(directory: Path, user: str) -> None:
-    """Make the directory if it is not there. That of a disk which was just mounted belongs to root, and PostgreSQL uses
-    none that others may look into."""
+    """Create the directory if it is missing, and make it private to ``user``.
+
+    The root of a newly mounted disk belongs to root, and PostgreSQL refuses a directory that others can access.
+    """
     directory.mkdir(parents=True, exist_ok=True)
     info, account = directory.stat(), pwd.getpwnam(user)
     if info.st_uid != account.pw_uid or info.st_mode & 0o027:
@@ -62,7 +67,7 @@ def ensure_private_dir(directory: Path, user: str) -> None:
 
 
 def find_full_directory(cluster: PostgresCluster) -> str:
-    """A directory of it whose disk has no room for more of the log; "" none."""
+    """Return a directory of the cluster whose file system has no space for more WAL, or "" if there is none."""
     for directory in (cluster.data, cluster.data / "pg_wal", *(cluster.data / "pg_tblspc").glob("*")):
         if directory.exists() and shutil.disk_usage(directory).free < MIN_FREE_BYTES:
             return str(directory)
@@ -74,7 +79,7 @@ def _list_entries(directory: Path) -> list[str]:
 
 
 def _allocated_bytes(directory: Path) -> int:
-    """On disk, without what it links to."""
+    """Return the disk space that a directory tree uses, without following symbolic links."""
     total = 0
     for parent, _, names in os.walk(directory):
         for name in names:

@@ -1,4 +1,4 @@
-"""What a copy needs of the group and its store, and what it says of itself."""
+"""The interfaces that a replica needs from its group and the store, and the status that it reports."""
 
 from __future__ import annotations
 
@@ -10,22 +10,27 @@ from hasys.model.copies import Change, ReplicaRecord
 
 
 class ReplicaRecordStore(Protocol):
-    """The store's record of the copies, as one run of the group sees it."""
+    """Access to the store's replica record during one run of the group."""
 
     @property
     def record(self) -> ReplicaRecord:
-        """The newest that this node knows; may be old. Once :meth:`apply` was answered, by a refusal too, it is at
-        least as new as that answer."""
+        """The newest record that this node knows, which may be stale.
+
+        After the store has answered :meth:`apply`, even with a refusal, the record is at least as new as that answer.
+        """
         ...
 
     @property
     def epoch(self) -> int:
-        """Of this run of the group."""
+        """The epoch of this run of the group."""
         ...
 
     async def apply(self, change: Change) -> ReplicaRecord:
-        """Ask for a change, on the generation of :attr:`record`. Raises ``Refused``: the store said no. Any other
-        ``HasysError``: no answer, so it may yet happen; whoever asks again until there is an answer knows."""
+        """Request a change, conditional on the generation of :attr:`record`.
+
+        Raise ``Refused`` if the store rejects it. Any other ``HasysError`` means that there was no answer, so the
+        change may still take effect. A caller learns the outcome by retrying until it gets an answer.
+        """
         ...
 
 
@@ -35,64 +40,70 @@ class Peer:
 
     name: str
     host: str
-    """Its address, where its copy listens at the same port as here; several have commas between them."""
+    """The node's addresses, separated by commas. Its replica listens on the same port as the local one."""
     is_remote: bool = False
-    """At another site, where the group goes by an operator's word alone: the partner only if there is no other."""
+    """Whether the node is at another site, to which only an operator moves the group.
+
+    Such a node becomes the synchronous standby only if there is no other candidate.
+    """
     is_destination: bool = False
-    """A planned move is about to go to this node, so its replica becomes the synchronous standby."""
+    """Whether a planned move is about to go to this node, so that its replica becomes the synchronous standby."""
 
 
 class ReplicaState(StrEnum):
-    """Of a node's copy."""
+    """The state of a node's replica. The values are part of the API."""
 
     STOPPED = "Stopped"
-    """Not running, and nobody asked for more; or it ended in order."""
+    """The server is not running, because it was not asked to or was stopped gracefully."""
     CRASHED = "Crashed"
-    """It ended by itself."""
+    """The server exited by itself."""
     COPYING = "Copying"
-    """It is being made anew from the primary."""
+    """The replica is being cloned from the primary."""
     REWINDING = "Rewinding"
-    """What nobody confirmed is taken out of it."""
+    """Changes that were never acknowledged are being removed from the replica."""
     STARTING = "Starting"
-    """It recovers, or looks for the primary; its position and the rest tell how far it is."""
+    """The server is recovering or looking for the primary. ``position`` and ``rest`` show its progress."""
     FOLLOWING = "Following"
-    """It streams, and may not take over."""
+    """The replica streams from the primary but may not take over."""
     IN_SYNC = "InStep"
-    """It is the partner: has everything that was confirmed, and may take over."""
+    """The replica is the synchronous standby. It has every acknowledged commit and may take over."""
     PROMOTING = "Promoting"
-    """On its way to be the primary: confirms nothing yet."""
+    """The replica is becoming the primary and does not acknowledge commits yet."""
     PRIMARY = "Primary"
-    """It confirms commits."""
+    """The replica is the primary and acknowledges commits."""
     BROKEN = "Broken"
-    """It does not go on by itself; the message says why and what to do."""
+    """The replica cannot continue without intervention. The message says why and what to do."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReplicaStatus:
-    """How a copy is. ``told`` of :class:`hasys.postgresql.copy.PostgresReplica` is called when the first four differ; the figures
-    are renewed each second, and are there to be read."""
+    """The status of a replica.
+
+    The ``on_change`` callback of :class:`hasys.postgresql.copy.PostgresReplica` is called when one of the first four fields
+    changes. The other fields are metrics that are updated every second and must be polled.
+    """
 
     state: ReplicaState = ReplicaState.STOPPED
     message: str = ""
-    """One line for people: why it is so, or what is being waited for."""
+    """A single line for the user that explains the state or says what the replica is waiting for."""
     line: int = 0
-    """The timeline that it is on; 0: not known yet."""
+    """The current timeline, or 0 if it is not known yet."""
     partner: str = ""
-    """Of a primary: the node whose copy has every confirmed commit; empty: none."""
+    """For a primary, the node of the synchronous standby, or "" if there is none."""
     position: int = 0
-    """Up to where its log is on disk, in bytes."""
+    """The byte position up to which the WAL is on disk."""
     rest: int = 0
-    """Of a standby: bytes that it has and still has to replay before it could take over."""
+    """For a standby, the bytes of received WAL that it must replay before it could take over."""
     rate: float = 0.0
-    """Bytes that it replays, or copies, in a second."""
+    """The bytes per second that are replayed or cloned."""
     lag: int = 0
-    """Of a standby: bytes that the primary has written and that are not here yet."""
+    """For a standby, the bytes of WAL that the primary has written and that have not arrived yet."""
     behind: float = 0.0
-    """Of a standby: how old its data are, in seconds."""
+    """For a standby, the age of its data in seconds."""
     copied: int = 0
-    """Bytes that have arrived of a copy that is being made."""
+    """The bytes that a running clone has received."""
     size: int = 0
-    """Bytes that it will have."""
+    """The expected total size of a running clone, in bytes."""
 
     def with_(self, **changes: object) -> ReplicaStatus:
         return replace(self, **changes)  # type: ignore[arg-type]

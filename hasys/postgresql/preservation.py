@@ -54,21 +54,21 @@ class Verdict:
 def preserve(
     writer: QuarantineWriter, record: ReplicaRecord, upstream: Upstream, primary: str, *, is_new: bool, rewrites: bool
 ) -> Verdict:
-    """Quarantine what the node ``primary`` may lack. Raises ``Permanent`` if there is no space for it.
+    """Quarantine the data that the node ``primary`` may lack. Raise ``PermanentError`` if there is no space for it.
 
     ``is_new`` means that hasys has not managed this data under the present record. ``rewrites`` is false if the replica
-    will simply start streaming; even then, PostgreSQL drops diverged WAL that it has received but not replayed.
+    will simply start streaming. Even then, PostgreSQL drops diverged WAL that it has received but not replayed.
     """
     cluster = writer.cluster
     control, marker = disk.read_control(cluster), disk.read_marker(cluster)
-    if marker.note in (MarkerKind.COPYING, MarkerKind.REWINDING):  # this function ran before the note was written
+    if marker.note in (MarkerKind.COPYING, MarkerKind.REWINDING):  # This ran before the marker was written.
         return Verdict(Preserve.NOTHING)
     verdict = _judge_origin(cluster, control, marker, upstream, primary, is_new=is_new)
     if verdict is None:
         assert control is not None
         verdict = _judge_wal(cluster, control, marker, record, upstream, primary, is_new=is_new, rewrites=rewrites)
     strays = _stray_files(cluster, upstream) if rewrites and verdict.keep is not Preserve.EVERYTHING else []
-    # A later step can fail and be retried for days. The note prevents another entry for the same data each time.
+    # A later step can fail and be retried for days. The marker prevents a new entry for the same data on each retry.
     key = _state_key(cluster, verdict, strays)
     if (verdict.keep is Preserve.NOTHING and not strays) or marker.preserved == key:
         return verdict
@@ -83,7 +83,7 @@ def preserve(
 
 
 def needs_clone(cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, upstream: Upstream) -> bool:
-    """Return whether this replica and the source use one timeline number for different WAL."""
+    """Return whether this replica and the upstream use one timeline number for different WAL."""
     local = divergence.local_history(cluster, control, marker, upstream)
     wrote_same_timeline = marker.note is MarkerKind.PRIMARY and marker.line == upstream.timeline
     return wrote_same_timeline or (
@@ -101,7 +101,7 @@ def _judge_origin(
     *,
     is_new: bool,
 ) -> Verdict | None:
-    """Judge data whose timelines cannot be compared with those of the source. Return None for all other data."""
+    """Judge data whose timelines cannot be compared with those of the upstream. Return None for all other data."""
     if control is None or not (cluster.data / "pg_wal").is_dir():
         keep = Preserve.EVERYTHING if _has_files(cluster) else Preserve.NOTHING
         return Verdict(keep, "its control file or its WAL could not be read")
@@ -135,7 +135,7 @@ def _judge_wal(
         and read_setting(cluster.config.parent, start_setting_query(cluster, "synchronous_commit"))
         not in ("off", "local")
     )
-    if synchronous and not rewrites:  # an asynchronous standby; the former primary keeps these records
+    if synchronous and not rewrites:  # An asynchronous standby. The former primary keeps these records.
         return Verdict(Preserve.NOTHING)
     commits = divergence.count_commits(cluster, control, spans, upstream.segment_size)
     limits = room.required_limits(cluster)
@@ -163,7 +163,7 @@ def _preserve_wal(writer: QuarantineWriter, verdict: Verdict, upstream: Upstream
 
 
 def _state_key(cluster: PostgresCluster, verdict: Verdict, strays: Sequence[Path]) -> str:
-    """Identify the data that a verdict is about. Any start of a server changes the time of its data directory."""
+    """Return a key for the data that a verdict covers. Any server start changes the data directory's mtime."""
     if verdict.spans:
         state = f"timeline {verdict.spans[-1].timeline}"
     else:
@@ -179,7 +179,7 @@ def _has_files(cluster: PostgresCluster) -> bool:
 
 
 def _stray_files(cluster: PostgresCluster, upstream: Upstream) -> list[Path]:
-    """Return what a user has left in the data directory of this node alone. A rewind or a clone would remove it."""
+    """Return the files that a user left only in this node's data directory. A rewind or a clone would remove them."""
     settings = {cluster.data / path.relative_to(cluster.data).parts[0] for path in localfiles.config_files(cluster)}
     return [
         path

@@ -1,4 +1,4 @@
-"""The time up to which the PostgreSQL replica on this node is known to have every commit."""
+"""Determine the time up to which the PostgreSQL replica on this node is known to have every commit."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from pg_control_checkpoint()
 
 
 def is_usable(cluster: PostgresCluster, system_id: str) -> bool:
-    """Tell whether the data directory holds a consistent replica of the cluster with this system identifier."""
+    """Return whether the data directory holds a consistent replica of the cluster with this system identifier."""
     control = disk.read_control(cluster)
     is_inconsistent = disk.read_marker(cluster).note in (disk.MarkerKind.COPYING, disk.MarkerKind.REWINDING)
     return control is not None and control.system_id == system_id and not is_inconsistent

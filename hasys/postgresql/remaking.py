@@ -1,4 +1,4 @@
-"""A copy whose data do not fit the primary's is rewound, or made anew. The server is down for it."""
+"""Rewind or clone a stopped replica whose data cannot follow the primary."""
 
 from __future__ import annotations
 
@@ -23,15 +23,18 @@ from hasys.postgresql.source import Upstream
 from hasys.resources.port import PermanentError, TemporaryError
 
 PROGRESS_SECONDS = 2.0
-"""Seconds between two looks at that."""
+"""The interval between progress checks during a clone."""
 _WAL_FILES = re.compile(r"\.?[0-9A-F]{8}.*|archive_status|summaries|xlogtemp\..*|RECOVERY(XLOG|HISTORY)")
 _REWIND_STARTED = re.compile(r"need to copy|kB \(\d+%\) copied")
-"""pg_rewind prints the first before it changes files. Only the second is left in the output of a long run."""
+"""Output showing that pg_rewind began to change files. After a long run only the second pattern remains visible."""
 
 
 async def rewind(context: ReplicaContext, peer: Peer, primary: Upstream) -> str:
-    """Take out of it what the primary does not have. Returns why that failed; "" it did not. If it failed before it
-    changed anything, the note says so: the copy is that of an old primary. The caller has preserved the data."""
+    """Remove the changes that the primary does not have. Return an error message, or "" on success.
+
+    If the rewind fails before it changes anything, the marker identifies the replica as a former primary. The caller
+    must have preserved the data.
+    """
     context.set_state(ReplicaState.REWINDING, f"takes out what {peer.name} does not have")
     await context.server.ensure_stopped()
     fallback_marker = await context.cluster.threads.run(_former_primary_marker, context.cluster)
@@ -39,9 +42,8 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: Upstream) -> str:
     await context.cluster.threads.run(disk.set_marker, context.cluster, MarkerKind.REWINDING)
     await context.cluster.threads.run(_save_logs, context.cluster)
     await context.cluster.threads.run(disk.remove_signal_files, context.cluster)
-    context.settings.write_standby_settings(
-        wal_keep_size="100TB"
-    )  # its own recovery must not remove the log that the next step reads
+    # Its recovery must keep the WAL that the rewind reads.
+    context.settings.write_standby_settings(wal_keep_size="100TB")
     await context.cluster.threads.run(places.create_tablespace_dirs, context.cluster, primary.tablespaces)
     args = [
         "--progress",
@@ -51,7 +53,7 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: Upstream) -> str:
     ]
     if context.cluster.version >= 15:
         args.append(f"--config-file={context.cluster.config}")
-    else:  # it would let the server recover with the settings that are among the data, and there are none
+    else:  # Older versions would recover with the configuration in the data directory, which has none.
         await context.server.run_single_user("select 1;")
     error = await context.server.run_tool(
         "pg_rewind", *args, timeout=TOOL_TIMEOUT_SECONDS, environment=source.libpq_environment(context.password)
@@ -79,15 +81,17 @@ def _save_logs(cluster: PostgresCluster) -> None:
 
 
 def _former_primary_marker(cluster: PostgresCluster) -> ReplicaMarker:
-    """Return the note for this data after the crash recovery of ``pg_rewind``, which turns a standby into a primary."""
+    """Return the marker for this data after the crash recovery of ``pg_rewind``, which makes a standby a primary."""
     marker, control = disk.read_marker(cluster), disk.read_control(cluster)
     timeline = max(marker.line, control.timeline, control.min_recovery_timeline) if control else marker.line
     return replace(marker, note=MarkerKind.PRIMARY, line=marker.line if marker.note is MarkerKind.PRIMARY else timeline)
 
 
 async def clone(context: ReplicaContext, peer: Peer, primary: Upstream, cause: str) -> str:
-    """Make it anew. Returns why that failed; "" it did not. Raises ``PermanentError`` before anything was removed.
-    The caller has preserved the data."""
+    """Replace the data with a base backup of the primary. Return an error message, or "" on success.
+
+    ``PermanentError`` is raised only before anything is removed. The caller must have preserved the data.
+    """
     message = f"is copied from {peer.name}: {cause}"
     context.set_state(ReplicaState.COPYING, message)
     await context.server.ensure_stopped()
@@ -98,7 +102,7 @@ async def clone(context: ReplicaContext, peer: Peer, primary: Upstream, cause: s
     wal_dir = await context.cluster.threads.run(_wipe, context.cluster, owned, primary.tablespaces)
     await context.cluster.threads.run(places.create_tablespace_dirs, context.cluster, primary.tablespaces)
     args = ["-d", source.conninfo(context.cluster, peer), "-D", str(context.cluster.data), "-c", "fast", "-X", "stream"]
-    args.append("--no-clean")  # when it fails, the next one must find where the log is
+    args.append("--no-clean")  # After a failure, the next attempt must find the WAL directory.
     args += [*(["--waldir", str(wal_dir)] if wal_dir else [])]
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(_report_progress, context, peer, message)
@@ -111,7 +115,7 @@ async def clone(context: ReplicaContext, peer: Peer, primary: Upstream, cause: s
 
 
 async def _report_progress(context: ReplicaContext, peer: Peer, message: str) -> None:
-    """How far it is."""
+    """Update the status with the progress of the clone until cancelled."""
     previous_bytes = 0
     while True:
         await anyio.sleep(PROGRESS_SECONDS)
@@ -131,7 +135,7 @@ async def _report_progress(context: ReplicaContext, peer: Peer, message: str) ->
 
 
 def find_user_object(cluster: PostgresCluster) -> str:
-    """What a user made in it, as far as files tell; empty: nothing, as in a cluster that a package made."""
+    """Describe an object that a user created, judging by the files. Return "" for a freshly initialized cluster."""
     for database in _list_oids(cluster.data / "base"):
         if database >= FIRST_USER_OID:
             return f"database {database}"
@@ -150,8 +154,8 @@ def _list_oids(directory: Path) -> list[int]:
 def _wipe(cluster: PostgresCluster, owned: Sequence[str], required: Sequence[str]) -> Path | None:
     """Remove the files of this replica, and return its WAL directory if that lies outside the data directory.
 
-    ``owned`` are all its tablespace directories, and ``required`` are those of the primary. The directories themselves
-    stay, because they may be mount points. Raises ``PermanentError`` before it removes anything.
+    ``owned`` are all of its tablespace directories, and ``required`` are those of the primary. The directories
+    themselves stay, because they may be mount points. ``PermanentError`` is raised only before anything is removed.
     """
     link, recorded = cluster.data / "pg_wal", disk.read_marker(cluster).wal
     wal = link.resolve() if link.is_symlink() else Path(recorded) if recorded else None

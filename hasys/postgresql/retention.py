@@ -1,4 +1,4 @@
-"""Computes how much WAL a server may retain for absent replicas and for replication slots."""
+"""Compute how much WAL a server may retain for absent replicas and for replication slots."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 MIN_KEEP_BYTES = 1 << 30
-"""Bytes that are retained for absent replicas even if that exceeds a tenth of the file system."""
+"""The amount that is retained for absent replicas even if it exceeds a tenth of the file system."""
 
 
 @dataclass(frozen=True, slots=True)
 class WalSpace:
-    """The file system that holds pg_wal, in bytes."""
+    """The sizes, in bytes, of the file system that holds pg_wal."""
 
     total: int
     usable: int
@@ -22,21 +22,21 @@ class WalSpace:
 
 
 def measure(data: Path) -> WalSpace:
-    """Measure the file system of pg_wal, which may differ from that of the data directory. Raises ``OSError``."""
+    """Measure the file system of pg_wal, which may differ from the data directory's. Raise ``OSError`` on failure."""
     wal = data / "pg_wal"
     usage = shutil.disk_usage(next(path for path in (wal, *wal.parents) if path.exists()))
     used = 0
     for name in os.listdir(wal) if wal.exists() else ():
-        with suppress(FileNotFoundError):  # a checkpoint has removed or recycled the segment
+        with suppress(FileNotFoundError):  # A checkpoint has removed or recycled the segment.
             used += (wal / name).stat().st_blocks * 512
     return WalSpace(usage.total, usage.free + used)
 
 
 def default_settings(space: WalSpace) -> dict[str, str]:
-    """Return the retention settings for that file system.
+    """Return the WAL retention settings for the file system that ``space`` describes.
 
     pg_wal peaks at wal_keep_size plus the WAL between two checkpoints, which is about half of max_wal_size. With a
-    quarter of the usable space for the former, any disk that has room for max_wal_size has room for the sum.
+    quarter of the usable space for the former, any disk that can hold max_wal_size can hold the sum.
     """
     keep = min(max(space.total // 10, MIN_KEEP_BYTES), space.usable // 4)
     return {

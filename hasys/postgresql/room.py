@@ -1,4 +1,7 @@
-"""How much room a copy needs: PostgreSQL replays nothing with less than the primary had for its sessions."""
+"""Determine the limits, such as ``max_connections``, that a standby needs.
+
+PostgreSQL does not replay WAL if these settings are lower than they were on the primary.
+"""
 
 from __future__ import annotations
 
@@ -14,17 +17,17 @@ _CONTROL_FIELDS = {
     "max_prepared_transactions": "max_prepared_xacts setting",
     "max_locks_per_transaction": "max_locks_per_xact setting",
 }
-"""Settings, and their names in the control data."""
+"""The name of each setting in the output of ``pg_controldata``."""
 
 
 def required_limits(cluster: PostgresCluster) -> dict[str, int]:
-    """What the primary had, as far as this copy has heard; nothing if that cannot be read."""
+    """Return the primary's limits as last seen by this replica. The result is empty if they cannot be read."""
     fields = read_control_fields(cluster)
     return {name: int(fields[key]) for name, key in _CONTROL_FIELDS.items() if fields.get(key, "").isdigit()}
 
 
 def insufficient_limits(cluster: PostgresCluster) -> dict[str, str]:
-    """The settings that are too small on this node, and what they must be. Raises ``Permanent``."""
+    """Return the required value of every setting that is too low on this node. Raise ``PermanentError`` on failure."""
     required = required_limits(cluster)
     queries: dict[str, subprocess.Popen[str]] = {name: start_setting_query(cluster, name) for name in required}
     configured = {name: int(read_setting(cluster.config.parent, query)) for name, query in queries.items()}

@@ -1,6 +1,7 @@
 """Write the data of a stopped replica to the quarantine of this node.
 
-Entries lie in ``<data directory>.quarantine``. Every method blocks, and raises ``PermanentError`` if the data does not fit.
+Entries are stored in ``<data directory>.quarantine``. Every method blocks, and raises ``PermanentError`` if the data
+does not fit.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from hasys.resources.port import PermanentError
 
 @dataclass(frozen=True, slots=True)
 class QuarantineWriter:
-    """The quarantine, as one replica uses it."""
+    """The writer of quarantine entries for one replica."""
 
     quarantine: Quarantine
     cluster: PostgresCluster
@@ -27,12 +28,12 @@ class QuarantineWriter:
     resource: str
 
     def save_cluster(self, reason: str, timeline: int | None = None) -> None:
-        """Keep a copy of the whole cluster that can be started."""
+        """Save a copy of the whole cluster that can be started."""
         with self._new_entry(self.cluster.data, reason, standalone.required_space(self.cluster)) as location:
             standalone.create(self.cluster, location, timeline)
 
     def save_wal(self, reason: str, names: Sequence[str], instructions: str) -> None:
-        """Keep copies of these files of ``pg_wal``, with ``instructions`` as their README."""
+        """Save copies of these files from ``pg_wal``, with ``instructions`` as their README."""
         wal = self.cluster.data / "pg_wal"
         with self._new_entry(wal, reason, sum(disk_usage(wal / name) for name in names)) as location:
             places.ensure_private_dir(location / "wal", self.cluster.user)
@@ -41,7 +42,7 @@ class QuarantineWriter:
             write_file(location / "README", instructions, self.cluster.user, 0o644)
 
     def save_files(self, reason: str, files: Sequence[Path]) -> None:
-        """Keep copies of files and directories that lie at the top level of the data directory."""
+        """Save copies of files and directories from the top level of the data directory."""
         with self._new_entry(self.cluster.data, reason, sum(map(disk_usage, files))) as location:
             places.ensure_private_dir(location / "files", self.cluster.user)
             for file in files:
@@ -54,7 +55,7 @@ class QuarantineWriter:
         parent = self.cluster.data.with_name(f"{self.cluster.data.name}.quarantine")
         if parent.is_symlink() and parent.lstat().st_uid != 0:
             raise PermanentError(f"{parent} is a symbolic link that root did not create; remove it")
-        # The replica is changed only after its entry is complete, so an interrupted copy holds nothing of its own.
+        # The replica is changed only after its entry is complete, so an interrupted entry holds no unique data.
         for existing in self.quarantine.entries():
             if not existing.complete and existing.location.parent == parent:
                 self.quarantine.delete(existing)
@@ -67,6 +68,6 @@ class QuarantineWriter:
         except OSError:
             self.quarantine.delete(entry)
             raise
-        for directory in (parent, entry.location):  # the server's user must reach the data
+        for directory in (parent, entry.location):  # The server's user must be able to reach the data.
             directory.chmod(0o755)
         self.quarantine.finish(entry)

@@ -1,4 +1,4 @@
-"""The server process of one copy: started in its cgroup, found again, stopped; and PostgreSQL's tools beside it."""
+"""Start, adopt and stop the server process of a replica in its cgroup, and run PostgreSQL's tools on its data."""
 
 from __future__ import annotations
 
@@ -33,19 +33,19 @@ from hasys.resources.process import CommandSpec, Process
 from hasys.resources.service import ServiceExit, ServicePaths, StartFailed
 
 POLL_SECONDS = 0.01
-"""Seconds between two looks whether it is ready."""
+"""The interval between checks for readiness."""
 RECOVERY_STALL_SECONDS = 120.0
-"""Seconds without any movement of a recovery before it counts as broken."""
+"""The time without progress after which a recovery counts as broken."""
 TOOL_TIMEOUT_SECONDS = 7 * 24 * 3600.0
-"""Seconds that a tool may take which recovers or copies: as long as there is work."""
+"""The timeout for a tool that recovers or copies data. It is effectively unlimited."""
 SHUTDOWN_POLL_SECONDS = 1.0
-"""Seconds in which a sender moves if its standby does."""
+"""The interval between checks during a shutdown. A WAL sender advances within this time if its standby does."""
 LOG_TIMEOUT_SECONDS = 0.4
-"""Seconds to wait for the logging collector, and then for its file."""
+"""The time to wait for the logging collector, and then for its file."""
 FOREIGN_STOP_SECONDS = 600.0
-"""Seconds that a server gets to end which somebody else started."""
+"""The timeout for stopping a server that was started outside hasys."""
 _FATAL_LABELS, _DETAIL_LABELS = ("FATAL:", "PANIC:", "치명적오류:", "손상:"), ("DETAIL:", "HINT:", "상세정보:", "힌트:")
-"""Words of its log, in English and in Korean: its language is the user's choice."""
+"""The labels of log messages in English and Korean, because the user chooses the language of the log."""
 _LOG_LINE_PREFIX = re.compile(rf"^.*?(?={'|'.join((*_FATAL_LABELS, *_DETAIL_LABELS))})")
 _IS_SUPERUSER_QUERY = """
 select count(*) > 0 from pg_stat_activity join pg_roles on pg_roles.oid = usesysid
@@ -55,33 +55,43 @@ _APPEND_TO_LOG_SCRIPT = 'log=$1; shift; exec "$@" >>"$log" 2>&1'
 
 
 class PostgresServer:
-    """One server, which may run or not. Not concurrent with itself."""
+    """The server of one replica, whether it is running or not. Its methods must not be called concurrently."""
 
     def __init__(
         self, cluster: PostgresCluster, paths: ServicePaths, config_file: Path, on_foreign_start: Callable[[str], None]
     ) -> None:
-        """``config_file``: the file that it reads first. ``on_foreign_start``: somebody else had started it."""
+        """Create the server object.
+
+        ``config_file`` is the file that the server reads first. ``on_foreign_start`` is called when a server is found
+        that was started outside hasys.
+        """
         self.cluster = cluster
         self._config_file = config_file
         self.paths = paths
         self.session = Session(cluster)
         self.sync_session = Session(cluster, synchronous=True)
-        """As clients are. Both are connected from the start on: others may have taken all connections later."""
+        """A session whose commits wait like those of clients.
+
+        Both sessions connect at startup, because clients may use up all connection slots later.
+        """
         self.tool_output = ""
-        """What the last tool printed."""
+        """The output of the last tool that was run."""
         self.is_starting = False
-        """It was started, and nobody knows yet whether it came up."""
+        """Whether the server was started and is not yet known to be up."""
         self.check_limits = False
-        """It may need more room than its settings give: that costs a moment to find out, so only after a trouble."""
+        """Whether the next start checks for limits that are too low.
+
+        The check takes time, so it follows only a failure.
+        """
         self._on_foreign_start = on_foreign_start
         self._process: Process | None = None
         self._log_offset = 0
         self._collector_log = CollectorLog(cluster)
         self._last_progress = (0, ""), 0.0, 0.0
-        """What was seen of it last, when that was, and when it had moved last."""
+        """The last observed recovery progress, the time of that observation, and the time of the last change."""
 
     def is_running(self) -> bool:
-        """Does it run, whoever of our agents started it?"""
+        """Return whether the server is running, even if an earlier agent started it."""
         if self._process is None:
             record = self.paths.load_record()
             pid, started = record.get("pid"), record.get("started")
@@ -93,21 +103,21 @@ class PostgresServer:
         return not is_hung(postmaster.pid)
 
     def is_outdated(self) -> bool:
-        """Was its program replaced since its start, by an update?"""
+        """Return whether an update has replaced the server's executable since its start."""
         try:
             return self._process is not None and os.readlink(f"/proc/{self._process.pid}/exe").endswith(" (deleted)")
         except OSError:
             return False
 
     async def wait_for_exit(self) -> ServiceExit:
-        """Returns when it has ended by itself."""
+        """Wait until the server exits by itself."""
         assert self._process is not None, "nothing was started"
         code = await self._process.wait()
         cause = await self._cause_of_exit() if code else ""
         return ServiceExit(process.describe_exit(code) + (f": {cause}" if cause else ""), code)
 
     async def _cause_of_exit(self) -> str:
-        with anyio.move_on_after(LOG_TIMEOUT_SECONDS):  # the collector outlives the server to write its last lines
+        with anyio.move_on_after(LOG_TIMEOUT_SECONDS):  # The collector outlives the server to write its last lines.
             while any(": logger" in _process_title(pid) for pid in self.paths.cgroup.pids()):  # noqa: ASYNC110
                 await anyio.sleep(POLL_SECONDS)
         return await self.last_error()
@@ -120,13 +130,17 @@ class PostgresServer:
         return extract_error(collected or self.log_tail())
 
     def reload(self) -> None:
-        """Have it read its settings again."""
+        """Signal the server to reload its configuration."""
         if self._process is not None:
             self._process.signal(signal.SIGHUP)
 
     async def start(self, settings: Mapping[str, str] = MappingProxyType({})) -> None:
-        """Start it, with ``settings`` that beat those of every file. Raises ``Permanent`` or ``TemporaryError``; whether it
-        comes up, :meth:`wait_until_ready` knows."""
+        """Start the server with ``settings`` that override every file.
+
+        Use :meth:`wait_until_ready` to see it come up.
+
+        Raise ``PermanentError`` or ``TemporaryError`` if it cannot be started.
+        """
         await self.ensure_stopped()
         await self.cluster.threads.run(_create_socket_dir, self.cluster)
         self._log_offset = output.file_size(self._log_file())
@@ -145,8 +159,11 @@ class PostgresServer:
     async def wait_until_ready(
         self, on_progress: Callable[[str], None] = lambda where: None, timeout: float = math.inf
     ) -> bool:
-        """Wait until it can be asked, for as long as its recovery moves; False: not yet, after ``timeout`` seconds.
-        Raises ``StartFailed`` with its own words. ``on_progress``: hears where the recovery is."""
+        """Wait until the server accepts queries, for as long as its recovery makes progress.
+
+        Return False if it is not ready after ``timeout`` seconds. Raise ``StartFailed`` with the server's own error
+        message if it fails. ``on_progress`` receives the current recovery activity.
+        """
         assert self._process is not None, "nothing was started"
         deadline = anyio.current_time() + timeout
         while (await self._read_pid_file())[7:8] != ["ready"]:
@@ -159,7 +176,7 @@ class PostgresServer:
             if anyio.current_time() >= deadline:
                 return False
             await self._check_progress(on_progress)
-        if self.is_starting:  # before others take all connections
+        if self.is_starting:  # Connect before clients take all slots.
             self.is_starting = False
             for session in (self.session, self.sync_session):
                 with suppress(QueryFailed):
@@ -167,8 +184,11 @@ class PostgresServer:
         return True
 
     async def verify_sessions(self) -> None:
-        """Somebody may have dropped our role, and hasys made it anew: connections from before have no rights, without a
-        word. Raises ``QueryFailed``, with a code when no new connection has them either."""
+        """Reconnect any session that has lost its superuser privileges.
+
+        If our role was dropped and recreated, older connections silently lose their privileges. Raise ``QueryFailed``
+        on failure, with a SQLSTATE if a new connection is denied too.
+        """
         for session in (self.session, self.sync_session):
             if not await session.query_value(_IS_SUPERUSER_QUERY):
                 session.close()
@@ -176,17 +196,20 @@ class PostgresServer:
 
     @property
     def role(self) -> str:
-        """Whom our sessions speak as."""
+        """The database role that our sessions log in as."""
         return self.session.role
 
     def switch_role(self, role: str) -> None:
-        """From the next question on."""
+        """Log in as ``role`` from the next query on."""
         for session in (self.session, self.sync_session):
             session.close()
             session.role = role
 
     async def _check_progress(self, on_progress: Callable[[str], None]) -> None:
-        """Twice a second: does its recovery move? Raises ``StartFailed`` after :data:`RECOVERY_STALL_SECONDS` seconds without."""
+        """Check the recovery at most twice a second.
+
+        Raise ``StartFailed`` after :data:`RECOVERY_STALL_SECONDS` without progress.
+        """
         now, (previous, checked_at, advanced_at) = anyio.current_time(), self._last_progress
         if now < checked_at + 0.5:
             return
@@ -201,11 +224,11 @@ class PostgresServer:
             )
 
     def log_tail(self) -> str:
-        """What it printed since its start, the end of it."""
+        """Return the end of the server's output since its start."""
         return output.tail(self._log_file(), self._log_offset)
 
     async def stop(self, timeout: float) -> None:
-        """In order: sessions are ended, what is written goes to the standbys. After ``timeout`` seconds it is killed."""
+        """Do a fast shutdown, which ends sessions and sends all WAL to the standbys. Kill after ``timeout`` seconds."""
         if self.is_running():
             assert self._process is not None
             self._process.signal(signal.SIGINT)
@@ -217,7 +240,10 @@ class PostgresServer:
         await self.kill()
 
     async def _expedite_shutdown(self, wait: anyio.CancelScope) -> None:
-        """End what delays a shutdown without protecting a commit, and cancel ``wait`` if only the archiver remains."""
+        """Terminate processes that delay a shutdown without protecting a commit.
+
+        Cancel ``wait`` if only the archiver remains.
+        """
         shutdown = ShutdownTracker()
         while True:
             await anyio.sleep(SHUTDOWN_POLL_SECONDS)
@@ -234,8 +260,10 @@ class PostgresServer:
                 wait.cancel()
 
     async def kill(self, *, allow_hung: bool = False) -> None:
-        """Return when nothing of it is left. Raises ``TemporaryError`` naming what is. ``allow_hung``: what was killed and
-        hangs in the kernel may be left. It runs no more, but may still end what it writes: :meth:`ensure_stopped` waits for it.
+        """Kill the server and wait until no process is left. Raise ``TemporaryError`` naming any that remain.
+
+        If ``allow_hung`` is true, killed processes that hang in the kernel may remain. They no longer run, but may
+        still complete a write, so :meth:`ensure_stopped` waits for them.
         """
         self.disconnect()
         if self.is_running():
@@ -252,14 +280,16 @@ class PostgresServer:
         self.paths.delete_record()
 
     def disconnect(self) -> None:
-        """Leave it to itself, without connections."""
+        """Close our connections and leave the server as it is."""
         self.is_starting = False
         self.session.close()
         self.sync_session.close()
 
     async def ensure_stopped(self) -> None:
-        """Nothing runs on these data, and no lock speaks of something that did: what must be so before files are
-        touched. Raises ``TemporaryError``."""
+        """Stop every server on this data and remove stale lock files, as is required before files are changed.
+
+        Raise ``TemporaryError`` if a server does not exit.
+        """
         await self.kill()
         deadline, signalled = anyio.current_time() + FOREIGN_STOP_SECONDS, set[int]()
         while pids := await self.cluster.threads.run(find_postmasters, self.cluster.data):
@@ -280,15 +310,17 @@ class PostgresServer:
             socket = directory / f".s.PGSQL.{self.cluster.port}"
             lock = socket.with_name(f"{socket.name}.lock")
             owner = read_value(lock).splitlines()[1:2]
-            if not owner or not find_postmasters(Path(owner[0])):  # else another cluster has the port now
+            if not owner or not find_postmasters(Path(owner[0])):  # Otherwise another cluster now has the port.
                 socket.unlink(missing_ok=True)
                 lock.unlink(missing_ok=True)
 
     async def run_tool(
         self, tool: str, *args: str, timeout: float, environment: Mapping[str, str] | None = None, statements: str = ""
     ) -> str:
-        """Run one of PostgreSQL's tools on the data of a server that is down. Returns why it failed; "" it did not.
-        Cancelled: it is killed."""
+        """Run a PostgreSQL tool on the data of a stopped server. Return an error message, or "" on success.
+
+        Cancellation kills the tool.
+        """
         output_file = self.paths.output_file()
         self.paths.outputs.drain(output_file)
         offset = output.file_size(output_file)
@@ -306,10 +338,12 @@ class PostgresServer:
         return f"{tool}: {lines[-1] if lines else result.cause}"
 
     async def run_single_user(self, *statements: str) -> str:
-        """Run statements without a server, which must be down. Returns why it failed; "" it did not. A statement that
-        is refused is no failure."""
+        """Run statements in single-user mode, while the server is down. Return an error message, or "" on success.
+
+        A statement that PostgreSQL rejects does not count as a failure.
+        """
         settings = [f"config_file={self.cluster.config}", "synchronous_standby_names="]
-        settings.append("wal_keep_size=100TB")  # the default of hasys is not read here, and replicas need the WAL
+        settings.append("wal_keep_size=100TB")  # hasys's default is not read here, and replicas need the WAL.
         settings += [f"{name}={value}" for name, value in SESSION_SETTINGS.items()]
         options = [arg for setting in settings for arg in ("-c", setting)]
         args = ["--single", "-D", str(self.cluster.data), *options, FALLBACK_DATABASE]
@@ -329,7 +363,7 @@ class PostgresServer:
         return output.pipe_path(self.paths.output_file())
 
     async def has_stale_endpoint(self) -> bool:
-        """Does it run, and listen at another port or socket than its settings say now?"""
+        """Return whether the server runs on a different port or socket than its settings now specify."""
         endpoint = (await self._read_pid_file())[3:5]
         return (
             len(endpoint) == 2
@@ -338,14 +372,20 @@ class PostgresServer:
         )
 
     async def _read_pid_file(self) -> list[str]:
-        """The lines of its own pid file: the fourth is its port, the fifth its socket, the eighth how it is."""
+        """Return the lines of postmaster.pid if it belongs to this server.
+
+        The fourth line is the port, the fifth the socket directory, and the eighth the status.
+        """
         content = await self.cluster.threads.run(read_value, self.cluster.data / "postmaster.pid")
         lines = [line.strip() for line in content.splitlines()]
         return lines if self._process is not None and lines[:1] == [str(self._process.pid)] else []
 
 
 def _create_socket_dir(cluster: PostgresCluster) -> None:
-    """As ``pg_ctlcluster`` does: /run is empty after a boot. Anybody of the group may put a socket there."""
+    """Create the socket directory as ``pg_ctlcluster`` does, because /run is empty after a boot.
+
+    Any member of the owning group may create a socket there.
+    """
     if not cluster.socket_dir.exists():
         account = pwd.getpwnam(cluster.user)
         cluster.socket_dir.mkdir(parents=True)
@@ -354,7 +394,7 @@ def _create_socket_dir(cluster: PostgresCluster) -> None:
 
 
 def extract_error(log_text: str) -> str:
-    """The last trouble in what a server printed, with its detail."""
+    """Return the last fatal error in a server's output, with its details."""
     lines = [_LOG_LINE_PREFIX.sub("", line).strip() for line in log_text.splitlines()]
     fatal = [number for number, line in enumerate(lines) if line.startswith(_FATAL_LABELS)]
     if not fatal:
@@ -364,7 +404,7 @@ def extract_error(log_text: str) -> str:
 
 
 def _process_title(pid: int) -> str:
-    """What it says that it does; "" it is gone."""
+    """Return the title of a process, or "" if the process is gone."""
     try:
         return Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode("utf-8", "replace").strip()
     except OSError:
@@ -372,8 +412,11 @@ def _process_title(pid: int) -> str:
 
 
 def _recovery_progress(pids: tuple[int, ...]) -> tuple[int, str]:
-    """How much the recovering process has done, and what it says that it does. Before it reads the log it syncs every
-    file of the data, which may take minutes and reads nothing; when it waits for more of the log, it does nothing."""
+    """Return a counter of the work that the startup process has done, and the activity in its title.
+
+    The counter includes CPU time, because the process first syncs every data file, which may take minutes and reads
+    nothing. CPU time is left out while the process waits for more WAL, because it does no work then.
+    """
     for pid in pids:
         try:
             if "startup" in (title := _process_title(pid)):
@@ -387,8 +430,11 @@ def _recovery_progress(pids: tuple[int, ...]) -> tuple[int, str]:
 
 
 def find_postmasters(data: Path) -> list[int]:
-    """The processes that serve these data, but for children of others: all work in their data directory. Their program
-    may have been replaced since, and a child may have the lower number."""
+    """Return the PIDs of the top-level ``postgres`` processes that serve this data directory.
+
+    They are recognized by their working directory. Their executable may have been replaced, and a child may have a
+    lower PID than its parent.
+    """
     parents = {}
     for entry in os.scandir("/proc"):
         if entry.name.isdigit():
@@ -399,5 +445,5 @@ def find_postmasters(data: Path) -> list[int]:
                         read_value(f"/proc/{entry.name}/stat").rpartition(") ")[2].split()[1]
                     )
             except (OSError, IndexError):
-                continue  # it has ended
+                continue  # The process has exited.
     return [pid for pid, parent in parents.items() if parent not in parents]

@@ -1,4 +1,4 @@
-"""Reads the log file of a server that has ``logging_collector`` on, and therefore prints almost nothing itself."""
+"""Read the log file of a server that has ``logging_collector`` on, and therefore prints almost nothing itself."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class CollectorLog:
         self._previous_end: tuple[Path | None, int] = None, 0
 
     def mark_start(self) -> None:
-        """Note where the log of the previous run ends, because the next run may append to the same file."""
+        """Record where the log of the previous run ends, because the next run may append to the same file."""
         file = self._current_file()
         self._previous_end = file, output.file_size(file) if file else 0
 

@@ -1,8 +1,8 @@
-"""The settings that hasys writes: what lasts, beside the user's own; and what holds now, below /run.
+"""Write the PostgreSQL configuration that hasys controls.
 
-The lasting ones are closed: no commit is confirmed, and no source is followed. They end by including the file below
-/run, so a reboot closes whatever was open. A third file, also below /run, holds defaults: the server reads it before
-the user's files, so the user's values take precedence.
+The persistent file lies next to the user's configuration and is fail-safe: no commit is acknowledged and no primary is
+followed. It ends by including the runtime file below /run, so a reboot reverts to the safe settings. A third file, also
+below /run, holds defaults. The server reads it before the user's files, so the user's values take precedence.
 """
 
 from __future__ import annotations
@@ -26,28 +26,36 @@ from hasys.postgresql.ownfiles import edit_file, read_file, with_managed_blocks,
 from hasys.resources.port import PermanentError
 
 ROLE = "hasys"
-"""Of PostgreSQL: what hasys speaks to the server as, and the standbys to their primary."""
+"""The database role that hasys uses for the local server, and that standbys use for their primary."""
 DATABASE, FALLBACK_DATABASE = "postgres", "template1"
-"""Where hasys asks, and where if that was dropped or closed: no database can be made from the spare one meanwhile."""
+"""The database that hasys connects to, and the fallback if that was dropped or rejects connections.
+
+While hasys is connected to the fallback, it cannot be used as the template for a new database.
+"""
 BLOCK_COMMITS = '"closed by hasys"'
-"""As synchronous_standby_names: nobody has that name, so every commit waits."""
+"""A value of ``synchronous_standby_names`` that matches no standby, so that every commit waits."""
 _STANDBY_TIMING = {
     "wal_receiver_timeout": "5s",
     "wal_receiver_status_interval": "1s",
     "wal_retrieve_retry_interval": "200ms",
 }
-"""Timing of a standby. On a primary the same settings govern the user's subscriptions, so they do not apply there."""
+"""The timing of a standby. On a primary these settings govern the user's subscriptions, so they are not applied."""
 _NO_LONGER_FORCED = ("wal_keep_size", "max_slot_wal_keep_size", "wal_sender_timeout", *_STANDBY_TIMING)
-"""Settings that earlier releases wrote into the lasting file."""
+"""The settings that earlier releases wrote to the persistent file."""
 _TLS_SETTINGS = ("ssl", "ssl_cert_file", "ssl_key_file")
 DEFAULT_WAL_SENDERS = 10
-"""Connections for standbys, of which a new copy takes two: as many as PostgreSQL has by itself."""
+"""PostgreSQL's default number of WAL senders. A clone uses two of them."""
 SYNCFS_VERSION, SYNCFS_KERNEL = 14, (5, 8)
-"""The PostgreSQL that can sync a file system at once after a crash: one file after another takes 10 s for an empty
-database, and minutes for many tables. And the Linux that then tells whether the disk failed."""
+"""The first PostgreSQL version that can use syncfs after a crash, and the first Linux whose syncfs reports errors.
+
+Syncing file by file takes 10 s for an empty database, and minutes for one with many tables.
+"""
 _TIMELINE_SETTING = "recovery_target_timeline"
 _RECOVERY_TARGETS = [f"recovery_target{what}" for what in ("", "_name", "_time", "_xid", "_lsn")]
-"""Left by whoever restored a backup. A primary passes them by; a copy that starts as a standby would end there."""
+"""Settings that a restore leaves behind.
+
+A primary ignores them, but a server that starts as a standby would stop there.
+"""
 _FORMER_STANDBY = ("primary_slot_name", "archive_cleanup_command", "recovery_end_command")
 """Settings that remain from a server's time as a standby. A primary ignores them, but hasys starts every server as a
 standby, where they would name a missing slot, delete the WAL archive, or run at each promotion."""
@@ -59,18 +67,18 @@ _PASSWORDLESS_RULE = re.compile(r"^[ \t]*host[^#\n]*[ \t](trust|ident)\b", re.M)
 _START_CONF_MARKER = "# hasys starts and stops this cluster"
 _WAS_MANUAL = "# previous mode: manual\n"
 _LOOPBACK_ADDRESSES = {"localhost", "127.0.0.1", "::1", ""}
-_WILDCARD_ADDRESSES = {"*", "0.0.0.0", "::"}  # noqa: S104  # it is asked for, not bound
+_WILDCARD_ADDRESSES = {"*", "0.0.0.0", "::"}  # noqa: S104  # Only compared, never bound.
 
 
 @dataclass(frozen=True, slots=True)
 class ManagedConfig:
-    """Of one copy on this node."""
+    """The configuration files that hasys manages for one replica on this node."""
 
     cluster: PostgresCluster
     runtime_file: Path
-    """The file with what holds now; its folder is made."""
+    """The file with the settings for the current role. Its directory is created on demand."""
     clients: Callable[[], Sequence[str]] = tuple
-    """Networks of clients who are let in by a password."""
+    """A function that returns the networks whose clients may log in with a password."""
 
     @property
     def persistent_file(self) -> Path:
@@ -83,7 +91,7 @@ class ManagedConfig:
 
     @property
     def main_file(self) -> Path:
-        """What a server of hasys reads before all else."""
+        """The top-level configuration file of a server that hasys starts."""
         return self.runtime_file.with_suffix(".main")
 
     @property
@@ -92,33 +100,35 @@ class ManagedConfig:
 
     @property
     def _password_file(self) -> Path:
-        """Apart, as PostgreSQL writes each changed setting into its log."""
+        """The password file. The password is not a setting, because PostgreSQL logs every setting that changes."""
         return self.runtime_file.with_suffix(".pass")
 
     @property
     def _include_line(self) -> str:
-        """That includes what lasts."""
+        """The line that includes the persistent file."""
         name = self.persistent_file.relative_to(self.cluster.config.parent)
         return f"include_if_exists = '{name}'  # by hasys; keep it last\n"
 
     def primary_conninfo(self, host: str, node: str, password: str) -> str:
-        """As primary_conninfo: the copy on ``host``, which knows this one as ``node``."""
+        """Write the password file and return the ``primary_conninfo`` for connecting to ``host`` as ``node``."""
         self._create_runtime_dir()
         write_file(self._password_file, f"*:*:*:{ROLE}:{password}\n", self.cluster.user, durable=False)
         return (
             f"host={host} port={self.cluster.port} user={ROLE} passfile={_quote(self._password_file, chr(92))} "
             f"application_name={node} sslmode=require channel_binding=require connect_timeout=3 "
-            "options='-c wal_sender_timeout=5s'"  # for this connection only: other consumers may need much longer
+            "options='-c wal_sender_timeout=5s'"  # Only for this connection. Other consumers may need longer.
         )
 
     def write_standby_settings(self, **settings: str) -> None:
-        """From now on these hold, and of the lasting ones what these leave; a running server reads them when told.
-        The line to recover to is read at a start: without a word it stays, as a running server calls a change an error.
+        """Replace the runtime settings, which override the persistent ones. A running server needs a reload.
+
+        ``recovery_target_timeline`` is read only at startup, and a running server reports a change of it as an error.
+        Its value is therefore kept unless it is given.
         """
         self._write_runtime({**_STANDBY_TIMING, **settings})
 
     def write_primary_settings(self, standby_names: str) -> None:
-        """Like :meth:`write_standby_settings`, for a primary whose commits wait for ``standby_names``."""
+        """Replace the runtime settings with those of a primary whose commits wait for ``standby_names``."""
         self._write_runtime({"synchronous_standby_names": standby_names})
 
     def _write_runtime(self, settings: dict[str, str]) -> None:
@@ -130,7 +140,10 @@ class ManagedConfig:
         write_file(self.runtime_file, _render_settings(settings), self.cluster.user, durable=False)
 
     def write_main_file(self, replacement: Mapping[str, str] | None = None) -> None:
-        """Let a server read the user's own file, or these settings ``replacement`` of it, and what lasts after them."""
+        """Write the main file, which includes the defaults, the user's configuration and the persistent file.
+
+        If ``replacement`` is given, those settings take the place of the user's configuration.
+        """
         content = f"include = {_quote(self.cluster.config)}\n"
         if replacement is not None:
             content = f"{_render_settings(replacement)}include_if_exists = {_quote(self.persistent_file)}\n"
@@ -141,20 +154,20 @@ class ManagedConfig:
         )
 
     def read_main_file(self) -> str:
-        """What :meth:`write_main_file` wrote last."""
+        """Return the text that :meth:`write_main_file` last wrote."""
         return procfs.read_value(self.main_file)
 
     def read_runtime_file(self) -> str:
-        """What holds now, as text."""
+        """Return the text of the runtime settings."""
         return procfs.read_value(self.runtime_file)
 
     @property
     def managed_paths(self) -> list[str]:
-        """That hold what hasys says, by the names that the server has for them."""
+        """The files that hold hasys's settings, under the names by which the server knows them."""
         return [str(self.persistent_file), str(self.runtime_file), str(self._defaults_file)]
 
     def altered_settings(self) -> list[str]:
-        """Settings of hasys that somebody gave by ``ALTER SYSTEM``, which beats every other file."""
+        """Return the hasys settings that someone has set with ``ALTER SYSTEM``, which overrides every other file."""
         managed = set(re.findall(r"^(\w+) = ", f"{read_file(self.persistent_file)}{self.read_runtime_file()}", re.M))
         altered = (line.partition("=")[0].strip() for line in read_file(self._auto_conf).splitlines())
         return [name for name in altered if name in managed and name not in _NO_LONGER_FORCED]
@@ -164,7 +177,12 @@ class ManagedConfig:
         return self.cluster.data / "postgresql.auto.conf"
 
     def write_persistent(self) -> None:
-        """Write what lasts. The server must be down, or be told to read it. Raises ``OSError``, ``PermanentError``."""
+        """Write the persistent file, the defaults and the main file.
+
+        The server must be down or be reloaded afterwards.
+
+        Raise ``OSError`` or ``PermanentError`` on failure.
+        """
         cluster = self.cluster
         previous = read_file(self.persistent_file)
         settings = {
@@ -181,14 +199,15 @@ class ManagedConfig:
         if not cluster.ssl or "ssl_cert_file" in previous:
             settings |= self._ensure_certificate()
         if cluster.version < NO_TRIGGER_FILE_VERSION:
-            settings["promote_trigger_file"] = ""  # only hasys may promote a standby
+            settings["promote_trigger_file"] = ""  # Only hasys may promote a standby.
         if cluster.version >= SYNCFS_VERSION and _kernel_version() >= SYNCFS_KERNEL:
             settings["recovery_init_sync_method"] = "syncfs"
         addresses = {address.strip() for address in cluster.listen.split(",")}
         requirements = {
             "wal_level": ("replica", cluster.level == "minimal"),
             "max_wal_senders": (str(DEFAULT_WAL_SENDERS), cluster.senders < DEFAULT_WAL_SENDERS // 2),
-            # a virtual address comes after the server, so clients find only who listens at all of them
+            # A virtual IP is added after the server starts, so clients can reach it only if it listens on all
+            # addresses.
             "listen_addresses": (
                 "*",
                 addresses <= _LOOPBACK_ADDRESSES or (bool(self.clients()) and not addresses & _WILDCARD_ADDRESSES),
@@ -207,7 +226,9 @@ class ManagedConfig:
         self.write_main_file()
 
     def refresh(self, has_certificate: bool) -> bool:
-        """Update the files of a running server, and return whether it must reload them. Raises ``OSError``.
+        """Update the files of a running server, and return whether it must reload them.
+
+        Raise ``OSError`` on failure.
 
         ``has_certificate`` is true if the user's own files turn TLS on, which makes the certificate of hasys obsolete.
         """
@@ -227,13 +248,15 @@ class ManagedConfig:
         return True
 
     def write_access_rules(self, hosts: Iterable[str], owner: str = "") -> bool:
-        """Let hasys in: this machine's by its user, the copies on ``hosts`` by the password. ``owner``: the first
-        superuser, whom this machine's may speak as until the next call. Did anything change?
+        """Update pg_hba.conf and pg_ident.conf, and return whether anything changed.
 
-        PostgreSQL uses the first rule that matches. The rules for the role of hasys therefore precede the user's rules,
+        The local agent logs in by peer authentication, and the replicas on ``hosts`` by password. If ``owner`` names
+        the bootstrap superuser, the agent may also log in as that user until the next call.
+
+        PostgreSQL uses the first rule that matches. The rules for the hasys role therefore precede the user's rules,
         and the rules for ``clients`` follow them.
         """
-        addresses = [address for host in hosts for address in host.split(",")]  # a node may have several
+        addresses = [address for host in hosts for address in host.split(",")]  # A node may have several.
         sources = [
             "samehost",
             *(
@@ -266,13 +289,13 @@ class ManagedConfig:
         return changed
 
     def disable_autostart(self) -> None:
-        """Neither a boot nor ``pg_ctlcluster`` starts it any more: hasys does."""
+        """Prevent both a boot and ``pg_ctlcluster`` from starting the cluster, so that only hasys starts it."""
         file = self.cluster.config.parent / "start.conf"
         if file.exists() and "disabled" not in (mode := re.sub(r"#.*", "", read_file(file))):
             self._edit(file, f"{_START_CONF_MARKER}\n{_WAS_MANUAL if 'manual' in mode else ''}disabled\n")
 
     def uninstall(self) -> None:
-        """The cluster is the distribution's again: nothing of hasys is left in its files."""
+        """Remove everything that hasys added to the configuration, returning the cluster to the distribution."""
         start, config = self.cluster.config.parent / "start.conf", self.cluster.config
         if _START_CONF_MARKER in (text := read_file(start)):
             self._edit(start, "manual\n" if _WAS_MANUAL in text else "auto\n")
@@ -299,8 +322,11 @@ class ManagedConfig:
         edit_file(file, text, self.cluster.user)
 
     def ensure_included_last(self) -> bool:
-        """What lasts comes last: by Debian's conf.d if nothing follows that in the user's file, else by a line at its
-        end. Did anything change?"""
+        """Make the server read the persistent file last, and return whether anything changed.
+
+        Debian's conf.d suffices if nothing follows it in the user's file. Otherwise an include line is appended to that
+        file.
+        """
         text = read_file(self.cluster.config)
         directives = [line for line in text.splitlines() if line.partition("#")[0].strip()]
         conf_d_is_last = (
@@ -315,19 +341,22 @@ class ManagedConfig:
         return True
 
     def _has_later_file(self) -> bool:
-        """Does PostgreSQL read another file of the folder after ours?"""
+        """Return whether PostgreSQL reads another file in conf.d after ours."""
         return any(file.name > MANAGED_CONFIG_NAME for file in self.persistent_file.parent.glob("[!.]*.conf"))
 
     def _create_runtime_dir(self) -> None:
         self.runtime_file.parent.mkdir(mode=0o711, parents=True, exist_ok=True)
 
     def _remove_from_auto_conf(self, names: Collection[str]) -> None:
-        """What ``ALTER SYSTEM`` wrote beats every other file: these leave it."""
+        """Remove these settings from postgresql.auto.conf, which overrides every other file."""
         if (after := _without_settings(before := read_file(self._auto_conf), names)) != before:
             self._write(self._auto_conf, after, 0o600)
 
     def _ensure_certificate(self) -> Mapping[str, str]:
-        """One for this node, signed by itself: the password proves the server, see ``channel_binding``."""
+        """Create a self-signed certificate for this node if there is none, and return the TLS settings.
+
+        The password authenticates the server through ``channel_binding``.
+        """
         directory = self.cluster.config.parent
         certificate, key = directory / "hasys.crt", directory / "hasys.key"
         if not (certificate.exists() and key.exists()):
@@ -357,12 +386,12 @@ def _kernel_version() -> tuple[int, ...]:
 
 
 def _quote(value: object, escape: str = "'") -> str:
-    """As PostgreSQL reads it in a file; in a connection string a quote follows a backslash."""
+    """Quote a value for a configuration file. For a connection string, pass a backslash as ``escape``."""
     return "'" + str(value).replace("\\", "\\\\").replace("\n", "\\n").replace("'", f"{escape}'") + "'"
 
 
 def scram_verifier(password: str, salt: bytes = b"") -> str:
-    """What PostgreSQL keeps of a password, so that the password itself is in no statement and no log."""
+    """Return the SCRAM verifier of a password, so that the password itself appears in no statement and no log."""
     salt, rounds = salt or os.urandom(16), 4096
     salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, rounds)
     client_key = hmac.digest(salted, b"Client Key", "sha256")
@@ -375,6 +404,6 @@ def scram_verifier(password: str, salt: bytes = b"") -> str:
 
 
 def matches_password(stored: str, password: str) -> bool:
-    """Was this kept of that password?"""
+    """Return whether the ``stored`` SCRAM verifier was derived from ``password``."""
     matched = re.fullmatch(r"SCRAM-SHA-256\$4096:([^$]+)\$.+", stored)
     return matched is not None and hmac.compare_digest(stored, scram_verifier(password, base64.b64decode(matched[1])))

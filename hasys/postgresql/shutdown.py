@@ -1,7 +1,7 @@
-"""Decides which processes may delay a fast shutdown, during which no client is served.
+"""Decide which processes may delay a fast shutdown, during which no client is served.
 
-PostgreSQL first waits for logical WAL senders, then writes the shutdown checkpoint, and then waits without a time limit
-until the physical WAL senders have delivered it and the archiver has emptied its queue.
+PostgreSQL first waits for logical WAL senders and then writes the shutdown checkpoint. After that it waits without a
+time limit until the physical WAL senders have delivered the checkpoint and the archiver has emptied its queue.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from collections.abc import Mapping
 from hasys.postgresql.settings import ROLE
 
 ARCHIVER_TIMEOUT_SECONDS = 5.0
-"""Seconds that the archiver gets after the checkpoint has been written and delivered."""
+"""The time that the archiver gets after the checkpoint has been written and delivered."""
 _CHECKPOINT_WRITTEN = ("shut down", "shut down in recovery")
 
 
 class ShutdownTracker:
-    """One shutdown, observed at regular intervals."""
+    """The progress of one shutdown, which is observed at regular intervals."""
 
     def __init__(self) -> None:
         self._senders: dict[int, str] = {}

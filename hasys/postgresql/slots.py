@@ -1,10 +1,10 @@
-"""Tracks the user's replication slots, which PostgreSQL does not replicate.
+"""Track the user's replication slots, which PostgreSQL does not replicate.
 
-The primary lists its slots in the comment on the role of hasys. The comment is replicated like any other row, so the
-next primary knows which slots it lacks, also after a failover.
+The primary lists its slots in the comment on the hasys role. The comment is replicated like any other row, so the next
+primary knows which slots it lacks, even after a failover.
 
 A physical slot is recreated: its consumer requests a position, and gets an error if that WAL is gone. A logical slot is
-not: a new one would start at the current position, and its consumer would skip changes without any error.
+not, because a new one would start at the current position and its consumer would skip changes without any error.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _MAX_LISTED = 5
 
 @dataclass(frozen=True, slots=True)
 class SlotInventory:
-    """The names of the permanent slots of the primary of one timeline."""
+    """The names of the permanent slots on the primary of one timeline. The field names are stored as JSON keys."""
 
     timeline: int = 0
     physical: list[str] = field(default_factory=list)
@@ -51,19 +51,19 @@ class SlotInventory:
 
 
 class SlotTracker:
-    """The slots of one primary."""
+    """The tracker of one primary's replication slots."""
 
     def __init__(self, session: Session, record_event: Callable[[str, str], None]) -> None:
-        """``record_event`` raises an event, given its reason and its cause."""
+        """Create the tracker. ``record_event`` receives the reason and the cause of an event."""
         self._session, self._record_event = session, record_event
         self.warning = ""
         """The status message about slots that a switchover would lose."""
 
     async def reconcile(self, timeline: int) -> None:
-        """Report or recreate missing slots, and update the inventory. Raises ``QueryFailed``."""
+        """Report or recreate missing slots, and update the inventory. Raise ``QueryFailed`` on failure."""
         stored = SlotInventory.parse(await self._session.query_value(_COMMENT_QUERY, ROLE) or "")
         current = await self._read_slots(timeline)
-        if stored.names and stored.timeline != timeline:  # on the same timeline, a missing slot was dropped by the user
+        if stored.names and stored.timeline != timeline:  # On the same timeline, the user dropped any missing slot.
             await self._recover_slots(stored, current)
             current = await self._read_slots(timeline)
         if invalid := [name for name in current.invalid if name not in stored.invalid]:

@@ -1,6 +1,7 @@
-"""What the primary on another node says of itself.
+"""Query the state of the primary on another node.
 
-Asked by ``psql``, as the library of this process cannot bind the password to the server's certificate.
+The queries run through ``psql``, because the client library of this process does not support channel binding, which
+ties the password to the server's certificate.
 """
 
 from __future__ import annotations
@@ -22,11 +23,14 @@ from hasys.postgresql.settings import ROLE
 from hasys.postgresql.sql import SESSION_SETTINGS
 
 QUERY_TIMEOUT_SECONDS = 5.0
-"""Seconds that it may take."""
+"""The timeout for a query."""
 SIZE_TIMEOUT_SECONDS = 300.0
-"""The same, when it has to look at each of its files."""
+"""The timeout for the size query, which examines every file of the primary."""
 RELEASE_REQUEST_PREFIX = "hasys leaves: "
-"""Begins the name under which a copy asks that no commit waits for it any more; its node follows."""
+"""The prefix of the application name by which a standby asks that commits no longer wait for it.
+
+Its node name follows.
+"""
 LIBRARIES_QUERY = """
 select json_build_object(
   'extensions', (select coalesce(json_agg(name order by name), '[]') from pg_available_extensions),
@@ -39,7 +43,7 @@ select json_build_object(
       where datcollate !~ '^(C|POSIX)([.]|$)' or to_jsonb(d) ->> 'datlocprovider' = 'i')
     group by collprovider) as used))::text
 """
-"""What a server has beside the data: extensions, and what it sorts text by if not by bytes."""
+"""A query for what a server has besides its data: extensions, and the versions of the collation libraries in use."""
 _STATE_QUERY = """
 with here as (
   select case when not pg_is_in_recovery() then substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8) end as line,
@@ -71,61 +75,66 @@ from here
 
 
 class UpstreamUnavailable(HasysError):
-    """The primary did not answer; the text says how."""
+    """The primary did not answer. The message gives the details."""
 
 
 @dataclass(frozen=True, slots=True)
 class Upstream:
-    """A primary, as a copy sees it that wants to follow."""
+    """The state of a primary, as seen by a replica that wants to follow it."""
 
     version: int
     system_id: str
     timeline: int
-    """That it writes."""
+    """The timeline that the primary writes."""
     checkpoint_timeline: int
-    """That its control file names: the last checkpoint was on it."""
+    """The timeline of the last checkpoint, which the control file names."""
     standby_names: str
-    """For whom its commits wait."""
+    """The value of ``synchronous_standby_names``."""
     oldest_lsn: int
-    """The first position whose log it still has."""
+    """The first position for which the primary still has WAL."""
     forks: Mapping[int, int]
-    """Earlier lines of its history, and the position at which each was left."""
+    """The position at which each earlier timeline in its history ended."""
     segment_size: int = 1 << 24
-    """Bytes in one file of the log."""
+    """The size of a WAL segment in bytes."""
     retained_timelines: frozenset[int] = frozenset()
-    """Lines of which it still has the file with the position that was asked for."""
+    """The timelines for which the primary still has the segment with the requested position."""
     tablespaces: tuple[str, ...] = ()
-    """Directories of its tablespaces: every copy has them at the same place."""
+    """The tablespace directories, which have the same paths on every replica."""
     locales: tuple[str, ...] = ()
-    """Of its databases: who does not know them cannot open one."""
+    """The locales of the databases. A node that lacks one cannot open that database."""
     backup_streamed: int = 0
-    """Bytes that left it of a copy that is being made."""
+    """The bytes that the primary has sent for a running base backup."""
     backup_total: int = 0
     has_asynchronous_commits: bool = False
-    """A role or a database has a ``synchronous_commit`` setting that does not wait for the standby."""
+    """Whether a role or a database has a ``synchronous_commit`` setting that does not wait for the standby."""
     files: frozenset[str] = frozenset()
-    """The names at the top level of its data directory."""
+    """The names at the top level of the primary's data directory."""
 
 
 async def query_state(
     cluster: PostgresCluster, peer: Peer, node: str, password: str, *, position: int = 0, release: bool = False
 ) -> Upstream:
-    """``position``: the position from which on this copy needs the log. ``release``: no commit shall wait for this node,
-    whose files are to be changed. Raises :class:`UpstreamUnavailable`."""
+    """Return the state of the primary on ``peer``. Raise :class:`UpstreamUnavailable` on failure.
+
+    ``position`` is where this replica needs WAL from. If ``release`` is true, also ask the primary to stop waiting for
+    this node, whose files are about to be changed.
+    """
     return await to_thread.run_sync(
         _query_state, cluster, peer, node, password, position, release, abandon_on_cancel=True
     )
 
 
 async def query_size(cluster: PostgresCluster, peer: Peer, password: str) -> int:
-    """How large its data are. Raises :class:`UpstreamUnavailable`."""
+    """Return the size of the primary's data in bytes. Raise :class:`UpstreamUnavailable` on failure."""
     sql = "select sum(pg_tablespace_size(oid))::bigint from pg_tablespace"
     return int(await to_thread.run_sync(_psql, cluster, peer, "hasys", password, sql, SIZE_TIMEOUT_SECONDS))
 
 
 async def compare_libraries(cluster: PostgresCluster, peer: Peer, password: str, local_json: str) -> str:
-    """What the primary has beside the data and this server has not, by its answer to :data:`LIBRARIES_QUERY`: clients would
-    miss it after a takeover. Raises :class:`UpstreamUnavailable`."""
+    """Describe the extensions and collations of the primary that clients would miss here after a failover.
+
+    ``local_json`` is this server's result of :data:`LIBRARIES_QUERY`. Raise :class:`UpstreamUnavailable` on failure.
+    """
     remote = json.loads(
         await to_thread.run_sync(_psql, cluster, peer, "hasys", password, LIBRARIES_QUERY, QUERY_TIMEOUT_SECONDS)
     )
@@ -139,8 +148,11 @@ async def compare_libraries(cluster: PostgresCluster, peer: Peer, password: str,
 
 
 def conninfo(cluster: PostgresCluster, peer: Peer) -> str:
-    """To the source, for libpq. Who only waits for an answer hears of a power loss there by the kernel's questions
-    alone: after 11 s, and not after two hours."""
+    """Return the libpq connection string for the primary.
+
+    A client that only waits for a reply notices a power loss there only through TCP keepalives. These settings make
+    that take 11 s instead of two hours.
+    """
     keepalives = "keepalives_idle=5 keepalives_interval=2 keepalives_count=3"
     return f"host={peer.host} port={cluster.port} user={ROLE} {keepalives}"
 
@@ -151,13 +163,13 @@ def _query_state(
     application_name = f"{RELEASE_REQUEST_PREFIX}{node}" if release else "hasys"
     sql = ("select pg_sleep(0.3);" if release else "") + _STATE_QUERY.replace("{reached}", str(position))
     reply = json.loads(_psql(cluster, peer, application_name, password, sql, QUERY_TIMEOUT_SECONDS))
-    if reply["recovers"] or reply["line"] is None:  # it may have been promoted while it answered
+    if reply["recovers"] or reply["line"] is None:  # It may have been promoted during the query.
         raise UpstreamUnavailable(f"the copy on {peer.name} is no primary yet")
     return _parse_state(reply)
 
 
 def _psql(cluster: PostgresCluster, peer: Peer, application_name: str, password: str, sql: str, timeout: float) -> str:
-    """The last line of the answer. ``application_name``: who asks, as the primary sees it."""
+    """Run ``sql`` on the primary and return the last line of the result."""
     environment = {**libpq_environment(password), "PGAPPNAME": application_name, "PATH": "/usr/bin:/bin", "LC_ALL": "C"}
     argv = [cluster.program("psql"), "-XAtqw", "-d", f"{conninfo(cluster, peer)} dbname=postgres"]
     try:
@@ -197,7 +209,7 @@ def _parse_state(reply: Mapping[str, Any]) -> Upstream:
 
 
 def libpq_environment(password: str) -> dict[str, str]:
-    """For PostgreSQL's tools: environment variables, which only their user sees."""
+    """Return the connection settings for PostgreSQL's tools as environment variables, which other users cannot see."""
     return {
         "PGPASSWORD": password,
         "PGSSLMODE": "require",

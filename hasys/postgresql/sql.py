@@ -1,6 +1,6 @@
-"""Questions to the server of this node, through its socket.
+"""Query the local server through its Unix socket.
 
-Its library is imported when the first copy runs: an agent without one does not pay for it.
+The client library is imported when the first replica runs, so an agent without a replica does not pay for it.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from hasys.postgresql.cluster import PostgresCluster
 from hasys.postgresql.settings import DATABASE, FALLBACK_DATABASE, ROLE
 
 QUERY_TIMEOUT_SECONDS = 5.0
-"""Seconds that an answer may take."""
+"""The default timeout for a query."""
 SESSION_SETTINGS = {
-    "default_transaction_isolation": "read committed",  # a hot standby refuses serializable transactions
+    "default_transaction_isolation": "read committed",  # A hot standby refuses serializable transactions.
     "default_transaction_read_only": "off",
     "exit_on_error": "off",
     "statement_timeout": "0",
@@ -30,20 +30,20 @@ _BASE_SETTINGS = {**SESSION_SETTINGS, "lc_messages": "C", "application_name": "h
 
 
 _NO_DATABASE_SQLSTATES = ("3D000", "55000")
-"""Codes of an error that says so."""
+"""The SQLSTATEs for a database that does not exist or does not accept connections."""
 _REJECTION_SQLSTATES = ("53300", "28")
-"""Codes of errors (too many connections; who asks is not let in) that say nothing against the server."""
+"""The SQLSTATE prefixes for too many connections and for a denied login. Neither means that the server is faulty."""
 
 
 class QueryFailed(HasysError):
     """The server did not answer, or answered with an error."""
 
     def __init__(self, message: str, sqlstate: str = "") -> None:
-        """``sqlstate``: of PostgreSQL, if it answered."""
+        """Create the error. ``sqlstate`` is PostgreSQL's error code, or "" if the server did not answer."""
         super().__init__(message)
         self.sqlstate = sqlstate
         self.may_serve_others = sqlstate.startswith(_REJECTION_SQLSTATES)
-        """Others may be served all the same."""
+        """Whether the server may be serving other clients despite this error."""
 
 
 @functools.cache
@@ -52,17 +52,23 @@ def _asyncpg() -> Any:
 
 
 def _error_types() -> tuple[type[Exception], ...]:
-    """The last one: the server said that it ends while the next question was on its way."""
+    """Return the exceptions that a query can raise.
+
+    ``InternalClientError`` occurs when the server announces its shutdown while the next query is in flight.
+    """
     library = _asyncpg()
     return OSError, TimeoutError, library.PostgresError, library.InterfaceError, library.InternalClientError
 
 
 class Session:
-    """A connection that is made when it is needed, and anew after each trouble."""
+    """A connection that is opened on demand, and reopened after every error."""
 
     def __init__(self, cluster: PostgresCluster, *, synchronous: bool = False, server_defaults: bool = False) -> None:
-        """``synchronous``: its commits wait for a partner as those of clients do; else they are only on this disk.
-        ``server_defaults``: with the settings that the server has for everybody."""
+        """Create the session without connecting.
+
+        If ``synchronous`` is true, commits wait for the synchronous standby like those of clients. Otherwise they are
+        flushed only locally. If ``server_defaults`` is true, the session overrides no settings.
+        """
         self._cluster = cluster
         self.role = ROLE
         self._settings = (
@@ -72,11 +78,11 @@ class Session:
 
     @property
     def pid(self) -> int:
-        """The process that serves it."""
+        """The PID of the session's backend, or 0 if it is not connected."""
         return int(self._connection.get_server_pid()) if self._connection is not None else 0
 
     async def query(self, sql: str, *values: object, timeout: float = QUERY_TIMEOUT_SECONDS) -> list[Any]:
-        """The rows of the answer. Raises :class:`QueryFailed`."""
+        """Run ``sql`` and return its rows. Raise :class:`QueryFailed` on failure."""
         try:
             with anyio.fail_after(timeout):
                 await self.connect()
@@ -86,11 +92,11 @@ class Session:
             sqlstate = getattr(e, "sqlstate", None) or ""
             raise QueryFailed(f"{self._cluster.name} does not answer: {str(e) or type(e).__name__}", sqlstate) from None
         except BaseException:
-            self.close()  # cancelled in the middle of an answer
+            self.close()  # Cancelled in the middle of a response.
             raise
 
     async def query_value(self, sql: str, *values: object, timeout: float = QUERY_TIMEOUT_SECONDS) -> Any:
-        """The first value of the first row."""
+        """Run ``sql`` and return the first value of the first row."""
         return (await self.query(sql, *values, timeout=timeout))[0][0]
 
     async def connect(self) -> None:
@@ -113,7 +119,7 @@ class Session:
         )
 
     def close(self) -> None:
-        """At once; what it asked last may go on in the server."""
+        """Close the connection at once. The last query may continue to run in the server."""
         connection, self._connection = self._connection, None
         if connection is not None:
             connection.terminate()

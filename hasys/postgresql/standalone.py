@@ -19,12 +19,12 @@ _REPLACED = ("postgresql.conf", "postgresql.auto.conf", "pg_hba.conf", "pg_ident
 _SETTINGS = {
     "listen_addresses": "",
     "port": PORT,
-    "unix_socket_directories": "/tmp",  # noqa: S108  # PostgreSQL's default; the path of an entry can be too long
+    "unix_socket_directories": "/tmp",  # noqa: S108  # PostgreSQL's default. An entry's path may be too long.
     "default_transaction_read_only": "on",
     "autovacuum": "off",
-    "max_logical_replication_workers": 0,  # a subscription would consume the changes that the primary needs
-    "wal_level": "logical",  # the server does not start with a logical slot otherwise
-    "hot_standby": "off",  # no connection sees the data before all WAL is replayed
+    "max_logical_replication_workers": 0,  # A subscription would consume changes that the primary needs.
+    "wal_level": "logical",  # Otherwise the server does not start with a logical slot.
+    "hot_standby": "off",  # No connection sees the data before all WAL is replayed.
     "restore_command": "/bin/false",
 }
 _INSTRUCTIONS = """\
@@ -50,7 +50,7 @@ def create(cluster: PostgresCluster, target: Path, timeline: int | None) -> None
     data = target / "data"
     for name, source in _sources(cluster).items():
         copy_tree(source, target / name)
-    for link in _links(data):  # they still lead to the directories of the replica
+    for link in _links(data):  # They still lead to the directories of the replica.
         link.unlink()
         link.symlink_to(os.path.relpath(target / _name_of(link), link.parent))
     places.ensure_private_dir(data, cluster.user)
@@ -78,7 +78,8 @@ def _configure(cluster: PostgresCluster, data: Path, timeline: int | None) -> No
         if os.path.lexists(data / name):
             (data / name).rename(data / f"{name}.original")
     slots = len(list(data.glob("pg_replslot/*")))
-    settings = {**_SETTINGS, **room.required_limits(cluster), "max_replication_slots": slots + 100}  # origins count too
+    # Origins count too.
+    settings = {**_SETTINGS, **room.required_limits(cluster), "max_replication_slots": slots + 100}
     control = disk.read_control(cluster)
     # A former primary needs only crash recovery. Archive recovery would empty its unlogged tables.
     if control is not None and not control.was_primary:

@@ -1,5 +1,6 @@
-"""Calls that may wait for the disk of one copy, for ever if it hangs. They have threads of their own: the agent needs
-its few for addresses, of other groups too.
+"""Run calls that may block on a replica's disk, forever if the disk hangs.
+
+These calls have their own threads, because the agent needs its small thread pool for the addresses of all groups.
 """
 
 from __future__ import annotations
@@ -12,27 +13,30 @@ import anyio
 from anyio import to_thread
 
 MAX_THREADS = 4
-"""Threads of one copy."""
+"""The number of threads per replica."""
 CANCEL_GRACE_SECONDS = 1.0
-"""Seconds in which a call ends whose disk answers, once nobody waits for it any more."""
+"""The time to wait for a cancelled call. It suffices if the disk responds."""
 POLL_SECONDS = 0.01
-"""Seconds between two looks whether it has."""
+"""The interval between checks whether an abandoned call has returned."""
 
 T = TypeVar("T")
 
 
 class DiskThreadPool:
-    """Of one copy."""
+    """The thread pool of one replica."""
 
     def __init__(self) -> None:
         self._limiter = anyio.CapacityLimiter(MAX_THREADS)
         self._abandoned: set[object] = set()
-        """Calls that nobody waits for any more, and that have not come back."""
+        """The calls that were cancelled and have not returned yet."""
 
     async def run(self, function: Callable[..., T], *arguments: object) -> T:
-        """In a thread. When it is cancelled and the disk hangs, the call is left behind, and the next ones wait for it:
-        it may still change the files."""
-        while self._abandoned:  # noqa: ASYNC110  # a thread tells no event
+        """Call ``function`` in a thread.
+
+        If the call is cancelled while the disk hangs, it is abandoned. Later calls wait for it, because it may still
+        change files.
+        """
+        while self._abandoned:  # noqa: ASYNC110  # A thread cannot set an async event.
             await anyio.sleep(POLL_SECONDS)
         call, lock = object(), threading.Lock()
         started = finished = skipped = False

@@ -1,8 +1,10 @@
-"""The end of a copy's log may be half of a record: a primary sends whole pages, and dies when it likes.
+"""Detect an incomplete record at the end of a replica's WAL.
 
-Replay never gets beyond it, and nothing in it was confirmed. A record that is all there and is not replayed is another
-matter: it is damaged, and confirmed commits may stand behind it. The layout is that of PostgreSQL's
-src/include/access/xlog_internal.h and xlogrecord.h, the same since 9.3.
+A primary sends whole pages and can die at any time, so the last record may be cut off. Replay never gets past such a
+record, and nothing in it was acknowledged. A complete record that is not replayed is different: it is corrupt, and
+acknowledged commits may follow it.
+
+The layout comes from src/include/access/xlog_internal.h and xlogrecord.h in PostgreSQL, and is unchanged since 9.3.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from hasys.postgresql.sql import Session
 
 _PAGE_HEADER_BYTES, _SEGMENT_HEADER_BYTES = 24, 40
 _LENGTH_BYTES = 4
-"""Bytes with which each record begins: its whole length. They never stand on two pages."""
+"""The size of the total-length field with which every record begins. The field never spans two pages."""
 _SIZES_QUERY = "select wal_block_size as page, bytes_per_wal_segment as segment from pg_control_init()"
 _READ_WAL_QUERY = """
 select pg_read_binary_file('pg_wal/' || name, $3, $4) from pg_ls_waldir()
@@ -25,22 +27,22 @@ order by name collate "C" desc limit 1
 
 @dataclass(frozen=True, slots=True)
 class WalLayout:
-    """Bytes of a page of the log, and of one of its files."""
+    """The sizes of a WAL page and a WAL segment, in bytes."""
 
     page: int
     segment: int
 
     def next_record_start(self, after: int) -> int:
-        """Of the record after the one that ends there."""
+        """Return the start of the record that follows one ending at ``after``."""
         return after + self._header_size(after)
 
     def payload_bytes(self, begin: int, end: int) -> int:
-        """Bytes of records between two positions: pages begin with a header."""
+        """Return the number of record bytes between two positions, excluding page headers."""
         first = begin - begin % self.page + self.page
         return end - begin - sum(min(self._header_size(page), end - page) for page in range(first, end, self.page))
 
     def segment_suffix(self, position: int) -> str:
-        """The name of its file, after the line."""
+        """Return the name of the segment that contains ``position``, without the timeline."""
         return f"{position >> 32:08X}{position % 2**32 // self.segment:08X}"
 
     def _header_size(self, position: int) -> int:
@@ -48,7 +50,10 @@ class WalLayout:
 
 
 async def is_torn(session: Session, replayed: int, received: int, timeline: int) -> bool:
-    """Is all between the two positions a part of one record? ``timeline``: no later one counts. Raises ``Unanswered``."""
+    """Return whether all WAL between the two positions is part of one incomplete record.
+
+    Segments of timelines after ``timeline`` are ignored. Raise ``QueryFailed`` on failure.
+    """
     layout = WalLayout(*(await session.query(_SIZES_QUERY))[0])
     begin = layout.next_record_start(replayed)
     if received < begin + _LENGTH_BYTES:

@@ -3,7 +3,9 @@
 hasys starts every server as a standby and then promotes it, to get a new timeline. PostgreSQL treats that as a recovery
 and empties every relation that has an init fork. After a clean shutdown there is no WAL to replay and the relations are
 intact, so their init forks are renamed until the promotion is over. ``<data directory>.unlogged`` exists meanwhile.
-Any other use of the data must call :func:`restore_init_forks` first, so that PostgreSQL empties the relations after a crash.
+
+Any other use of the data must call :func:`restore_init_forks` first, so that PostgreSQL empties the relations after a
+crash.
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ _OPTIONS = (
 def hide_init_forks(cluster: PostgresCluster) -> None:
     """Hide the init forks of a stopped server that is about to be promoted, if it was shut down cleanly."""
     control = disk.read_control(cluster)
-    if control is None or not control.was_primary:  # forks that an interrupted start has hidden are still intact
+    if control is None or not control.was_primary:  # Forks that an interrupted start has hidden are still intact.
         return
     restore_init_forks(cluster)
     if control.is_clean_shutdown and (forks := _find(cluster, "*_init")):
@@ -61,7 +63,7 @@ def restore_init_forks(cluster: PostgresCluster) -> list[Path]:
     for file in hidden:
         if file.with_name(file.stem.removesuffix("_init")).exists():
             forks.append(file.rename(file.with_suffix("")))
-        else:  # a client dropped the relation right after the promotion
+        else:  # A client dropped the relation right after the promotion.
             file.unlink()
     _sync_directories(hidden)
     _marker(cluster).unlink()
@@ -69,7 +71,7 @@ def restore_init_forks(cluster: PostgresCluster) -> list[Path]:
 
 
 async def finish_promotion(server: PostgresServer) -> None:
-    """Reveal the init forks of a server that was just promoted, and rebuild its unlogged GiST indexes.
+    """Restore the init forks of a server that was just promoted, and rebuild its unlogged GiST indexes.
 
     These indexes order their page splits by a counter that PostgreSQL resets in every recovery.
     """
@@ -95,7 +97,7 @@ async def finish_promotion(server: PostgresServer) -> None:
 
 
 def has_hidden_forks(cluster: PostgresCluster) -> bool:
-    """Return whether :func:`hide_init_forks` has hidden init forks that are not revealed yet."""
+    """Return whether :func:`hide_init_forks` has hidden init forks that are not restored yet."""
     return _marker(cluster).exists()
 
 

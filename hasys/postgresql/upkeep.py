@@ -1,4 +1,4 @@
-"""Periodic maintenance of the configuration of a running server."""
+"""Periodically refresh the configuration of a running server."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from hasys.postgresql.sql import QueryFailed, Session
 log = logging.getLogger(__name__)
 
 REFRESH_SECONDS = 10.0
-"""Seconds between two refreshes on a primary."""
+"""The interval between refreshes on a primary."""
 _USER_SSL_QUERY = """
 select setting from pg_file_settings where name = 'ssl' and sourcefile <> all($1::text[]) order by seqno desc limit 1
 """
@@ -27,14 +27,14 @@ async def maintain_primary(context: ReplicaContext) -> NoReturn:
         await anyio.sleep(REFRESH_SECONDS)
         session = Session(context.cluster)
         try:
-            with suppress(QueryFailed):  # other tasks decide whether the server has failed
+            with suppress(QueryFailed):  # Other tasks decide whether the server has failed.
                 await _refresh(context, session)
         finally:
             session.close()
 
 
 async def refresh_standby(context: ReplicaContext) -> None:
-    """Refresh the settings and the access rules once. Raises ``QueryFailed``."""
+    """Refresh the settings and the access rules once. Raise ``QueryFailed`` on failure."""
     await _refresh(context, context.server.session, access=True)
 
 
@@ -47,5 +47,5 @@ async def _refresh(context: ReplicaContext, session: Session, *, access: bool = 
             context.server.reload()
         if access and await context.cluster.threads.run(context.settings.write_access_rules, ()):
             context.server.reload()
-    except OSError as e:  # the server runs on with its current settings, and the next call tries again
+    except OSError as e:  # The server keeps its current settings, and the next call retries.
         log.warning("cannot refresh the settings of %s: %s", context.cluster.name, e)

@@ -1,6 +1,7 @@
-"""Does the disk below a primary still write? The server of one that hangs lives on, and its clients wait for ever.
+"""Detect a hung disk below a primary. The server stays alive in that case, but its clients wait forever.
 
-A disk that is merely slow ends some write now and then, whoever asked for it: that is enough.
+A disk that is merely slow still completes a write now and then. Any completed write counts, whichever process issued
+it.
 """
 
 from __future__ import annotations
@@ -18,16 +19,18 @@ from hasys.procfs import read_value
 from hasys.resources.programs import CommandHung, CommandRunner
 
 PROBE_SECONDS = 5.0
-"""Seconds between two looks at a disk that answers."""
+"""The interval between probes of a responsive disk."""
 HUNG_AFTER_SECONDS = 30.0
-"""Seconds without any write that ended."""
+"""The time without any completed write after which a disk counts as hung."""
 _PROBE_SCRIPT = 'touch -- "$1"; exec sync -- "$1"'
-"""The time of a folder, and no file of ours among the data. An error is an answer too: what follows from it, the server
-knows."""
+"""The probe updates the timestamp of a directory, so it creates no file among the data.
+
+An I/O error counts as a response too. The server deals with its consequences.
+"""
 
 
 class WriteProbe:
-    """To the disks of one copy. A look that hangs is left behind, and none is sent after it."""
+    """A write probe for the disks of one replica. A hung probe is abandoned, and no other is started until it ends."""
 
     def __init__(self, cluster: PostgresCluster) -> None:
         self._cluster = cluster
@@ -36,15 +39,15 @@ class WriteProbe:
 
     @property
     def error(self) -> str:
-        """Which disk hangs, in words; "" none."""
+        """A message that names the hung disk, or "" if there is none."""
         return f"the disk with {min(self._hung_dirs)} does not write any more" if self._hung_dirs else ""
 
     def reset(self) -> None:
-        """The server has ended: nothing is known of its disks any more."""
+        """Forget the results after the server has stopped."""
         self._hung_dirs.clear()
 
     async def watch(self, on_change: Callable[[], None]) -> None:
-        """Until cancelled. ``on_change``: :attr:`error` is different."""
+        """Probe the disks until cancelled. ``on_change`` is called when :attr:`error` changes."""
         directories = await to_thread.run_sync(_directories_by_device, self._cluster, abandon_on_cancel=True)
         self._hung_dirs.intersection_update(directories.values())
         async with anyio.create_task_group() as tasks:
@@ -63,18 +66,18 @@ class WriteProbe:
             await anyio.sleep(PROBE_SECONDS)
 
     async def _probe(self, directory: str) -> None:
-        """Returns when the disk has answered."""
+        """Write to ``directory`` and return once the disk has responded."""
         while True:
             try:
                 await self._runner.run(("sh", "-c", _PROBE_SCRIPT, "hasys-write", directory), key=directory)
                 return
-            except CommandHung:  # one from before this watch
+            except CommandHung:  # A probe from before this watch still hangs.
                 await anyio.sleep(PROBE_SECONDS / 5)
-            except OSError:  # no program can be started now, which says nothing of the disk
+            except OSError:  # No process can be started, which says nothing about the disk.
                 return
 
     async def _detect_hang(self, device: str, directory: str, on_change: Callable[[], None]) -> None:
-        """For an answer: does the disk end other writes meanwhile?"""
+        """Mark the disk as hung if it completes no write at all while a probe is pending."""
         since, before = anyio.current_time(), completed_writes(device)
         while True:
             await anyio.sleep(HUNG_AFTER_SECONDS / 30)
@@ -86,15 +89,15 @@ class WriteProbe:
 
 
 def completed_writes(device: str) -> str:
-    """How many writes the device has ended; "" where the kernel does not count them, as for NFS."""
+    """Return the device's counter of completed writes, or "" if the kernel has none, as for NFS."""
     return "".join(read_value(SYS / "dev/block" / device / "stat").split()[4:5])
 
 
 def _directories_by_device(cluster: PostgresCluster) -> dict[str, str]:
-    """One folder on each disk with a part of the data, by the number of its device."""
+    """Return one directory on each disk that holds part of the data, by device number."""
     directories: dict[str, str] = {}
     for path in (cluster.data, cluster.data / "pg_wal", *sorted((cluster.data / "pg_tblspc").glob("*"))):
-        with suppress(OSError):  # a tablespace that was removed a moment ago
+        with suppress(OSError):  # The tablespace was just removed.
             number = path.stat().st_dev
             directories.setdefault(f"{os.major(number)}:{os.minor(number)}", str(path))
     return directories

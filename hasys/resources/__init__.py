@@ -1,5 +1,6 @@
-"""Drivers: what a resource of each kind does to this machine. The only place that touches addresses and processes.
+"""Resource drivers, which start, supervise and stop each kind of resource on this machine.
 
-Each driver implements :class:`hasys.resources.port.Driver`. Drivers know nothing of the store, of groups' assignments
-or of other resources: the reconciler decides when they start and stop.
+This is the only package that changes addresses and processes. Each driver implements
+:class:`hasys.resources.port.Driver`. Drivers know nothing about the store, group assignments or other resources. The
+reconciler decides when they start and stop.
 """

@@ -1,7 +1,7 @@
-"""Who a program runs as. The user database may be a server elsewhere (LDAP, sssd) that is away for a while.
+"""Look up the user account that a program runs as.
 
-So what it said of a user once is kept, groups included: an outage of it neither stops a service that runs here nor
-keeps it from being started again.
+The user database may be a remote service (LDAP, sssd) that is temporarily unavailable. Accounts are therefore cached
+together with their groups, so that an outage neither stops a local service nor prevents its restart.
 """
 
 from __future__ import annotations
@@ -16,30 +16,37 @@ from anyio import to_thread
 from hasys.resources.port import PermanentError, TemporaryError
 
 LOOKUP_TIMEOUT_SECONDS = 5.0
-"""Seconds that the user database gets."""
+"""The timeout for one query to the user database."""
 
 
 @dataclass(frozen=True, slots=True)
 class Account:
-    """One user of this machine."""
+    """A user account on this machine."""
 
     uid: int
     gid: int
     name: str
     home: str
     groups: tuple[int, ...] = ()
-    """All that it is in; empty: it is a mere number."""
+    """All groups of the user. Empty if the user is a numeric ID without an entry in the user database."""
 
 
 class AccountCache:
-    """What is known of users. One question about each is under way at most: what hangs cannot be called back."""
+    """A cache of user accounts.
+
+    At most one lookup per user is in progress at a time, because a hung lookup cannot be cancelled.
+    """
 
     def __init__(self) -> None:
         self._accounts: dict[str, Account] = {}
         self._pending: set[str] = set()
 
     async def find(self, user: str) -> Account:
-        """Raises :class:`PermanentError` or :class:`TemporaryError` when nothing was ever known of it."""
+        """Return the account of ``user``, falling back to the cache if the user database does not provide it.
+
+        If the account is not cached, raise :class:`PermanentError` for an unknown user and :class:`TemporaryError` for
+        a timeout.
+        """
         account = self._accounts.get(user)
         if user not in self._pending:
             try:
@@ -57,6 +64,7 @@ class AccountCache:
         return account
 
     def _refresh(self, user: str) -> Account | None:
+        """Query the user database and cache the result. This call may block."""
         self._pending.add(user)
         try:
             account = _query_account(user)
@@ -68,6 +76,7 @@ class AccountCache:
 
 
 def _query_account(user: str) -> Account | None:
+    """Return the account for a user name or numeric ID, or None if the name is unknown. This call may block."""
     try:
         entry = pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)
     except KeyError:

@@ -1,8 +1,8 @@
-"""The addresses and links of this machine: read from the kernel, never remembered.
+"""Track and change the IP addresses and network interfaces of this machine.
 
-The truth is a full dump, taken when :mod:`hasys.resources.hints` says that it may differ. All dumps and writes happen
-in one worker thread, one at a time, with a deadline, so that the event loop never waits for the kernel's rtnl lock.
-Writes that wait for their turn leave together: two hundred addresses take as long as a few.
+The kernel is the source of truth. A full dump is taken whenever :mod:`hasys.resources.hints` reports a possible change.
+Dumps and writes run in a worker thread, one at a time and with a timeout, so the event loop never waits for the
+kernel's rtnl lock. Queued writes are sent as one batch, so two hundred addresses take about as long as a few.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ from hasys.resources.port import PermanentError, TemporaryError
 from hasys.resources.routes import RouteTracker
 
 MAX_REFRESH_DELAY_SECONDS = 0.3
-"""Most seconds for which own writes put off a look at what others may have changed."""
+"""The longest time for which our own writes postpone a check for external changes."""
 NETLINK_TIMEOUT_SECONDS = 5.0
-"""Seconds a netlink call may take before it is given up and named as the blocker."""
+"""The time after which a netlink call is abandoned and reported as the blocker."""
 PERMANENT_ERRNOS = (errno.EINVAL, errno.EPERM, errno.EOPNOTSUPP)
-"""Errors that trying again does not mend."""
+"""Errors that a retry cannot fix."""
 
 RETRY_SECONDS = 1.0
-"""Seconds until a kernel that did not answer is asked again."""
+"""The delay before a failed netlink request is retried."""
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -46,17 +46,17 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True, order=True)
 class AssignedAddress:
-    """An address on an interface."""
+    """An IP address that is assigned to an interface."""
 
     interface: str
     address: str
-    """Canonical spelling, without prefix length."""
+    """The address in canonical form, without a prefix length."""
     prefix: int
 
 
 @dataclass(eq=False, slots=True)
 class _AddressWrite:
-    """One address to put on, or to take off, an interface."""
+    """A queued request to add an address to an interface or to remove it."""
 
     assigned: AssignedAddress
     present: bool
@@ -70,14 +70,14 @@ class _AddressWrite:
 
 
 class AddressTable:
-    """Of the network namespace that this process lives in."""
+    """The addresses and interfaces of the network namespace that this process runs in."""
 
     def __init__(self, on_change: Callable[[frozenset[str]], None] = lambda addresses: None) -> None:
-        """``on_change`` gets the addresses that appeared or went."""
+        """Create an empty table. ``on_change`` is called with the addresses that appeared or disappeared."""
         self.revision = 0
-        """Grows when anything changed."""
+        """A counter that increases with every change."""
         self.error = ""
-        """Why what is known here may be old; empty: it is not."""
+        """The reason why the table may be stale, or "" if it is current."""
         self._on_change = on_change
         self._links: dict[str, Link] = {}
         self._assigned: frozenset[AssignedAddress] = frozenset()
@@ -86,9 +86,9 @@ class AddressTable:
         self._native_changed = anyio.Event()
         self._native_ipv6_links: frozenset[int] = frozenset()
         self._waiters: dict[str | None, anyio.Event] = {}
-        """By what somebody waits for."""
+        """Events for waiting tasks, keyed by the ``address`` argument of :meth:`wait_for_change`."""
         self._last_changed: dict[str, int] = {}
-        """Address -> revision of its last change; empty: of the last change of an interface."""
+        """The revision of each address's last change. The empty key holds the last change of any interface."""
         self._netlink_lock = anyio.Lock()
         self._queue: list[_AddressWrite] = []
         self._writers = 0
@@ -96,11 +96,11 @@ class AddressTable:
         self._netlink: RouteNetlink | None = None
         self._routes = RouteTracker()
         self._managed: frozenset[AssignedAddress] = frozenset()
-        """Put there by hasys and not taken away by it: when one is put there again, it was lost."""
+        """The addresses that hasys added and has not removed. If one of them is added again, it had been lost."""
         self._listener = NetlinkListener()
         self._pending_wait: asyncio.Future[bool | None] | None = None
         self._listener_executor = ThreadPoolExecutor(1)
-        """Not one of anyio's threads: it is occupied all the time, and they are few."""
+        """A dedicated thread, because the listener blocks all the time and anyio's thread pool is small."""
 
     def link(self, name: str) -> Link | None:
         """Return the interface with this name or alternative name. Addresses can be added only by its real name."""
@@ -108,15 +108,15 @@ class AddressTable:
         return exact or next((link for link in self._links.values() if name in link.alternative_names), None)
 
     def assignments(self, address: str) -> tuple[AssignedAddress, ...]:
-        """Where an address is; normally nowhere or in one place."""
+        """Return the assignments of ``address``. Normally there is at most one."""
         return self._by_address.get(address, ())
 
     def native_assignment(self, address: str) -> tuple[str, float] | None:
-        """Where this machine has the address without hasys, and since when (wall clock)."""
+        """Return the interface and wall-clock creation time of an address that hasys did not add, or None."""
         return self._native.get(address)
 
     def native_addresses(self) -> Mapping[str, str]:
-        """Every address that is not hasys's and that others may reach, with its interface."""
+        """Return the interface of every address that hasys did not add, except link-local addresses."""
         return {
             address: interface
             for address, (interface, _) in self._native.items()
@@ -124,18 +124,21 @@ class AddressTable:
         }
 
     async def wait_for_native_change(self) -> None:
-        """Wait until :meth:`native_addresses` are others."""
+        """Wait until the set of addresses that hasys did not add changes."""
         await self._native_changed.wait()
 
     def addresses_on(self, name: str) -> tuple[tuple[str, int], ...]:
-        """(address, prefix length) of each address on an interface."""
+        """Return the address and prefix length of every address on the interface ``name``."""
         return tuple(
             (assigned.address, assigned.prefix) for assigned in sorted(self._assigned) if assigned.interface == name
         )
 
     async def wait_for_change(self, since: int, address: str | None = None) -> None:
-        """Wait until something changed after revision ``since``; with an address: this address, or an interface; with
-        an empty one: an interface."""
+        """Wait for a change after revision ``since``.
+
+        By default any change counts. If ``address`` is given, only changes to that address or to an interface count. If
+        it is an empty string, only changes to an interface count.
+        """
         while self._revision_of(address) <= since:
             await self._waiters.setdefault(address, anyio.Event()).wait()
 
@@ -147,34 +150,38 @@ class AddressTable:
     # ------------------------------------------------------------ writes
 
     async def add(self, assigned: AssignedAddress) -> None:
-        """Put it there; no error when it is there already. Raises ``PermanentError`` or ``TemporaryError``."""
+        """Add the address unless it is already present. Raise ``PermanentError`` or ``TemporaryError`` on failure."""
         if assigned.interface not in self._links:
             raise TemporaryError(f"interface {assigned.interface} does not exist")
         await self._submit(_AddressWrite(assigned, present=True))
 
     async def remove(self, assigned: AssignedAddress, *, reset_connections: bool = False) -> None:
-        """Take it away; no error when it is gone already. ``reset_connections``: tell the other ends of its connections.
-        Raises ``PermanentError`` or ``TemporaryError``."""
+        """Remove the address if it is present. Raise ``PermanentError`` or ``TemporaryError`` on failure.
+
+        If ``reset_connections`` is true, first reset its TCP connections so that the peers notice.
+        """
         await self._submit(_AddressWrite(assigned, present=False, reset_connections=reset_connections))
 
     async def _submit(self, write: _AddressWrite) -> None:
+        """Queue a write, wait until it has been applied, and raise its error if it failed."""
         self._queue.append(write)
         try:
             async with self._track_writer(), self._netlink_lock:
-                if write in self._queue:  # else somebody took it along
+                if write in self._queue:  # Otherwise another task's batch included it.
                     await self._flush()
         finally:
             if write in self._queue:
                 self._queue.remove(write)
             elif not write.done.is_set():
-                # A cancelled caller must not leave a write behind that happens after its own undoing.
+                # The write is in flight. A cancelled caller must wait for it, or it could land after the caller's
+                # rollback.
                 with anyio.CancelScope(shield=True):
                     await write.done.wait()
         if write.error is not None:
             raise write.error
 
     async def _flush(self) -> None:
-        """Carry out all that waits, in its order."""
+        """Apply all queued writes in order, as one batch."""
         batch, self._queue = self._queue, []
         for write in batch:
             write.error = TemporaryError(f"cannot {write}: interrupted")
@@ -203,11 +210,11 @@ class AddressTable:
                 write.done.set()
 
     def _apply_batch(self, rtnetlink: RouteNetlink, batch: Sequence[_AddressWrite]) -> list[int]:
-        """The error number of each write; 0: it is so."""
+        """Send the writes to the kernel and return the errno of each, or 0 for success."""
         requests, removed, repaired = [], set(), set()
         for write in batch:
             assigned, link = write.assigned, self._links.get(write.assigned.interface)
-            index = link.index if link is not None else 0  # none: the kernel says so
+            index = link.index if link is not None else 0  # The kernel rejects index 0.
             if write.present:
                 deprecated = index in self._native_ipv6_links
                 if assigned in self._managed:
@@ -219,7 +226,7 @@ class AddressTable:
                 requests.append(netlink.delete_address_request(index, assigned.address, assigned.prefix))
                 removed.add(index)
         if to_reset := {write.assigned.address for write in batch if write.reset_connections}:
-            with suppress(OSError):  # a kernel that cannot
+            with suppress(OSError):  # Not every kernel supports this.
                 connections.reset_connections(to_reset)
         codes = rtnetlink.change([*netlink.promote_requests(removed - {0}), *requests])[-len(batch) :]
         self._managed = (self._managed | {write.assigned for write in batch if write.present}) - {
@@ -228,7 +235,7 @@ class AddressTable:
         if removed:
             self._routes.invalidate()
         if repaired:
-            with suppress(OSError):  # the addresses are there: that counts more
+            with suppress(OSError):  # The addresses are back, which matters more.
                 self._routes.restore(rtnetlink, rtnetlink.addresses(), repaired)
         return codes
 
@@ -243,16 +250,16 @@ class AddressTable:
                 written, self._writes_done = self._writes_done, anyio.Event()
                 written.set()
 
-    # ------------------------------------------------------------ what the kernel says
+    # ------------------------------------------------------------ kernel state
 
     async def _wait_for_writes(self) -> None:
-        """What is written here is known: a hundred addresses that come at once are read back once, not each time."""
+        """Wait briefly for pending writes, so that a burst of them is read back once and not once per address."""
         with anyio.move_on_after(MAX_REFRESH_DELAY_SECONDS):
             while self._writers:
                 await self._writes_done.wait()
 
     async def refresh(self, *, links: bool = True) -> None:
-        """Take a full dump now."""
+        """Take a full dump of the addresses, and of the interfaces if ``links`` is true."""
         async with self._netlink_lock:
             if links:
                 await to_thread.run_sync(preload)
@@ -288,7 +295,7 @@ class AddressTable:
             event.set()
 
     def _dump_addresses(self, rtnetlink: RouteNetlink) -> list[InterfaceAddress]:
-        """Every address; what would speak for this machine in place of its own ones steps back."""
+        """Return all addresses, after making sure that no virtual IP is preferred as the source address."""
         dump = rtnetlink.addresses()
         if corrections := senders.reordering_requests(dump):
             rtnetlink.change(corrections)
@@ -297,7 +304,7 @@ class AddressTable:
         return dump
 
     async def refresh_with_retry(self, *, links: bool = True) -> None:
-        """Take a full dump, however long the kernel of a starved machine needs: ``error`` says so meanwhile."""
+        """Take a full dump, retrying for as long as an overloaded machine needs. ``error`` is set meanwhile."""
         while True:
             try:
                 await self.refresh(links=links)
@@ -311,7 +318,7 @@ class AddressTable:
                 return
 
     async def run(self) -> None:
-        """Keep reading until cancelled."""
+        """Keep the table current until cancelled."""
         async with self._close_on_exit():
             await self.refresh_with_retry()
             while True:
@@ -321,7 +328,11 @@ class AddressTable:
                     await self.refresh_with_retry(links=links)
 
     async def _wait_for_hint(self) -> bool | None:
-        """Wait until the addresses may be others; True: the links too, or nobody knows; None: they are not."""
+        """Wait until the addresses may have changed.
+
+        Return True if the interfaces may have changed too or nothing is known, False if only the addresses may have
+        changed, and None if nothing changed.
+        """
         if self._pending_wait is None:
             self._pending_wait = asyncio.get_running_loop().run_in_executor(
                 self._listener_executor, self._listener.wait
@@ -329,7 +340,7 @@ class AddressTable:
         done, _ = await asyncio.wait(
             {self._pending_wait}, timeout=POLL_SECONDS * POLLS_PER_WAIT + NETLINK_TIMEOUT_SECONDS
         )
-        if not done:  # its thread had no time: it is still heard
+        if not done:  # The thread is starved. Its result is collected later.
             return True
         hint, self._pending_wait = self._pending_wait, None
         try:
@@ -357,7 +368,10 @@ class AddressTable:
             self._notify(frozenset({""}))
 
     def _notify(self, changed: frozenset[str]) -> None:
-        """Wake those who wait for one of these, and no others: with hundreds of addresses each change concerns one."""
+        """Wake only the tasks that wait for one of the ``changed`` keys.
+
+        There may be hundreds of addresses, and a change usually concerns just one of them.
+        """
         self.revision += 1
         self._last_changed.update(dict.fromkeys(changed, self.revision))
         woken = list(self._waiters) if "" in changed else [None, *changed]
@@ -367,13 +381,13 @@ class AddressTable:
                 event.set()
 
     async def _call_netlink(self, operation: Callable[[RouteNetlink], T], description: str) -> T:
-        """Run netlink work in a thread, on one socket that lives until a call fails."""
+        """Run ``operation`` in a thread, on a netlink socket that is reused until a call fails."""
         try:
-            # Shielded: a cancelled caller must not leave a write behind that happens after its own undoing.
+            # The call is shielded, or a cancelled caller's write could land after the caller's rollback.
             with anyio.fail_after(NETLINK_TIMEOUT_SECONDS, shield=True):
                 return await to_thread.run_sync(self._run_in_thread, operation, description, abandon_on_cancel=True)
         except TimeoutError:
-            self._netlink = None  # the stuck thread keeps the old one
+            self._netlink = None  # The stuck thread keeps the old socket.
             raise TemporaryError(f"the kernel did not {description} within {NETLINK_TIMEOUT_SECONDS:g} s") from None
 
     def _run_in_thread(self, operation: Callable[[RouteNetlink], T], description: str) -> T:
@@ -386,7 +400,7 @@ class AddressTable:
                 rtnetlink.close()
             raise TemporaryError(f"cannot {description}: {e.strerror or e}") from None
         other, self._netlink = self._netlink, rtnetlink
-        if other is not None:  # of a call that was asked again because this one took so long
+        if other is not None:  # Left by a retry that started because this call was slow.
             other.close()
         return result
 
@@ -398,20 +412,20 @@ class AddressTable:
             await self.close()
 
     async def close(self) -> None:
-        """Give the sockets back; nothing may be asked any more."""
+        """Close the sockets. The table must not be used afterwards."""
         rtnetlink, self._netlink = self._netlink, None
         if self._pending_wait is not None:
             self._pending_wait.cancel()
         self._listener_executor.shutdown(wait=False)
         with anyio.move_on_after(NETLINK_TIMEOUT_SECONDS, shield=True):
-            await to_thread.run_sync(self._listener.close, abandon_on_cancel=True)  # a look may be under way
+            await to_thread.run_sync(self._listener.close, abandon_on_cancel=True)  # A poll may be in progress.
         self._routes.close()
         if rtnetlink is not None:
             rtnetlink.close()
 
 
 def _explain_errno(assigned: AssignedAddress, code: int) -> str:
-    """The kernel's reason; where it does not help, what is behind it."""
+    """Return the kernel's error text, or the underlying cause where that text would not help."""
     if ":" in assigned.address and code == errno.EACCES:
         return f"IPv6 is off there: echo 0 >/proc/sys/net/ipv6/conf/{assigned.interface}/disable_ipv6"
     if ":" in assigned.address and code in (errno.EINVAL, errno.EOPNOTSUPP):

@@ -1,6 +1,8 @@
-"""Tells neighbours where an address lives now: gratuitous ARP (RFC 5227) and unsolicited neighbour advertisements (RFC
-4861 section 7.2.6), on Ethernet and on InfiniBand (RFC 4391). Frames are built here and sent through a packet socket,
-so that no route or source address can send them elsewhere; the guard's gate drops them while the address is muted.
+"""Announce the new location of an address to its neighbors.
+
+IPv4 uses gratuitous ARP (RFC 5227) and IPv6 uses unsolicited neighbor advertisements (RFC 4861 section 7.2.6), on
+Ethernet and on InfiniBand (RFC 4391). The frames are built here and sent through a packet socket, so that no route or
+source address can divert them. The guard's address filter drops them while the address is blocked.
 """
 
 from __future__ import annotations
@@ -18,8 +20,11 @@ from hasys.netlink import ETHERNET, INFINIBAND, Link
 from hasys.procfs import read_value
 
 BURST_OFFSETS_SECONDS = (0.0, 0.1, 0.4, 0.9, 2.0, 5.0, 10.0)
-"""Seconds after a take-over at which to announce: at once, and again for neighbours that believe no second word within
-a second, and for switch ports that do not forward yet."""
+"""The times after a takeover at which the address is announced.
+
+The repetitions are for neighbors that ignore a second update within one second, and for switch ports that are not
+forwarding yet.
+"""
 IPV6_SYSCTL_DIR = Path("/proc/sys/net/ipv6/conf")
 
 _ETHERTYPE_IPV6 = 0x86DD
@@ -29,8 +34,11 @@ _ROUTER_FLAG, _OVERRIDE_FLAG = 0x80000000, 0x20000000
 
 
 def build_frames(address: str, link: Link, *, router: bool = False) -> tuple[bytes, ...]:
-    """What announces ``address`` on a link, as a packet socket takes it; nothing where there are no neighbours.
-    ``router``: this machine forwards there; without that word hosts would drop it from their routers."""
+    """Return the raw frames that announce ``address`` on ``link``, or none if the link has no neighbors.
+
+    Set ``router`` if this machine forwards packets on the link. Otherwise hosts would remove it from their router
+    lists.
+    """
     if (link.hardware, len(link.mac)) not in ((ETHERNET, 6), (INFINIBAND, 20)):
         return ()
     ip = ipaddress.ip_address(address)
@@ -40,7 +48,7 @@ def build_frames(address: str, link: Link, *, router: bool = False) -> tuple[byt
                 link, _all_nodes_address(link), _ETHERTYPE_IPV6, _build_advertisement(ip.packed, link.mac, router)
             ),
         )
-    # Some systems update their tables from requests only, some from replies only: send both.
+    # Some systems update their ARP tables only from requests and others only from replies, so send both.
     packets = (
         arp.build_packet(arp.REQUEST, link.mac, ip.packed, ip.packed, hardware=link.hardware),
         arp.build_packet(arp.REPLY, link.mac, ip.packed, ip.packed, link.mac, hardware=link.hardware),
@@ -49,13 +57,19 @@ def build_frames(address: str, link: Link, *, router: bool = False) -> tuple[byt
 
 
 def _add_link_header(link: Link, destination: bytes, protocol: int, packet: bytes) -> bytes:
-    """InfiniBand: the receiver's address, then RFC 4391's header (Linux: ``ipoib_hard_header``)."""
+    """Prepend the link-layer header to ``packet``.
+
+    On InfiniBand this is the destination address followed by the RFC 4391 header (``ipoib_hard_header`` in Linux).
+    """
     sender = link.mac if link.hardware == ETHERNET else b""
     return destination + sender + struct.pack("!H", protocol) + (b"" if sender else bytes(2)) + packet
 
 
 def _all_nodes_address(link: Link) -> bytes:
-    """The hardware address of ff02::1. InfiniBand (RFC 4391 section 4): with the broadcast's scope and partition."""
+    """Return the hardware address of ff02::1.
+
+    On InfiniBand it includes the scope and partition of the broadcast address (RFC 4391 section 4).
+    """
     if link.hardware == ETHERNET:
         return b"\x33\x33" + _ALL_NODES[12:]
     scope, partition = link.broadcast[5] & 0xF, link.broadcast[8:10]
@@ -63,14 +77,17 @@ def _all_nodes_address(link: Link) -> bytes:
 
 
 class Announcer:
-    """Sends on one socket that stays open: the kernel waits some 15 ms when a packet socket is closed, and a failover
-    of a hundred addresses must not wait for that each time. For one network namespace."""
+    """A sender of address announcements for one network namespace.
+
+    The packet socket stays open, because closing one takes the kernel about 15 ms. A failover of a hundred addresses
+    must not pay that cost for each of them.
+    """
 
     def __init__(self) -> None:
         self._socket: socket.socket | None = None
 
     def send(self, address: str, link: Link) -> None:
-        """Tell a link where the address is. Raises OSError; does not block."""
+        """Announce ``address`` on ``link`` without blocking. Raise ``OSError`` on failure."""
         if self._socket is None:
             self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
             weakref.finalize(self, self._socket.close)
@@ -80,7 +97,7 @@ class Announcer:
 
 
 def _build_advertisement(ip: bytes, mac: bytes, router: bool) -> bytes:
-    option = bytes(-(2 + len(mac)) % 8) + mac  # its length counts in eights; InfiniBand's padding stands in front
+    option = bytes(-(2 + len(mac)) % 8) + mac  # The length is in units of 8 bytes. InfiniBand pads in front.
     flags = _OVERRIDE_FLAG | (_ROUTER_FLAG if router else 0)
     body = struct.pack("!BBHI", 136, 0, 0, flags) + ip + bytes([2, (2 + len(option)) // 8]) + option
     pseudo_header = ip + _ALL_NODES + struct.pack("!IHBB", len(body), 0, 0, _ICMPV6)
@@ -90,18 +107,21 @@ def _build_advertisement(ip: bytes, mac: bytes, router: bool) -> bytes:
 
 @dataclass(slots=True)
 class AnnouncementSchedule:
-    """When to announce: a burst after each take-over, then every ``interval`` seconds. Pure; times in seconds."""
+    """The announcement times of an address: a burst after each takeover, then one every ``interval`` seconds.
+
+    The class does no I/O. All times are in seconds.
+    """
 
     interval: float
     started_at: float | None = None
     sent: int = 0
 
     def restart(self, now: float) -> None:
-        """The address was taken over at ``now`` (again)."""
+        """Restart the schedule for a takeover at ``now``."""
         self.started_at, self.sent = now, 0
 
     def next_due(self) -> float | None:
-        """When the next announcement is due; None before :meth:`restart`."""
+        """Return the time of the next announcement, or None before :meth:`restart` is called."""
         if self.started_at is None:
             return None
         if self.sent < len(BURST_OFFSETS_SECONDS):
@@ -111,7 +131,7 @@ class AnnouncementSchedule:
         )
 
     def consume_due(self, now: float) -> bool:
-        """Is it time? If so it counts as sent; what a late caller missed is not made up for."""
+        """Return whether an announcement is due, and if so count it as sent. Missed announcements are skipped."""
         due_at = self.next_due()
         if due_at is None or now < due_at:
             return False

@@ -1,5 +1,9 @@
-"""Application: a program that runs while this node has the group, restarted in place before a failover. Database: the
-same, started, stopped in order and asked by commands, with the settings that a database needs."""
+"""Create the drivers for Application and Database resources.
+
+An Application is a program that runs while this node holds the group. It is restarted in place before a failover is
+attempted. A Database works the same way, but is always started, stopped and checked by commands, and has the settings
+that a database needs.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +26,7 @@ log = logging.getLogger(__name__)
 def create_application_driver(
     context: DriverContext, spec: pb.ApplicationSpec, paths: ServicePaths
 ) -> SupervisedDriver:
+    """Return the driver for an Application, which is either a foreground process or a set of scripts."""
     if spec.HasField("run"):
         fingerprint = command_fingerprint(pb.ApplicationSpec(run=spec.run))
         return SupervisedDriver(
@@ -31,6 +36,7 @@ def create_application_driver(
 
 
 def create_database_driver(context: DriverContext, spec: pb.DatabaseSpec, paths: ServicePaths) -> SupervisedDriver:
+    """Return the driver for a Database."""
     start, stop, status = (_database_script(spec, action) for action in ("start", "stop", "status"))
     return _create_scripted_driver(
         context, spec, paths, (start, stop, status), cleanup=lambda: _remove_stale_pid_file(spec)
@@ -58,7 +64,7 @@ def _create_scripted_driver(
 
 
 def _database_script(spec: pb.DatabaseSpec, action: str) -> pb.Script:
-    """One of the three, with what they have in common."""
+    """Return the start, stop or status script of a Database, with the settings that all three share."""
     command: Sequence[str] = getattr(spec, action)
     script = pb.Script(command=command, user=spec.user, working_directory=spec.working_directory, env=dict(spec.env))
     script.timeout.FromNanoseconds(int(settings.seconds(spec, f"{action}_timeout") * 1e9))

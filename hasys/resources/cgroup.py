@@ -1,7 +1,7 @@
-"""Control groups (version 2): how processes of a resource are found and killed without fail, forks included.
+"""Track and kill the processes of a resource, including their forks, with cgroup v2.
 
-Layout: ``<mount>/hasys.<instance>/agent`` for the agent, ``.../groups/<group>/<resource>`` for each resource. Source of
-the file names: Linux Documentation/admin-guide/cgroup-v2.rst (cgroup.kill since 5.14).
+The agent runs in ``<mount>/hasys.<instance>/agent``, and each resource in ``.../groups/<group>/<resource>``. The file
+names come from Documentation/admin-guide/cgroup-v2.rst in Linux. ``cgroup.kill`` exists since Linux 5.14.
 """
 
 from __future__ import annotations
@@ -21,30 +21,33 @@ from hasys.resources.port import PermanentError, TemporaryError
 AGENT_DIR = "agent"
 GROUPS_DIR = "groups"
 REPLICAS_DIR = "copies"
-"""The servers of copied databases, ``copies/<group>/<resource>``: they live on while the group is elsewhere."""
+"""The directory for replica processes, ``copies/<group>/<resource>``.
+
+They keep running while the group is elsewhere.
+"""
 KILL_TIMEOUT_SECONDS = 5.0
-"""Seconds that killed processes may take to vanish before they are named as the blocker."""
+"""The time that killed processes may take to exit before they are reported as the blocker."""
 HUNG_AFTER_SECONDS = 1.0
-"""Seconds in which a killed process has ended if its disk answers."""
+"""The time within which a killed process exits if its disk responds."""
 
 
 def find_mount(mounts: Path = cgroup.MOUNTS) -> Path:
-    """Where the cgroup2 file system is mounted. Raises :class:`PermanentError` without any."""
+    """Return the mount point of the cgroup2 file system. Raise :class:`PermanentError` if there is none."""
     if mount_point := cgroup.mount_point(mounts):
         return mount_point
     raise PermanentError("cgroup2 is not mounted: boot with systemd.unified_cgroup_hierarchy=1")
 
 
 def node_cgroup_path(instance: str) -> Path:
-    """The directory of one node's cgroups."""
+    """Return the directory that holds the cgroups of one node."""
     return cgroup.node_path(find_mount(), instance)
 
 
 class Cgroup:
-    """One directory of the cgroup file system. Its calls touch kernel memory only and do not block."""
+    """A directory of the cgroup file system. Its operations touch only kernel memory and do not block."""
 
     external_paths: tuple[str, ...] = ()
-    """See :class:`CompositeCgroup`."""
+    """The external cgroups of a :class:`CompositeCgroup`. A plain cgroup has none."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -54,14 +57,14 @@ class Cgroup:
         return self.path / "cgroup.procs"
 
     def create(self) -> None:
-        """Make it, parents included. Raises :class:`PermanentError` when the kernel refuses."""
+        """Create the cgroup and its parents. Raise :class:`PermanentError` if the kernel refuses."""
         try:
             self.path.mkdir(parents=True, exist_ok=True)
         except OSError as e:
             raise PermanentError(f"cgroup {self.path}: {e.strerror}: run as root with a writable cgroup2") from None
 
     def join(self) -> None:
-        """Move this process in."""
+        """Move this process into the cgroup."""
         self.create()
         try:
             self.procs_file.write_text("0")
@@ -69,28 +72,34 @@ class Cgroup:
             raise PermanentError(f"cgroup {self.path}: cannot join: {e.strerror}") from None
 
     def pids(self) -> list[int]:
-        """Processes in it and below, as seen from our pid namespace."""
+        """Return the processes in the cgroup and its descendants, as seen from our PID namespace."""
         return cgroup.processes(self.path)
 
     def is_populated(self) -> bool:
-        """Does any process live in it or below? A missing directory has none."""
+        """Return whether the cgroup or a descendant contains a process. A missing directory contains none."""
         return cgroup.is_populated(self.path)
 
     def is_alive(self) -> bool:
-        """Can any process in it or below run another instruction? The guard asks the same before it gives a group away:
-        not one that was killed and hangs in the kernel, as its disk does not answer."""
+        """Return whether any process in the cgroup or its descendants can still execute an instruction.
+
+        A killed process that hangs in the kernel on an unresponsive disk cannot. The guard applies the same test before
+        it releases a group.
+        """
         return cgroup.has_live_processes(self.path)
 
     def kill(self) -> None:
-        """SIGKILL to everything in it and below, forks in progress included; stopped processes too."""
+        """Send SIGKILL to every process in the cgroup and its descendants, including stopped and forking ones."""
         cgroup.kill(self.path)
 
     async def destroy(self, timeout: float = KILL_TIMEOUT_SECONDS, *, allow_hung_after: float = math.inf) -> None:
-        """Kill until nothing is left, then remove the directories. Raises :class:`TemporaryError` naming who stays.
-        ``allow_hung_after``: seconds after which it is enough that nothing is :meth:`is_alive`. That does not do for whoever starts
+        """Kill processes until none is left, then remove the directories.
+
+        Raise :class:`TemporaryError` with the remaining processes after ``timeout`` seconds. After ``allow_hung_after``
+        seconds, return as soon as :meth:`is_alive` is false. That is not sufficient for a caller that is about to start
         something on the same files.
 
-        Sleeps in growing steps: cgroup.events announces changes by POLLPRI alone, which event loops do not offer.
+        The method polls with increasing delays, because cgroup.events signals changes only through POLLPRI, which event
+        loops do not support.
         """
         started_at = anyio.current_time()
         delay = 0.0005
@@ -107,11 +116,11 @@ class Cgroup:
         self.remove()
 
     def remove(self) -> None:
-        """Remove the directory and those below. An inhabited one stays."""
+        """Remove the directory and its descendants, except those that contain processes."""
         cgroup.remove(self.path)
 
     def children(self) -> Iterator[Cgroup]:
-        """The cgroups right below."""
+        """Yield the direct children of the cgroup."""
         try:
             names = sorted(entry.name for entry in os.scandir(self.path) if entry.is_dir())
         except OSError:
@@ -121,8 +130,11 @@ class Cgroup:
 
 
 class CompositeCgroup(Cgroup):
-    """A cgroup of ours together with those in which somebody else (Docker, libvirt) runs the same program. ``external_paths``:
-    paths that may have wildcards; they are emptied, never made or removed."""
+    """One of our cgroups, together with those in which another service (Docker, libvirt) runs the same program.
+
+    ``external_paths`` may contain wildcards. The processes in those cgroups are killed, but the cgroups are never
+    created or removed.
+    """
 
     def __init__(self, path: Path, external_paths: tuple[str, ...]) -> None:
         super().__init__(path)
@@ -146,7 +158,7 @@ class CompositeCgroup(Cgroup):
 
 
 def _describe_processes(pids: list[int]) -> Iterator[str]:
-    """``123 (postgres, state D)`` for the first few."""
+    """Yield a description such as ``process 123 (postgres, state D)`` for each of the first five processes."""
     for pid in pids[:5]:
         if info := stat(pid):
             yield f"process {pid} ({info.name}, state {info.state})"

@@ -1,8 +1,10 @@
-"""Command: a step of the flow that runs a command to its end, once per start; and its counterpart at the stop.
+"""Driver for Command resources, which run a command to completion at start and an undo command at stop.
 
-Once per epoch: an agent that restarts, and a retry of other steps, do not run it again. What it leaves running belongs
-to it and ends with it. The undo runs for every command that was begun, however it ended; what did not succeed needs
-no successful undo, else a node where it fails would hold the group back from the one where it works.
+The command runs once per epoch: neither an agent restart nor a retry of other steps runs it again. Processes that it
+leaves behind belong to the resource and are stopped with it.
+
+The undo command runs for every command that was started, however that ended. If the command failed, the undo need not
+succeed. Otherwise a node where the command fails would keep the group from moving to a node where it works.
 """
 
 from __future__ import annotations
@@ -25,6 +27,8 @@ from hasys.v1 import objects_pb2
 
 
 class CommandDriver(Driver):
+    """The driver of a Command resource."""
+
     def __init__(self, context: DriverContext, spec: objects_pb2.CommandSpec, paths: ServicePaths) -> None:
         super().__init__(context)
         self._spec = spec
@@ -55,7 +59,7 @@ class CommandDriver(Driver):
             self._paths.save_record(command="begun")
             result = await self._run_script(self._spec.run, self._paths.cgroup, "command")
             if result is None:
-                self._paths.delete_record()  # it never ran: there is nothing to undo
+                self._paths.delete_record()  # It never ran, so there is nothing to undo.
             else:
                 self._paths.save_record(command="done" if result.code == 0 else "failed")
             if result is None or result.code != 0:
@@ -81,13 +85,16 @@ class CommandDriver(Driver):
         self._paths.delete_record()
 
     async def _run_script(self, script: objects_pb2.Script, cgroup: Cgroup, name: str) -> ScriptResult | None:
-        """Run it to its end; what it said and how it ended stand in the condition. None: it could not be run."""
+        """Run a script to completion and put its output and exit status into the condition.
+
+        Return None if the script could not be started.
+        """
         timeout = settings.seconds(script, "timeout")
         keep_children = cgroup is self._paths.cgroup
         failure_state = State.FAILED if keep_children else self.condition.state
         try:
             pipe = output.pipe_path(self._paths.output_file())
-            # Not cancelled half way: it may have a half-made world to finish. Its own timeout bounds it.
+            # The script must not be interrupted with its work half done. Its own timeout bounds it.
             with anyio.CancelScope(shield=True):
                 result = await scripts.run(
                     build_command(script, self._paths), cgroup, pipe, timeout, keep_children=keep_children

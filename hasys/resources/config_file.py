@@ -1,9 +1,11 @@
-"""ConfigFile: a file of settings that is the same wherever its group runs, like /etc/my.cnf.
+"""Driver for ConfigFile resources, which keep a file such as /etc/my.cnf the same wherever the group runs.
 
-Its text lies in the store. The node that gets the group writes it before what comes after it starts; an edit of the
-file there goes back into the store, with the node's name in the events. Nobody reads the file on the other nodes, so
-nothing happens there. A text that somebody wrote and hasys replaces is kept beside the file. With a check no text goes
-from node to node that what reads it would refuse: found out after a failover that would be too late.
+The content is kept in the store. The node that acquires the group writes the file before later resources start. An edit
+on that node is saved to the store, and the event names the node. Nothing happens on the other nodes, because nothing
+reads the file there. When hasys replaces content that a user wrote, it keeps a backup next to the file.
+
+If a check command is configured, content that the application would reject never spreads to other nodes. Discovering
+the problem after a failover would be too late.
 """
 
 from __future__ import annotations
@@ -39,17 +41,17 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 POLL_SECONDS = 1.0
-"""Seconds between two looks at the file. An edit counts when two looks find the same."""
+"""The interval between checks of the file. An edit is processed once two consecutive checks agree."""
 
 RETRY_SECONDS = 10.0
-"""Seconds until an edit that could not be shared is tried again."""
+"""The delay before another attempt to save an edit to the store."""
 
 SaveFile = Callable[[api_pb2.SaveFileRequest], Awaitable[None]]
 CODECS = {pb.ConfigFileSpec.UTF8: "utf-8", pb.ConfigFileSpec.CP949: "cp949"}
 
 
 class ConfigFileDriver(Driver):
-    """See the module."""
+    """The driver of a ConfigFile resource."""
 
     def __init__(
         self,
@@ -59,7 +61,7 @@ class ConfigFileDriver(Driver):
         save: SaveFile,
         quarantine: Quarantine | None = None,
     ) -> None:
-        """``save``: puts a text into the store. Raises ``HasysError``."""
+        """Create the driver. ``save`` writes content to the store and raises ``HasysError`` on failure."""
         super().__init__(context)
         self._generation = resource.metadata.generation
         self._spec = spec = resource.spec
@@ -87,20 +89,22 @@ class ConfigFileDriver(Driver):
             if not adopted:
                 self.set_state(State.FAILED, str(e))
                 return
-            message = str(e)  # what reads the file goes on with what it has read
+            message = str(e)  # The application continues with the content it has read.
         self._paths.save_record()
         while True:
             self.set_state(State.RUNNING, message)
             message = await self._handle_next_edit(retry=bool(message))
 
     async def stop(self, *, force: bool) -> None:
-        """The file stays: other programs of this machine may read it."""
+        """Leave the file in place, because other programs on this machine may read it."""
         self._paths.delete_record()
 
-    # ------------------------------------------------------------ the file and the store
+    # ------------------------------------------------------------ synchronization with the store
     async def _reconcile(self, *, reload: bool) -> str:
-        """The file says what the store does, or the store what the file does. Returns what is wrong all the same.
-        Raises ``HasysError``. ``reload``: what reads it runs already."""
+        """Make the file match the store, or the store match the file, and return any remaining problem.
+
+        ``reload`` means that the application that reads the file is already running. Raise ``HasysError`` on failure.
+        """
         desired = self._desired_content()
         snapshot = await self._read_file()
         if desired is None:
@@ -111,7 +115,8 @@ class ConfigFileDriver(Driver):
             await self._publish(snapshot.content)
             return ""
         action = choose_action(snapshot.digest, snapshot.written_digest, digest(desired))
-        if action is SyncAction.PUBLISH and snapshot.content is not None and reload:  # edited while no agent looked
+        # Edited while no agent was watching.
+        if action is SyncAction.PUBLISH and snapshot.content is not None and reload:
             await self._validate_and_publish(snapshot.content)
             return ""
         if action is SyncAction.NOTHING:
@@ -152,20 +157,20 @@ class ConfigFileDriver(Driver):
             log.warning("%s is not listed in the quarantine: %s", backup, error)
 
     async def _roll_back(self, previous: bytes, rejected: bytes, error: str) -> None:
-        """The text from before counts again, on every node. Raises ``HasysError`` when the store did not hear of it."""
+        """Restore the previous content for all nodes. Raise ``HasysError`` if it could not be saved to the store."""
         ownership = self._desired_ownership()
         await to_thread.run_sync(lambda: self._file.write(previous, ownership, rejected=rejected))
         self.context.record_event("ConfigFileRefused", f"{self._file.path}: {error}")
         await self._publish(previous)
 
     async def _validate_and_publish(self, content: bytes) -> None:
-        """What reads the file runs already. Raises ``HasysError``."""
+        """Check an edit that was made while the application runs, then save it. Raise ``HasysError`` on failure."""
         if error := await self._validate():
             raise TemporaryError(error)
         await self._publish(content)
 
     async def _publish(self, content: bytes) -> None:
-        """Raises ``HasysError``."""
+        """Save ``content`` to the store. Raise ``HasysError`` on failure."""
         text, codec = decode_losslessly(str(self._file.path), content)
         encoding = next(encoding for encoding, name in CODECS.items() if name == codec)
         instance = self.context.instance
@@ -178,7 +183,10 @@ class ConfigFileDriver(Driver):
         await to_thread.run_sync(self._file.mark_as_written, content)
 
     async def _handle_next_edit(self, *, retry: bool) -> str:
-        """Return after an edit was dealt with: what is wrong with it, for people. ``retry``: the last one was not."""
+        """Wait for an edit, process it, and return an error message or "".
+
+        ``retry`` means that the previous edit failed, so it is tried again after a delay even if the file is unchanged.
+        """
         before, started_at = self._signature, anyio.current_time()
         while before == self._signature or await self._read_signature() != self._signature:
             await anyio.sleep(POLL_SECONDS)
@@ -196,19 +204,19 @@ class ConfigFileDriver(Driver):
         return ""
 
     async def _read_file(self) -> FileSnapshot:
-        """What is there; every later change is noticed."""
+        """Return a snapshot of the file. The signature is taken first, so that every later change is noticed."""
         self._signature = await self._read_signature()
         return await to_thread.run_sync(self._file.read)
 
     async def _read_signature(self) -> FileSignature | None:
-        """In a thread: a file system that hangs is no reason for the other groups to stand still."""
+        """Return the signature of the file. A thread reads it, so that a hung file system cannot stall other groups."""
         return await to_thread.run_sync(self._file.signature)
 
     def _desired_content(self) -> bytes | None:
         return self._spec.content.encode(CODECS[self._spec.encoding]) if self._spec.content else None
 
     def _desired_ownership(self) -> FileOwnership:
-        """Raises :class:`PermanentError`."""
+        """Return the owner and mode from the spec. Raise :class:`PermanentError` for an unknown user or group."""
         spec = self._spec
         try:
             return FileOwnership(
@@ -220,11 +228,11 @@ class ConfigFileDriver(Driver):
             raise PermanentError(f"{e.args[0]}: make it on this node, or correct spec.owner and spec.group") from None
 
     async def _validate(self) -> str:
-        """Why the file cannot be used as it is; "" it can, or nobody has said how to find out."""
+        """Return why the check command rejects the file, or "" if it passes or no check is configured."""
         return await self._run_script(self._spec.check, "check") if self._spec.HasField("check") else ""
 
     async def _run_script(self, script: pb.Script, name: str) -> str:
-        """Returns what went wrong, for people."""
+        """Run a script and return an error message, or "" on success."""
         timeout = settings.seconds(script, "timeout")
         pipe = output.pipe_path(self._paths.output_file())
         try:

@@ -1,7 +1,8 @@
-"""Ends the TCP connections of an address that is about to leave this machine, so that the other side hears of it.
+"""Reset the TCP connections of an address that is about to leave this machine, so that the peers notice.
 
-Who waits for an answer, or for nothing in particular, would never learn that the address has moved: the new machine
-knows nothing of the connection, and says so only to who sends. Layouts: sock_diag(7), linux/inet_diag.h.
+A peer that is idle or waiting for a reply would otherwise never learn that the address has moved. The new machine does
+not know the connection, but sends a reset only when the peer transmits. The message layouts come from sock_diag(7) and
+linux/inet_diag.h.
 """
 
 from __future__ import annotations
@@ -18,22 +19,24 @@ NETLINK_SOCK_DIAG = 4
 SOCK_DIAG_BY_FAMILY, SOCK_DESTROY = 20, 21
 INET_DIAG_REQ_BYTECODE, INET_DIAG_BC_JMP, INET_DIAG_BC_S_COND = 1, 1, 7
 OPEN_STATES = 1 << 1 | 1 << 3 | 1 << 4 | 1 << 8
-"""ESTABLISHED, SYN_RECV, FIN_WAIT1, CLOSE_WAIT: the other side has not confirmed our end."""
+"""The states in which the peer has not acknowledged our FIN: ESTABLISHED, SYN_RECV, FIN_WAIT1 and CLOSE_WAIT."""
 TIMEOUT_SECONDS = 1.0
-"""Seconds. An address does not wait longer for its connections: some 30,000 are reset in that time."""
-_DIAG_REQUEST = struct.Struct("=BBxxI48s")  # family, protocol, states, identity
+"""The longest time for which resets delay the removal of an address. It suffices for about 30,000 connections."""
+_DIAG_REQUEST = struct.Struct("=BBxxI48s")  # family, protocol, states, socket ID
 _SOCKET_ID = slice(4, 52)
-_BYTECODE_OP = struct.Struct("=BBH")  # operation, way on if true, if false
+_BYTECODE_OP = struct.Struct("=BBH")  # opcode, jump if true, jump if false
 _HOST_CONDITION = struct.Struct("=BBxxi")  # family, prefix length, port
 
 
 def reset_connections(addresses: Iterable[str]) -> int:
-    """Reset every connection of these addresses; how many there were. Raises ``OSError``, also for a kernel that cannot
-    (CONFIG_INET_DIAG_DESTROY)."""
+    """Reset every connection of these local addresses, and return how many were found.
+
+    Raise ``OSError`` on failure, including when the kernel lacks CONFIG_INET_DIAG_DESTROY.
+    """
     deadline, bytecode = time.monotonic() + TIMEOUT_SECONDS, attribute(INET_DIAG_REQ_BYTECODE, _build_filter(addresses))
     kernel, sockets = Netlink(NETLINK_SOCK_DIAG), []
     try:
-        for family in (socket.AF_INET, socket.AF_INET6):  # a server that listens for both has both in the latter
+        for family in (socket.AF_INET, socket.AF_INET6):  # Dual-stack sockets are listed as AF_INET6.
             request = _DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, OPEN_STATES, bytes(48)) + bytecode
             socket_ids = [reply[_SOCKET_ID] for reply in kernel.dump(SOCK_DIAG_BY_FAMILY, request)]
             sockets += [
@@ -54,8 +57,10 @@ def reset_connections(addresses: Iterable[str]) -> int:
 
 
 def _build_filter(addresses: Iterable[str]) -> bytes:
-    """The kernel's filter for sockets with one of these local addresses: tests in a row, each followed by a jump to the
-    end, which the test that fails leaves out."""
+    """Return inet_diag bytecode that matches sockets with any of these local addresses.
+
+    The bytecode is a sequence of tests. Each is followed by a jump to the end, which a failing test skips.
+    """
     tests = []
     for address in addresses:
         family = socket.AF_INET6 if ":" in address else socket.AF_INET

@@ -1,4 +1,4 @@
-"""Delay: a step of the flow that only takes time. Once per epoch: an agent that restarts does not wait again."""
+"""Driver for Delay resources, which pause the start sequence once per epoch. An agent restart does not wait again."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from hasys.v1 import objects_pb2
 
 
 class DelayDriver(Driver):
+    """The driver of a Delay resource."""
+
     def __init__(self, context: DriverContext, spec: objects_pb2.DelaySpec, records: RuntimeRecords) -> None:
         super().__init__(context)
         self._seconds = settings.seconds(spec, "duration")
@@ -34,7 +36,7 @@ class DelayDriver(Driver):
         await anyio.sleep_forever()
 
     def can_take_over(self, previous: Driver) -> bool:
-        return isinstance(previous, DelayDriver)  # what has elapsed has elapsed
+        return isinstance(previous, DelayDriver)  # A delay that has elapsed is not repeated.
 
     def take_over(self, previous: Driver) -> None:
         super().take_over(previous)

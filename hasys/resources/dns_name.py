@@ -1,8 +1,8 @@
-"""DnsName: a name that leads clients to the node with the group, where that has another address than the others.
+"""Driver for DnsName resources, which point a name at the group's node when the nodes have different addresses.
 
-It is no reason to wait: the group runs whether the name can be written or not, and what fails is told and tried again.
-Each server is looked at now and then, for one that was off comes back with what it knew. A node that was lost and goes
-on by itself reads that somebody later wrote the name, and leaves it. A stop leaves it too: the next node writes it.
+The group does not wait for the update. A failure is reported and retried. Each name server is checked periodically,
+because one that was down comes back with its old records. A lost node that keeps running sees that a later owner has
+written the name, and leaves it alone. A stop also leaves the records in place for the next node to overwrite.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ from hasys.resources.service import ServicePaths, build_command
 from hasys.v1 import objects_pb2 as pb
 
 CHECK_SECONDS = 30.0
-"""Seconds between two looks at a name that is right."""
+"""The interval between checks of a name that is correct."""
 RETRY_SECONDS = 5.0
-"""Seconds until a name that could not be written is tried again."""
+"""The delay before a failed update is retried."""
 
 
 @dataclass(frozen=True, slots=True)
 class DnsTarget:
-    """Where clients should go."""
+    """The addresses that a name should resolve to."""
 
     addresses: Sequence[str]
     generation: int
-    """See :class:`OwnerStamp`."""
+    """The cluster generation, as recorded in :class:`OwnerStamp`."""
 
 
 def credentials_of(spec: pb.DnsNameSpec) -> DnsCredentials:
@@ -41,7 +41,7 @@ def credentials_of(spec: pb.DnsNameSpec) -> DnsCredentials:
 
 
 class DnsNameDriver(Driver):
-    """See the module."""
+    """The driver of a DnsName resource."""
 
     def __init__(
         self, context: DriverContext, spec: pb.DnsNameSpec, paths: ServicePaths, get_target: Callable[[], DnsTarget]
@@ -50,7 +50,7 @@ class DnsNameDriver(Driver):
         self._spec, self._paths, self._get_target = spec, paths, get_target
         self._name = spec.name.rstrip(".").lower()
         self._errors: dict[str, str] = {}
-        """Server, or the command -> what is wrong there."""
+        """The current error for each server. The empty key stands for the update command."""
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
         return ()
@@ -76,7 +76,7 @@ class DnsNameDriver(Driver):
         self._paths.delete_record()
 
     async def _maintain(self, server: str, update: Callable[[str, DnsTarget, OwnerStamp], object]) -> None:
-        """``update`` returns whether it changed anything."""
+        """Keep the name current at one server until cancelled. ``update`` returns whether it changed anything."""
         while True:
             await self.context.wait_for_permit()
             target = self._get_target()
@@ -96,6 +96,7 @@ class DnsNameDriver(Driver):
         self.set_state(State.RUNNING, "; ".join(filter(None, self._errors.values())))
 
     async def _update_server(self, server: str, target: DnsTarget, stamp: OwnerStamp) -> bool:
+        """Update the name at ``server`` unless a later owner has written it. Return whether anything changed."""
         credentials = credentials_of(self._spec)
         records = await nameserver.query(server, self._name, credentials)
         owner = records.owner()
@@ -109,14 +110,14 @@ class DnsNameDriver(Driver):
         ttl = round(settings.seconds(self._spec, "ttl"))
         try:
             await nameserver.replace_records(server, self._name, records, target.addresses, stamp, ttl, credentials)
-        except DnsError:  # or its answer was lost, or signed in a way of its own, as Samba's is
+        except DnsError:  # The reply may be lost, or signed unusually as by Samba.
             current = await nameserver.query(server, self._name, credentials)
             if current.owner() != stamp or not _resolves_to(current, target):
                 raise
         return True
 
     async def _run_command(self, server: str, target: DnsTarget, stamp: OwnerStamp) -> bool:
-        """Once for the same addresses, also after this agent began anew."""
+        """Run the update command once per target, even across agent restarts. Return whether it ran."""
         written = [*target.addresses, str(stamp)]
         if self._paths.load_record().get("written") == written:
             return False
@@ -136,7 +137,7 @@ class DnsNameDriver(Driver):
         if result.code != 0:
             detail = best_error_line(output.tail(file))
             raise DnsError(f"command {result.cause}{': ' + detail if detail else ''}")
-        with contextlib.suppress(HasysError):  # then it runs once more
+        with contextlib.suppress(HasysError):  # If this fails, the command runs once more.
             self._paths.save_record(written=written)
         return True
 
@@ -146,7 +147,7 @@ def _resolves_to(records: NameRecords, target: DnsTarget) -> bool:
 
 
 async def preflight_error(spec: pb.DnsNameSpec) -> str:
-    """Why this node could not write the name if it had to; "" it could, as far as that can be known."""
+    """Return why this node could not update the name, or "" if no obstacle is known."""
     name, errors = spec.name.rstrip(".").lower(), list[str]()
     for server in spec.servers:
         try:

@@ -1,4 +1,4 @@
-"""DRBD on this machine, as a driver needs it: read from the kernel, never remembered; changed by ``drbdadm`` alone."""
+"""Query and change DRBD on this machine. State is always read from the kernel, and changed only by ``drbdadm``."""
 
 from __future__ import annotations
 
@@ -11,23 +11,31 @@ from hasys.model.errors import HasysError
 from hasys.resources.programs import CommandHung, CommandRunner
 
 STATUS_TIMEOUT_SECONDS = 10.0
-"""Seconds that DRBD may take to say how it is."""
+"""The timeout for a status query."""
 DEMOTE_TIMEOUT_SECONDS = 30.0
-"""Seconds that it may take to step back where no driver is asked."""
+"""The timeout for demoting a volume when no driver is involved."""
 
 
 class DrbdAdmin:
+    """The DRBD operations that drivers and the orphan cleanup need."""
+
     def __init__(self, paths: DrbdPaths | None = None) -> None:
         self._paths = paths or DrbdPaths()
         self._runner = CommandRunner()
 
     async def status(self, resource: str, device: str) -> Volume:
-        """The volume as it is now. Raises ``drbd.Down`` where nothing of it can be Primary, else ``HasysError``."""
+        """Return the current state of the volume.
+
+        Raise ``VolumeDown`` if no part of the volume can be Primary, and ``HasysError`` for any other failure.
+        """
         return await drbd.read_volume(resource, device, self._run, self._paths)
 
     async def set_role(self, role: str, resource: str, timeout: float) -> str:
-        """Make it ``primary`` or ``secondary`` within so many seconds. Never by force: what that may lose is for
-        people to decide. Returns why not; "" when done. Raises ``HasysError``."""
+        """Make the resource ``primary`` or ``secondary`` within ``timeout`` seconds. Return an error message or "".
+
+        The change is never forced, because only an operator may decide to lose data. Raise ``HasysError`` if
+        ``drbdadm`` cannot be run or times out.
+        """
         code, output = await self._run((self._paths.program("drbdadm"), role, resource), timeout)
         if code == 0:
             return ""
@@ -38,8 +46,12 @@ class DrbdAdmin:
     async def demote_stray(
         self, resource: str, device: str, kill_holders: Callable[[], Awaitable[object]] | None = None
     ) -> str:
-        """The volume is Primary where it must not be: it steps back unless it is in use; ``kill_holders`` ends who uses it.
-        Returns what was found."""
+        """Demote a volume that must not be Primary here, unless it is in use.
+
+        Return a description of what was found.
+
+        If the first attempt fails, ``kill_holders`` is called to end the processes that use the volume.
+        """
         try:
             if not (await self.status(resource, device)).is_primary:
                 return ""
@@ -47,12 +59,12 @@ class DrbdAdmin:
             if error and kill_holders is not None:
                 await kill_holders()
                 error = await self.set_role("secondary", resource, DEMOTE_TIMEOUT_SECONDS)
-        except HasysError:  # nothing of it is up, or nobody can tell
+        except HasysError:  # The volume is down, or its state is unknown.
             return ""
         return f"{resource} was Primary" + (f" and stays so: {error}" if error else "")
 
     async def _run(self, argv: tuple[str, ...], timeout: float = STATUS_TIMEOUT_SECONDS) -> tuple[int | None, str]:
-        """Raises ``HasysError`` when it does not end: a program that hangs in the kernel is given up."""
+        """Run a DRBD tool. Raise ``HasysError`` on a timeout; a process that hangs in the kernel is abandoned."""
         try:
             code, output = await self._runner.run(argv, timeout)
         except CommandHung as e:

@@ -1,4 +1,4 @@
-"""Which driver serves which kind."""
+"""Create the driver for each kind of resource."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ async def _always_healthy() -> str:
 
 @dataclass(frozen=True, slots=True)
 class DriverFactory:
-    """Makes drivers; holds what they share. ``base`` is the directory of this node's cgroups."""
+    """A factory for drivers, with the dependencies that they share. ``base`` is the root cgroup of this node."""
 
     base: Cgroup
     addresses: AddressTable
@@ -61,34 +61,35 @@ class DriverFactory:
     mounts: MountManager
     systemctl: Systemctl
     get_replica: Callable[[pb.PostgreSQL], ReplicaHandle]
-    """This node's copy of a database."""
+    """Return this node's replica of a database."""
     get_worker: Callable[[pb.ReplicatedDirectory], Worker]
-    """Of the group's directories."""
+    """Return the worker that serves the replicated directories of the resource's group."""
     watch_claims: ClaimWatcher = NO_CLAIM_WATCHER
     announcer: Announcer = field(default_factory=Announcer)
     drbd: DrbdAdmin = field(default_factory=DrbdAdmin)
     address_conflict: Callable[[pb.VirtualIP], str] = lambda resource: ""
-    """Why an address is not ours to have; "" when it is."""
+    """Return why hasys must not manage an address, or "" if it may."""
     get_farm: Callable[[str], FarmSettings | None] = lambda group: None
-    """Of a farm and of its seats; None: one node runs the group."""
+    """Return the farm settings for a farm or one of its instances, or None for a group that runs on one node."""
     get_volume_record: Callable[[pb.ReplicatedVolume], VolumeRecord] | None = None
-    """Which copies of a volume are whole, as the store knows it."""
+    """Return access to the store's record of which replicas of a volume are in sync."""
 
     save_file: Callable[[api_pb2.SaveFileRequest], Awaitable[None]] = _save_without_store
-    """Puts the text of a ConfigFile into the store. Raises ``HasysError``."""
+    """Save the content of a ConfigFile to the store. Raise ``HasysError`` on failure."""
 
     quarantine: Quarantine | None = None
-    """Records the edited files that a ConfigFile replaces."""
+    """The quarantine that lists the edited files which a ConfigFile replaces."""
 
     create_server_check: Callable[[pb.LoadBalancer, pb.RealServer], ServerCheck] = lambda balancer, server: (
         _always_healthy
     )
-    """What looks at a server behind a balancer."""
+    """Return the health check for a server behind a load balancer."""
     ipvs: Ipvs = field(default_factory=KernelIpvs)
     get_dns_target: Callable[[pb.DnsName], DnsTarget] = lambda name: DnsTarget((), 0)
-    """Where the name should lead while its group is here."""
+    """Return the addresses that a name should resolve to while its group runs here."""
 
     def create(self, resource: Resource, context: DriverContext) -> Driver:
+        """Return a new driver for ``resource``."""
         match resource:
             case pb.VirtualIP():
                 return self._create_virtual_ip(resource, context)

@@ -1,4 +1,4 @@
-"""A step that only other nodes carry out: here it is done at once."""
+"""A placeholder driver for a resource that runs only on other nodes."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ from hasys.resources.port import Driver, DriverContext, FenceTarget, State
 
 
 class NoopDriver(Driver):
+    """A driver that does nothing and reports Running at once."""
+
     def __init__(self, context: DriverContext, nodes: Sequence[str]) -> None:
         super().__init__(context)
         self._message = f"only on {', '.join(nodes)}"
@@ -28,4 +30,4 @@ class NoopDriver(Driver):
         return isinstance(previous, NoopDriver) and previous._message == self._message
 
     async def stop(self, *, force: bool) -> None:
-        """Nothing was begun."""
+        """Do nothing, because nothing was started."""

@@ -1,9 +1,11 @@
-"""The address of a farm: on ``lo`` of each node that serves a part of its clients, and on the interface of the one that
-answers for it there. See docs/architecture/farms.md.
+"""Driver for the virtual IP of a farm instance.
 
-Each node that serves hears what comes for the farm's multicast address. Some switches, hypervisors and clouds pass none
-of it, or none of what clients send: so each says something there once a second as a client would, and who hears nobody
-is deaf, and serves nobody.
+A farm's address is on ``lo`` of every node that serves a share of the clients, and on the network interface of the one
+node that answers for it. See docs/architecture/farms.md.
+
+Every serving node must receive the frames for the farm's multicast address. Some switches, hypervisors and clouds drop
+all of them, or those that clients send. Each node therefore sends a probe to that address once per second, the way a
+client would. A node that receives no probes reports itself as ``deaf`` and serves no clients.
 """
 
 from __future__ import annotations
@@ -27,35 +29,35 @@ from hasys.resources.virtual_ip import LinkChecker, link_warning
 from hasys.v1 import objects_pb2 as pb
 
 CONNTRACK_WARNING_RATIO = 0.8
-"""Part of the kernel's table of connections from which on it is worth a word: a full one drops new connections."""
+"""The fill ratio of the connection tracking table that triggers a warning. A full table drops new connections."""
 NETFILTER_SYSCTL_DIR = Path("/proc/sys/net/netfilter")
 _NO_MULTICAST_PREFIX = "deaf: "
 
 
 @dataclass(frozen=True, slots=True)
 class FarmSettings:
-    """What the drivers of its addresses must know of it."""
+    """The properties of a farm that its virtual IP drivers need."""
 
     seed: int
-    """Of the hash that gives each client a bucket."""
+    """The seed of the hash that maps each client to a bucket."""
     sticky: bool = False
-    """The hash knows the client's address alone."""
+    """Whether the hash uses only the client's address, and not its port."""
     probing_nodes: Callable[[], Collection[str]] = lambda: ()
-    """Other nodes that say of their address that it is there: :func:`is_sending_probes`."""
+    """Return the other nodes whose status shows that they send probes. See :func:`is_sending_probes`."""
 
 
 def is_sending_probes(status: pb.ResourceStatus) -> bool:
-    """Whether a node, which works, says something to the others, as its :class:`FarmInstanceIP` reports."""
+    """Return whether a live node sends probes, judging by the status that its :class:`FarmInstanceIP` reports."""
     return status.state == State.RUNNING.value or status.message.startswith(_NO_MULTICAST_PREFIX)
 
 
 def belongs_to_group(assigned: AssignedAddress, group: str, *, farm: bool) -> bool:
-    """Whether an address that is there is this group's business: what a farm has on ``lo`` is its seat's."""
+    """Return whether ``group`` manages this assigned address. A farm's address on ``lo`` belongs to the instance."""
     return assigned.interface == "lo" if is_instance(group) else not (farm and assigned.interface == "lo")
 
 
 class FarmInstanceIP(Driver):
-    """On each node that serves clients."""
+    """The driver that keeps a farm's address on ``lo`` of a node that serves clients."""
 
     def __init__(
         self,
@@ -76,7 +78,7 @@ class FarmInstanceIP(Driver):
         self._withdrawn = False
         self._lo_lock = anyio.Lock(fast_acquire=True)
         self._alone_since = 0.0
-        """When it was last heard, or known, that nobody else says anything."""
+        """The last time at which this node was known not to expect probes from any other node."""
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
         if self._config_error():
@@ -115,16 +117,16 @@ class FarmInstanceIP(Driver):
             await self._addresses.remove(assigned, reset_connections=not force)
 
     async def set_withdrawn(self, withdrawn: bool) -> None:
-        """Take the address off ``lo``, or put it back. Without it, clients on this node reach the other nodes."""
+        """Remove the address from ``lo``, or put it back. Without it, clients on this node reach the other nodes."""
         if withdrawn == self._withdrawn or self._config_error():
             return
         async with self._lo_lock:
             self._withdrawn = withdrawn
-            with suppress(TemporaryError):  # the next check repeats it and reports the error
+            with suppress(TemporaryError):  # The next check retries and reports the error.
                 await self._reconcile_lo()
 
     def _config_error(self) -> str:
-        """Why the address cannot be served here; "" when it can."""
+        """Return why the address cannot be served on this node, or "" if it can."""
         if not self.interface:
             return settings.no_interface_message(self.context.instance.node)
         return self._conflict() or (
@@ -144,7 +146,7 @@ class FarmInstanceIP(Driver):
     async def _reconcile_lo(self) -> bool:
         """Add or remove the address as desired, and return whether it was added.
 
-        Only the full prefix length may stay: with another one the whole network would be on ``lo``.
+        Only the full prefix length may stay. Any other would put the whole network on ``lo``.
         """
         assignments = self._lo_assignments()
         for assigned in assignments:
@@ -156,6 +158,7 @@ class FarmInstanceIP(Driver):
         return True
 
     async def _reconcile(self, now: float) -> None:
+        """Repair the address, exchange probes, and update the condition."""
         error, grace = self._link_checker.check(now)
         try:
             await self._ensure_address()
@@ -185,15 +188,18 @@ class FarmInstanceIP(Driver):
             self.set_state(State.STARTING, f"{_NO_MULTICAST_PREFIX}{cause}")
 
     def _silent_nodes(self, link: Link, now: float) -> str | None:
-        """The others, when they have been silent for too long; "" when that is open yet; None: all is well."""
+        """Exchange probes and return the names of the other nodes if none has been received for too long.
+
+        Return "" if it is too early to tell, and None if there is no problem.
+        """
         try:
             self._probe = self._probe or MulticastProbe(link.name, self.desired.address, self.context.instance.node)
             received_at = self._probe.exchange(link, now)
-        except OSError:  # the interface goes: its event is on the way
+        except OSError:  # The interface is going away. A link event follows.
             self._close_probe()
             return ""
         others = sorted({*self._farm.probing_nodes()} - {self.context.instance.node})
-        # What comes for the one that answers for the farm comes to its own address.
+        # The relay node receives client traffic at its own MAC address, so it does not need multicast.
         is_relay = self.spec.way_in == pb.Relay and any(
             assigned.interface == self.interface for assigned in self._addresses.assignments(self.desired.address)
         )
@@ -211,7 +217,7 @@ class FarmInstanceIP(Driver):
 
 
 def _conntrack_warning() -> str:
-    """A word on the kernel's table of connections when it is nearly full; "" when there is nothing to say."""
+    """Return a warning if the connection tracking table is nearly full, or "" otherwise."""
     try:
         used, limit = (int((NETFILTER_SYSCTL_DIR / f"nf_conntrack_{name}").read_text()) for name in ("count", "max"))
     except (OSError, ValueError):

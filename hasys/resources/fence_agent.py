@@ -1,8 +1,11 @@
-"""Runs an agent of Debian's fence-agents package, or one that speaks like them, against the device of a lost node.
+"""Run a fence agent against the fencing device of a lost node.
 
-The protocol (FenceAgentAPI.md of ClusterLabs/fence-agents): options as lines ``name=value`` on standard input, then its
-end; ``action`` is one of them; exit status 0 says done. For ``status``, 0 says on and 2 says off. Secrets come from a
-file of this node and are seen on standard input alone: no command line, no environment, no log carries them.
+The agent comes from Debian's fence-agents package or speaks the same protocol (FenceAgentAPI.md in
+ClusterLabs/fence-agents). It reads options, including ``action``, as ``name=value`` lines from standard input until end
+of file. Exit status 0 means success. For the ``status`` action, 0 means on and 2 means off.
+
+Secrets are read from a file on this node and passed only on standard input. They never appear in a command line, the
+environment or a log.
 """
 
 from __future__ import annotations
@@ -22,30 +25,32 @@ from hasys.resources.programs import CommandRunner
 from hasys.v1 import objects_pb2 as pb
 
 MAX_ATTEMPTS = 3
-"""How often it is tried."""
+"""The number of times that fencing is attempted."""
 RETRY_SECONDS = 2.0
-"""Seconds between attempts."""
+"""The delay between attempts."""
 SEARCH_DIRS = ("/usr/sbin", "/usr/bin", "/usr/local/sbin")
-"""Where agents are looked for."""
+"""The directories that are searched for agents."""
 _MAX_SECRET_FILE_BYTES = 64 * 1024
 _MAX_OUTPUT_CHARS = 300
 
 
 class FenceFailed(Exception):
-    """Not fenced; one line for people."""
+    """The node was not fenced. The message is a single line for the user."""
 
 
 @dataclass(frozen=True, slots=True)
 class AgentResult:
-    """How one run of the agent ended."""
+    """The exit status and output of one run of a fence agent."""
 
     code: int
     output: str
 
 
 async def fence(spec: pb.FencingSpec) -> str:
-    """Switch the node off, or off and on again; returns what was done, with the time of each step in seconds. Raises
-    :class:`FenceFailed` when every attempt was in vain, naming the last reason."""
+    """Power the node off or power-cycle it, and return a summary with the duration of each step.
+
+    Raise :class:`FenceFailed` with the last error if every attempt fails.
+    """
     program = find_agent(spec.agent)
     options = dict(spec.options)
     if spec.secret_file:
@@ -70,13 +75,13 @@ async def fence(spec: pb.FencingSpec) -> str:
 
 
 async def _verify_power_off(program: str, options: dict[str, str], timeout: float) -> None:
-    """An agent that says that the power is on has not switched it off; one that cannot tell is believed."""
+    """Raise :class:`FenceFailed` if the agent reports that the power is on. An agent that cannot tell is trusted."""
     if (await run_agent(program, {**options, "action": "status"}, timeout)).code == 0:
         raise FenceFailed(f"{program}: off succeeded, and yet the power is on")
 
 
 async def run_agent(program: str, options: dict[str, str], timeout: float) -> AgentResult:
-    """One run of an agent. Its own time is up with ``timeout`` seconds: it is killed then. Raises :class:`FenceFailed`."""
+    """Run an agent once, and kill it after ``timeout`` seconds. Raise :class:`FenceFailed` if it cannot start."""
     try:
         lines = "".join(f"{name}={value}\n" for name, value in options.items())
         with memory_file(lines.encode()) as stdin:
@@ -89,7 +94,7 @@ async def run_agent(program: str, options: dict[str, str], timeout: float) -> Ag
 
 
 def _redact(text: str, options: dict[str, str]) -> str:
-    """Without any secret that the agent repeats."""
+    """Return ``text`` with every secret that the agent echoed masked out."""
     for name, value in options.items():
         if len(value) > 2 and any(keyword in name for keyword in ("passw", "secret", "token", "community")):
             text = text.replace(value, "***")
@@ -97,7 +102,7 @@ def _redact(text: str, options: dict[str, str]) -> str:
 
 
 def find_agent(agent: str) -> str:
-    """Path of the agent. Raises :class:`FenceFailed`."""
+    """Return the path of the agent. Raise :class:`FenceFailed` if it is not installed."""
     if agent.startswith("/"):
         return agent
     for directory in SEARCH_DIRS:
@@ -107,7 +112,7 @@ def find_agent(agent: str) -> str:
 
 
 def read_secrets(path: Path) -> dict[str, str]:
-    """The lines ``name=value`` of a file that root alone may read. Raises :class:`FenceFailed`."""
+    """Return the ``name=value`` options from a file that only root may read. Raise :class:`FenceFailed` on error."""
     try:
         check_private(path)
         with path.open("rb") as file:

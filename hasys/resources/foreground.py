@@ -1,4 +1,4 @@
-"""An Application with ``run``: a process that stays in the foreground and is supervised."""
+"""Run an Application that has ``run`` set, as a supervised foreground process."""
 
 from __future__ import annotations
 
@@ -15,8 +15,11 @@ from hasys.v1 import objects_pb2
 
 
 class ForegroundService(Service):
-    """A process that stays in the foreground. Its stop signal goes to that process alone, and to what it leaves behind:
-    a shell that runs the real program ends at once and passes nothing on."""
+    """A service that consists of one foreground process.
+
+    The stop signal goes only to that process, and then to the processes that it leaves behind. A shell that wraps the
+    real program exits at once and does not forward the signal.
+    """
 
     def __init__(self, paths: ServicePaths, run: objects_pb2.Run) -> None:
         super().__init__(paths)
@@ -25,7 +28,7 @@ class ForegroundService(Service):
         self._stop_timeout = settings.seconds(run, "stop_timeout")
         self._process: Process | None = None
         self._log_offset = 0
-        """Bytes in its log when it was started."""
+        """The size of the log in bytes when the process was started."""
 
     async def adopt(self) -> bool:
         return self._attach() and self.paths.is_current(self.paths.load_record())
@@ -36,7 +39,7 @@ class ForegroundService(Service):
             self._process, previous._process = previous._process, None
 
     async def start(self) -> None:
-        await self.stop_gracefully()  # what an earlier agent started from other programs or under another epoch
+        await self.stop_gracefully()  # Stop a process left from another epoch or command.
         await self.paths.cgroup.destroy()
         self._log_offset = output.file_size(self.log_file)
         self._process = await process.start(self._command, self.paths.cgroup, self.output_pipe)
@@ -49,7 +52,7 @@ class ForegroundService(Service):
         return ServiceExit(self._describe_exit(code), code)
 
     def _describe_exit(self, code: int | None) -> str:
-        """How it ended, and what to do about an end that was no accident."""
+        """Describe how the process exited, with advice if it daemonized."""
         if code == 0 and self.paths.cgroup.is_populated():
             return "went to the background: `run` needs its foreground mode; or write start, stop and status"
         detail = best_error_line(output.tail(self.log_file, self._log_offset)) if code and code > 0 else ""
@@ -68,7 +71,7 @@ class ForegroundService(Service):
         return f"did not end within {self._stop_timeout:g} s of {self._signal}: killed"
 
     def _attach(self) -> bool:
-        """Does the process that was started last still run, whoever started it?"""
+        """Attach to the process that was started last, even by an earlier agent, and return whether it still runs."""
         if self._process is None:
             record = self.paths.load_record()
             pid, started = record.get("pid"), record.get("started")
@@ -78,10 +81,10 @@ class ForegroundService(Service):
 
     async def stop(self, *, force: bool) -> str:
         error = "" if force else await self.stop_gracefully()
-        if not (force or error):  # what is left of one that ended before
+        if not (force or error):  # Stop what an exited process left behind.
             await terminate(self.paths.cgroup, process.parse_signal(self._signal), self._stop_timeout)
         if self._process is not None:
-            self._process.signal(signal.SIGKILL)  # it may be so young that it is not in its cgroup yet
+            self._process.signal(signal.SIGKILL)  # It may be too new to have joined its cgroup.
         await super().stop(force=True)
         if self._process is not None:
             await process.reap_killed(self._process)

@@ -1,4 +1,4 @@
-"""What the nodes of a farm say at its multicast address, so that each knows whether clients' frames would reach it."""
+"""Exchange probes on a farm's multicast address, so that each node knows whether client frames would reach it."""
 
 from __future__ import annotations
 
@@ -14,69 +14,68 @@ from hasys.model.icmp import checksum
 from hasys.netlink import Link, attach_filter
 
 ETHERTYPE = 0x88B5
-"""For local experiments (IEEE 802): no other program waits for it."""
+"""The EtherType for local experiments (IEEE 802). No other program listens for it."""
 DUMMY_SOURCE = ipaddress.ip_address("192.0.0.8")
-"""Source of an IPv4 packet that nobody answers (RFC 7600)."""
+"""The source address for an IPv4 packet that must not be answered (RFC 7600)."""
 PROBE_PREFIX = b"hasys farm "
 IP_PROBE_MARKER = b"and by IP\n"
-"""Behind the name of a node that speaks in both ways: what counts is whether its packets arrive."""
+"""Follows the node name if the sender also probes by IP. In that case only its IP probes count."""
 PROBE_SECONDS, FAST_POLL_SECONDS = 1.0, 0.1
-"""Seconds between two frames, and between two looks while it is open whether anybody is heard."""
+"""The interval between probes, and the polling interval while it is not yet known whether probes arrive."""
 PROBE_TIMEOUT_SECONDS = 3.0
-"""Seconds without any frame of the others."""
+"""The time without any probe from another node after which multicast is considered broken."""
 _IP_ETHERTYPES = {4: 0x0800, 6: 0x86DD}
-"""Of frames with IP packets."""
+"""The EtherType for each IP version."""
 _SOL_PACKET, _IGNORE_OUTGOING, _ETH_P_ALL = 263, 23, 3
 
 
 class ReceivedProbe(NamedTuple):
-    """One frame of another node."""
+    """A probe from another node."""
 
     node: bytes
     proves_delivery: bool
-    """Clients' packets come as it did."""
+    """Whether the probe took the same path as client packets."""
 
 
 class MulticastProbe:
-    """Says who is here to all nodes of a farm, and hears them. Raises ``OSError``.
+    """A socket that sends probes to all nodes of a farm and receives theirs. Its methods raise ``OSError``.
 
-    Twice each time: by an IP packet for the farm's address, which a bridge with multicast snooping treats as it treats
-    those of clients, and by a frame of another protocol, which it always passes and earlier versions understand.
+    Each probe is sent twice. One is an IP packet for the farm's address, which a bridge with multicast snooping treats
+    like client traffic. The other is a non-IP frame, which such a bridge always forwards and which earlier versions
+    understand.
     """
 
     def __init__(self, interface: str, address: str, node: str) -> None:
         self._multicast_mac, self._ip, self._node = multicast_mac(address), ipaddress.ip_address(address), node.encode()
         self._sent_at = self._received_at = float("-inf")
-        """When it spoke last, and when another node was heard."""
+        """The times at which a probe was last sent, and at which one that proves delivery was last received."""
         self._last_seen = dict[bytes, float]()
-        """When a node said anything at all."""
+        """The time of the last probe of any kind from each node."""
         self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
         try:
             attach_filter(self._socket, _probe_filter(self._multicast_mac, self._ip.version))
-            with suppress(OSError):  # before Linux 4.20 it hears itself
+            with suppress(OSError):  # Before Linux 4.20 it receives its own frames.
                 self._socket.setsockopt(_SOL_PACKET, _IGNORE_OUTGOING, 1)
             self._socket.bind(
                 (interface, _ETH_P_ALL)
-            )  # this is before the gate, which a node that does not serve yet has closed
+            )  # This bypasses the address filter, which is closed until the node serves.
         except OSError:
             self._socket.close()
             raise
 
     @property
     def is_ip_blocked(self) -> bool:
-        """Whether frames of others come, but no packets as clients send them."""
+        """Whether frames from other nodes arrive, but IP packets like those of clients do not."""
         return max(self._last_seen.values(), default=float("-inf")) > self._received_at + PROBE_TIMEOUT_SECONDS
 
     def exchange(self, link: Link, now: float) -> float:
-        """Hear what came, say what is due; returns when another node was heard last."""
+        """Read incoming probes, send one if it is due, and return when delivery was last proven."""
         has_new_node = False
         for node, proves_delivery in self._receive():
             has_new_node |= self._last_seen.get(node, float("-inf")) < now - PROBE_TIMEOUT_SECONDS
             self._last_seen[node] = now
             self._received_at = now if proves_delivery else self._received_at
-        if (
-            has_new_node or now >= self._sent_at + PROBE_SECONDS - FAST_POLL_SECONDS / 2
-        ):  # who is new hears it at once that it is not alone
+        if has_new_node or now >= self._sent_at + PROBE_SECONDS - FAST_POLL_SECONDS / 2:  # Answer a new node at once.
             self._sent_at = now
             payload = PROBE_PREFIX + self._node + b"\n"
             for ethertype, data in (
@@ -115,7 +114,10 @@ class MulticastProbe:
 
 
 def _probe_filter(mac: bytes, version: int) -> list[tuple[int, int, int, int]]:
-    """The kernel shows no other frames: code, two jumps, constant (linux/filter.h)."""
+    """Return a BPF program that accepts only probes.
+
+    Each instruction has an opcode, two jump offsets and a constant (linux/filter.h).
+    """
     load_word, load_half, load_byte, jump_eq, ret = 0x20, 0x28, 0x30, 0x15, 0x06
     return [
         (load_word, 0, 0, 0),

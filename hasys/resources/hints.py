@@ -1,6 +1,7 @@
-"""Waits until the kernel may have something new to say about addresses and links.
+"""Wait until the kernel's addresses or interfaces may have changed.
 
-It blocks, in a thread: an event loop that waits with a deadline, looks and waits again wakes a dozen times as often.
+The wait blocks in a thread. An event loop that waits with a timeout, polls and waits again would wake up about a dozen
+times as often.
 """
 
 from __future__ import annotations
@@ -13,18 +14,20 @@ import threading
 from hasys.netlink import RTM_GETADDR, Netlink, read_events
 
 POLL_SECONDS = 0.8
-"""Seconds between looks when nothing is heard: below the 1 s within which drift must be repaired."""
+"""The polling interval in the absence of events. It is below the 1 s within which drift must be repaired."""
 POLLS_PER_WAIT = 10
-"""Quiet looks after which a wait ends: who waits then knows that the kernel answers."""
+"""The number of idle polls after which a wait returns, which shows the caller that the kernel still responds."""
 POLLS_PER_LINK_DUMP = 40
-"""Links change rarely and their dump is the expensive one: due each this many quiet looks, and after each event."""
+"""The number of idle polls between interface dumps, which are expensive. An event also triggers a dump."""
 RTMGRP = 0x1 | 0x10 | 0x100
-"""Multicast groups LINK, IPV4_IFADDR and IPV6_IFADDR (linux/rtnetlink.h)."""
+"""The multicast groups LINK, IPV4_IFADDR and IPV6_IFADDR (linux/rtnetlink.h)."""
 
 
 class NetlinkListener:
-    """Of the network namespace that this process lives in. What the kernel says is not parsed: it is a hint, and a
-    lost message (a full buffer) hints just as well."""
+    """A listener for address and interface changes in the network namespace of this process.
+
+    Events are not parsed. Each one is only a hint that something changed, and so is a lost message (a full buffer).
+    """
 
     def __init__(self) -> None:
         self._events = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE)
@@ -35,15 +38,18 @@ class NetlinkListener:
             self._poll.register(descriptor, select.POLLIN)
         self._netlink = Netlink()
         self._last_dump: list[bytes] = []
-        """As the kernel listed them last."""
+        """The raw result of the last address dump."""
         self._wait_lock = threading.Lock()
         self._close_lock = threading.Lock()
         self._idle_polls = 0
         self._closed = False
 
     def wait(self) -> bool | None:
-        """Block until addresses may be others than when they were last said to be; True: links too; None: nothing in
-        :data:`POLLS_PER_WAIT` looks, or another thread called :meth:`close`. Raises ``OSError``."""
+        """Block until the addresses may have changed since the last call. Raise ``OSError`` on failure.
+
+        Return True if the interfaces may have changed too, and False if only the addresses did. Return None after
+        :data:`POLLS_PER_WAIT` polls without a change, or if another thread called :meth:`close`.
+        """
         with self._wait_lock:
             for _ in range(POLLS_PER_WAIT):
                 if self._closed:
@@ -59,8 +65,11 @@ class NetlinkListener:
             return None
 
     def poll_addresses(self) -> bool:
-        """Are the addresses others than at the last look? The kernel's list is compared, not parsed: that costs much,
-        and most looks find nothing new. One with a limited lifetime always looks changed. Raises ``OSError``."""
+        """Dump the addresses and return whether they differ from the previous dump. Raise ``OSError`` on failure.
+
+        The raw dumps are compared, because parsing is expensive and most polls find nothing new. An address with a
+        limited lifetime always appears changed.
+        """
         before, self._last_dump = self._last_dump, self._netlink.dump(RTM_GETADDR, bytes(8))
         return self._last_dump != before
 

@@ -1,6 +1,6 @@
-"""IPVS, by which the kernel shares the clients of an address among servers (LVS).
+"""Configure IPVS (LVS), the kernel load balancer that distributes the clients of an address among servers.
 
-It is spoken to through pyroute2, which is imported on first use.
+The module uses pyroute2, which is imported on first use.
 """
 
 from __future__ import annotations
@@ -23,40 +23,43 @@ from hasys.resources.port import PermanentError, TemporaryError
 from hasys.resources.programs import CommandHung, CommandRunner
 
 FLAG_PERSISTENT, FLAG_FALLBACK, FLAG_HASH_PORT = 0x1, 0x8, 0x10
-"""Flags of a service. The last two are of the schedulers mh and sh: another server for one that gets no clients, and a
-server for each connection instead of each client."""
+"""Flags of a virtual service.
+
+The last two apply to the mh and sh schedulers. One selects another server when the hashed server takes no clients. The
+other selects a server per connection instead of per client.
+"""
 MANAGED_FLAGS = FLAG_PERSISTENT | FLAG_FALLBACK | FLAG_HASH_PORT
 PROC_FILE = Path("/proc/net/ip_vs")
-"""There as soon as the module is loaded."""
+"""A file that exists once the kernel module is loaded."""
 SYSCTL_DIR = Path("/proc/sys/net/ipv4/vs")
 SLOPPY_TCP = "sloppy_tcp"
-"""Connections that another node began go on in their middle."""
+"""The sysctl that lets this node pick up connections that were established through another node."""
 EXPIRE_QUIESCENT_TEMPLATE = "expire_quiescent_template"
-"""Who always returns to a server that gets no clients any more goes to another one."""
+"""The sysctl that moves a persistent client to another server when its server takes no new clients."""
 EXPIRE_NODEST_CONN = "expire_nodest_conn"
-"""Who is connected to a server that was taken away learns it at once; without it his packets vanish."""
+"""The sysctl that fails connections to a removed server at once. Without it, their packets are silently dropped."""
 MODPROBE_TIMEOUT_SECONDS = 10.0
-"""Seconds for modprobe."""
+"""The timeout for modprobe."""
 
 
 class Frontend(NamedTuple):
-    """Where clients connect to."""
+    """The address, port and protocol that clients connect to."""
 
     address: str
     port: int
     protocol: int
-    """``socket.IPPROTO_TCP`` or ``IPPROTO_UDP``."""
+    """Either ``socket.IPPROTO_TCP`` or ``socket.IPPROTO_UDP``."""
 
 
 class Backend(NamedTuple):
-    """A server behind it."""
+    """The address and port of a real server."""
 
     address: str
     port: int
 
 
 class Forwarding(StrEnum):
-    """How packets get there."""
+    """The method by which packets are forwarded to a real server."""
 
     NAT = "NAT"
     TUNNEL = "Tunnel"
@@ -65,28 +68,34 @@ class Forwarding(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class BackendConfig:
+    """The settings of one real server."""
+
     weight: int
-    """0: it gets no new clients."""
+    """A server with weight 0 gets no new clients."""
     forwarding: Forwarding
 
 
 @dataclass(frozen=True, slots=True)
 class VirtualService:
+    """The settings and real servers of one virtual service."""
+
     scheduler: str
     flags: int = 0
     persistence: int = 0
-    """Seconds."""
+    """The persistence timeout in seconds."""
     servers: Mapping[Backend, BackendConfig] = field(default_factory=dict)
 
 
 class Operation(StrEnum):
+    """The kind of a change. The values are pyroute2 commands."""
+
     ADD = "add"
     SET = "set"
     DELETE = "del"
 
 
 class IpvsChange(NamedTuple):
-    """Of the service itself where ``backend`` is None."""
+    """A change to one real server, or to the virtual service itself if ``backend`` is None."""
 
     operation: Operation
     backend: Backend | None = None
@@ -96,10 +105,11 @@ class IpvsChange(NamedTuple):
 def compute_changes(
     current: VirtualService | None, desired: VirtualService, quiesced: Collection[Backend]
 ) -> Iterator[IpvsChange]:
-    """The least that makes the one the other, so that connections live on. ``quiesced``: servers that get no clients.
+    """Yield the minimal changes that turn ``current`` into ``desired``, so that connections survive.
 
-    These stay in the kernel's table with their weight, and are closed then: the scheduler mh shares the others'
-    clients by it, and the next node has to find the same servers for them.
+    The servers in ``quiesced`` get no new clients. They are added with their full weight and set to weight 0
+    afterwards. The mh scheduler uses that weight to distribute the other servers' clients, and the next node must map
+    those clients to the same servers.
     """
     existing = current.servers if current is not None else {}
     if current is None:
@@ -117,31 +127,31 @@ def compute_changes(
 
 
 class Ipvs(ABC):
-    """What a driver asks of it. Raises ``HasysError``."""
+    """The IPVS operations that the driver needs. All methods raise ``HasysError`` on failure."""
 
     @abstractmethod
     async def load_module(self) -> None:
-        """The kernel has it from now on."""
+        """Load the kernel module unless it is loaded."""
 
     @abstractmethod
     async def get_service(self, frontend: Frontend) -> VirtualService | None:
-        """As it is now; None: there is none."""
+        """Return the current state of the virtual service, or None if it does not exist."""
 
     @abstractmethod
     async def apply(self, frontend: Frontend, changes: Sequence[IpvsChange]) -> None:
-        """One after the other."""
+        """Apply the changes in order."""
 
     @abstractmethod
     async def enable_sysctls(self, sysctls: Collection[str]) -> list[str]:
-        """Switch these settings of the kernel on. Returns those that were off."""
+        """Turn these IPVS sysctls on, and return those that were off."""
 
     @abstractmethod
     async def delete_service(self, frontend: Frontend, sysctls: Collection[str]) -> None:
-        """Take the service away, there or not; with the last one these settings are switched off."""
+        """Delete the virtual service if it exists. If no service remains, turn ``sysctls`` off."""
 
 
 class KernelIpvs(Ipvs):
-    """Of this machine, in the network namespace of this process."""
+    """The IPVS of the kernel, in the network namespace of this process."""
 
     def __init__(self) -> None:
         self._runner = CommandRunner()
@@ -153,7 +163,7 @@ class KernelIpvs(Ipvs):
             raise PermanentError("the kernel of this node has no IPVS: it needs the module ip_vs")
 
     async def preflight_error(self) -> str:
-        """Why this node cannot balance; empty: it can. Loads nothing."""
+        """Return why this node cannot run a load balancer, or "" if it can. The module is not loaded."""
         available = _is_loaded() or await self._modprobe("--dry-run", "ip_vs")
         return "" if available else "the kernel of this node has no IPVS: it needs the module ip_vs"
 
@@ -180,7 +190,7 @@ class KernelIpvs(Ipvs):
                 _set_sysctl(name, "0")
 
     async def _call(self, function: Any, *args: Any) -> Any:
-        """pyroute2 has a loop of its own."""
+        """Call ``function`` in a thread, because pyroute2 runs its own event loop."""
         try:
             return await to_thread.run_sync(partial(_call_with_client, function, *args))
         except OSError as e:
@@ -192,7 +202,7 @@ def _is_loaded() -> bool:
 
 
 def _set_sysctl(name: str, value: str) -> bool:
-    """Returns whether it was something else."""
+    """Set an IPVS sysctl and return whether its value changed."""
     file = SYSCTL_DIR / name
     try:
         changed = file.read_text().strip() != value
@@ -268,7 +278,7 @@ def _service_message(frontend: Frontend, config: VirtualService | None = None) -
         "addr": frontend.address,
         "port": frontend.port,
     }
-    attrs["netmask"] = host_mask  # the kernel reads a prefix length there for IPv6
+    attrs["netmask"] = host_mask  # For IPv6 the kernel reads this as a prefix length.
     if config is not None:
         attrs |= {"sched_name": config.scheduler, "timeout": config.persistence}
         attrs["flags"] = {"flags": config.flags, "mask": MANAGED_FLAGS}
@@ -276,5 +286,5 @@ def _service_message(frontend: Frontend, config: VirtualService | None = None) -
 
 
 _FORWARDING_BY_CODE = {0: Forwarding.NAT, 1: Forwarding.DIRECT, 2: Forwarding.TUNNEL, 3: Forwarding.DIRECT}
-"""1: the server is this machine itself."""
+"""Forwarding methods by kernel code. Code 1 means that the server is this machine."""
 _CODE_BY_FORWARDING = {Forwarding.NAT: 0, Forwarding.TUNNEL: 2, Forwarding.DIRECT: 3}

@@ -1,6 +1,7 @@
-"""A file of settings that people edit, and hasys keeps the same: what is there, what hasys wrote last, what is wanted.
+"""Read and replace a configuration file that both users and hasys edit.
 
-What hasys wrote last is an extended attribute of the file, so it lasts as long as the file does, and no longer.
+Decisions compare three versions: the current content, the content that hasys last wrote, and the desired content. The
+digest of the last write is stored in an extended attribute, so it lives exactly as long as the file.
 """
 
 from __future__ import annotations
@@ -20,32 +21,35 @@ from hasys.model.errors import Refused
 from hasys.resources.port import PermanentError
 
 DIGEST_XATTR = "trusted.hasys.written"
-"""The digest of what hasys wrote."""
+"""The extended attribute that holds the digest of the content that hasys last wrote."""
 MAX_FILE_BYTES = 64 << 10
-"""Most bytes of such a file."""
+"""The maximum size of a managed file."""
 BACKUP_SUFFIX = ".hasys-old"
-"""After the name of a file that hasys set aside."""
+"""The suffix for the backup of a file that hasys replaced."""
 _NO_XATTR_ERRNOS = (errno.ENOTSUP, errno.ENODATA, errno.EPERM)
 
 
 FileSignature = tuple[int, int, int]
-"""Of a file: differs after each change."""
+"""The inode, modification time and size of a file. The signature differs after every change."""
 
 
 class SyncAction(Enum):
-    """What is to be done about a file."""
+    """The action that brings a file and the store into agreement."""
 
     NOTHING = "nothing"
     WRITE = "write"
-    """Nobody touched it since hasys wrote it: what is wanted is newer."""
+    """The file is unchanged since hasys wrote it, so the desired content is newer."""
     PUBLISH = "share"
-    """Somebody edited it, and what is wanted is what hasys wrote before: his edit is what is wanted now."""
+    """A user edited the file and the desired content has not changed, so the edit becomes the desired content."""
     BACK_UP_AND_WRITE = "set aside"
-    """Somebody edited it, and something else is wanted: his text is kept beside it."""
+    """A user edited the file and the desired content has changed too, so the edit is kept as a backup."""
 
 
 def choose_action(current: str, written: str, desired: str) -> SyncAction:
-    """By digests; ``current`` and ``written`` are empty where there is no file, or hasys never wrote it."""
+    """Choose the action from three digests.
+
+    ``current`` is empty if the file does not exist, and ``written`` is empty if hasys never wrote it.
+    """
     if current == desired:
         return SyncAction.NOTHING
     if current in ("", written):
@@ -58,12 +62,12 @@ def digest(content: bytes) -> str:
 
 
 def decode_losslessly(name: str, content: bytes) -> tuple[str, str]:
-    """The text and its codec, from which the very same bytes come again. Raises :class:`Refused`."""
+    """Return the text and a codec that encodes it back to the same bytes. Raise :class:`Refused` if there is none."""
     if not content:
         raise Refused(f"{name} is empty")
     with suppress(UnicodeDecodeError):
         return content.decode("utf-8"), "utf-8"
-    decode(name, content)  # says what it is, if it is neither
+    decode(name, content)  # Raises a specific error if the encoding is neither.
     with suppress(UnicodeDecodeError):
         if (text := content.decode("cp949")).encode("cp949") == content:
             return text, "cp949"
@@ -72,12 +76,12 @@ def decode_losslessly(name: str, content: bytes) -> tuple[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class FileSnapshot:
-    """A file as it is now."""
+    """The state of a file at one moment."""
 
     content: bytes | None
-    """None: there is none."""
+    """The content, or None if the file does not exist."""
     written_digest: str
-    """What hasys wrote last, as a digest; empty: nothing."""
+    """The digest of the content that hasys last wrote, or "" if it wrote none."""
 
     @property
     def digest(self) -> str:
@@ -86,7 +90,7 @@ class FileSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class FileOwnership:
-    """Owner and mode of the file; None: as it has them, or root's and 0644 for a new one."""
+    """The owner and mode of a file. None keeps the existing value; a new file gets root and mode 0644."""
 
     uid: int | None = None
     gid: int | None = None
@@ -94,18 +98,18 @@ class FileOwnership:
 
 
 class ManagedFile:
-    """One file. Every method may block, and raises :class:`PermanentError` with one clear line."""
+    """A managed file. Every method may block, and raises :class:`PermanentError` with a one-line message."""
 
     def __init__(self, path: str) -> None:
         self._configured_path = Path(path)
 
     @property
     def path(self) -> Path:
-        """Where it really lies: /etc/mysql/my.cnf is a link on Debian, and stays one."""
+        """The path with symbolic links resolved. On Debian /etc/mysql/my.cnf is a link, and it must remain one."""
         return Path(os.path.realpath(self._configured_path))
 
     def signature(self) -> FileSignature | None:
-        """None: there is no file."""
+        """Return the signature of the file, or None if the file does not exist."""
         try:
             info = self._configured_path.stat()
         except OSError:
@@ -113,6 +117,7 @@ class ManagedFile:
         return info.st_ino, info.st_mtime_ns, info.st_size
 
     def read(self) -> FileSnapshot:
+        """Return the content of the file and the digest that hasys last wrote."""
         path = self.path
         try:
             with open(os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK), "rb") as file:
@@ -132,8 +137,11 @@ class ManagedFile:
     def write(
         self, content: bytes, ownership: FileOwnership, *, keep_backup: bool = False, rejected: bytes | None = None
     ) -> Path | None:
-        """Replace it as a whole. Returns where the old text is, if it was to be kept. ``rejected``: a text that hasys
-        wrote and that is not to be used: the new one counts as somebody's edit of it."""
+        """Replace the file atomically. Return the path of the backup if ``keep_backup`` is set.
+
+        ``rejected`` is content that hasys wrote and that must not be used. If it is given, the new content counts as a
+        user's edit of it.
+        """
         path = self.path
         temp_file = path.with_name(f".{path.name}.hasys-new")
         try:
@@ -151,12 +159,12 @@ class ManagedFile:
         return backup
 
     def mark_as_written(self, content: bytes) -> None:
-        """What is there is wanted now: from here on it counts as written by hasys."""
+        """Record ``content`` as written by hasys, provided that the file still has that content."""
         if self.read().content == content:
             _write_digest(self.path, digest(content))
 
     def apply_ownership(self, ownership: FileOwnership) -> None:
-        """Owner and mode as they are wanted."""
+        """Set the owner and mode of the file."""
         try:
             _apply_metadata(self.path, self.path, ownership)
         except OSError as e:
@@ -173,7 +181,10 @@ def _read_digest(fd: int) -> str:
 
 
 def _write_digest(path: Path, value: str) -> None:
-    """Where the file system keeps no such attributes, every edit counts as somebody's, and is set aside."""
+    """Store the digest of a write. Without extended attributes, every difference counts as a user's edit.
+
+    Such content is therefore always backed up.
+    """
     try:
         os.setxattr(path, DIGEST_XATTR, value.encode())
     except OSError as e:
@@ -182,7 +193,7 @@ def _write_digest(path: Path, value: str) -> None:
 
 
 def _apply_metadata(new: Path, old: Path, ownership: FileOwnership) -> None:
-    """Owner, mode, and labels and lists of rights that the old file has."""
+    """Give ``new`` the owner, mode, labels and ACLs of ``old``, overridden by ``ownership``."""
     try:
         before = old.stat()
         uid, gid, mode = before.st_uid, before.st_gid, stat.S_IMODE(before.st_mode)
@@ -190,14 +201,14 @@ def _apply_metadata(new: Path, old: Path, ownership: FileOwnership) -> None:
         uid, gid, mode = 0, 0, 0o644
     else:
         for name in (attribute for attribute in os.listxattr(old) if attribute != DIGEST_XATTR) if new != old else ():
-            with suppress(OSError):  # one that this process may not set
+            with suppress(OSError):  # This process may not be allowed to set it.
                 os.setxattr(new, name, os.getxattr(old, name))
     os.chown(new, uid if ownership.uid is None else ownership.uid, gid if ownership.gid is None else ownership.gid)
-    os.chmod(new, mode if ownership.mode is None else ownership.mode)  # after chown, which takes bits away
+    os.chmod(new, mode if ownership.mode is None else ownership.mode)  # After chown, which clears mode bits.
 
 
 def _link_backup(path: Path) -> Path:
-    """A second name for what is there, which survives its replacement."""
+    """Create a hard link to the file, which survives its replacement, and return the link's path."""
     number = 1
     while True:
         backup = path.with_name(f"{path.name}{BACKUP_SUFFIX}{'' if number == 1 else number}")

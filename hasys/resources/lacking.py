@@ -1,7 +1,8 @@
-"""What this machine lacks to run a group that is elsewhere, as far as that is certain before anybody tries.
+"""Check in advance whether this machine could run a group that is currently elsewhere.
 
-Nothing is said of what an earlier step may still bring: a program on a disk of a group, or whatever a command or a
-service before it makes. Interfaces are watched by :mod:`hasys.monitors.networks`, copies of data by the store's record.
+Only certain failures are reported. Anything that an earlier step might provide is ignored: a program on a group's disk,
+or whatever a preceding command or service creates. Interfaces are covered by :mod:`hasys.monitors.networks`, and data
+replicas by the store's replica record.
 """
 
 from __future__ import annotations
@@ -27,12 +28,12 @@ from hasys.resources.systemd_unit import preflight_error
 from hasys.v1 import objects_pb2 as pb
 
 _PROVIDER_KINDS = (pb.CommandStep, pb.SystemdUnit, pb.Application, pb.Database)
-"""Kinds that may make a file or a device for what comes after them."""
+"""The kinds of resource that may create a file or a device for later resources."""
 
 
 @dataclass(frozen=True, slots=True)
 class Preflight:
-    """``conflict``: why an address cannot be a virtual one here; "" when it can."""
+    """The preflight checks of one node. ``conflict`` returns why an address cannot be a virtual IP here, or ""."""
 
     node: str
     mounts: MountManager
@@ -40,8 +41,10 @@ class Preflight:
     conflict: Callable[[pb.VirtualIP], str]
 
     async def check_group(self, resources: Mapping[str, Resource], mount_points: Collection[str]) -> str:
-        """What the vital ones of a group lack here, with the mend; "" nothing that is known. ``mount_points``: where disks of
-        groups are mounted while they are here."""
+        """Return what the group's required resources lack on this node and how to fix it, or "".
+
+        ``mount_points`` are the places where groups mount their disks while they run here.
+        """
         problems = []
         for name, resource in sorted(resources.items()):
             if resource.spec.on_start_failure != pb.Continue and not resource.metadata.HasField("deleting"):
@@ -52,7 +55,7 @@ class Preflight:
         return "; ".join(problems)
 
     async def _check_resource(self, resource: Resource, mount_points: Collection[str], *, independent: bool) -> str:
-        """``independent``: nothing before it brings anything."""
+        """Return what one resource lacks, or "". ``independent`` means that no earlier step can provide anything."""
         match resource:
             case pb.SystemdUnit():
                 try:
@@ -84,7 +87,7 @@ def _check_fuse() -> str:
 
 
 def _has_provider(resource: Resource, resources: Mapping[str, Resource]) -> bool:
-    """May a step before it make what it needs?"""
+    """Return whether an earlier step may create something that the resource needs."""
     seen, pending = set[str](), list(resource.spec.after)
     while pending:
         if (name := pending.pop()) not in seen and name in resources:
@@ -94,7 +97,7 @@ def _has_provider(resource: Resource, resources: Mapping[str, Resource]) -> bool
 
 
 def _start_command(resource: pb.Application | pb.Database | pb.CommandStep) -> CommandSpec:
-    """That it starts with."""
+    """Return the command that starts the resource."""
     source: pb.Run | pb.Script
     if isinstance(resource, pb.Database):
         spec = resource.spec
@@ -108,6 +111,7 @@ def _start_command(resource: pb.Application | pb.Database | pb.CommandStep) -> C
 
 
 async def _check_program(command: CommandSpec, mount_points: Collection[str], *, independent: bool) -> str:
+    """Return why the command is certain not to start, or ""."""
     try:
         await validate_command(command)
     except TemporaryError:
@@ -123,7 +127,7 @@ async def _check_program(command: CommandSpec, mount_points: Collection[str], *,
 
 
 def _may_be_on_group_disk(command: CommandSpec, mount_points: Collection[str]) -> bool:
-    """May it lie on a disk of a group, links followed? May block."""
+    """Return whether the command may be on a group's disk, following symbolic links. This call may block."""
     directories = (
         [command.directory] if "/" in command.argv[0] else command.environment.get("PATH", DEFAULT_PATH).split(":")
     )

@@ -1,7 +1,8 @@
-"""Lets what is left of a program end in its own way, before it is killed.
+"""Give the remaining processes of a program a chance to exit before they are killed.
 
-A signal goes to who has no parent there: what a shell ran that has ended, a daemon. Those see to their own children;
-only the children of one that ignores the signal, as mysqld_safe does, are asked themselves.
+The signal goes to processes whose parent is not in the cgroup, such as a daemon or the child of a shell that has
+exited. Those are responsible for their own children. Children are signalled directly only if their parent ignores the
+signal, as mysqld_safe does.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from hasys.procfs import read_value
 from hasys.resources.cgroup import Cgroup
 
 DEFAULT_GRACE_SECONDS = 10.0
-"""Seconds from the signal to SIGKILL for what no setting gives a time."""
+"""The time between the stop signal and SIGKILL when no setting specifies one."""
 
 
 class _ProcessInfo(NamedTuple):
@@ -25,7 +26,7 @@ class _ProcessInfo(NamedTuple):
 
 
 async def terminate(cgroup: Cgroup, signum: int, timeout: float) -> bool:
-    """Send the signal and wait for all that do not ignore it. False: so many seconds were not enough."""
+    """Send the signal and wait for every process that does not ignore it. Return False on a timeout."""
     deadline, signalled, delay = anyio.current_time() + timeout, set[int](), 0.0005
     while (procs := _live_processes(cgroup, signum)) and any(proc.accepts_signal for proc in procs.values()):
         remaining = deadline - anyio.current_time()
@@ -42,12 +43,12 @@ async def terminate(cgroup: Cgroup, signum: int, timeout: float) -> bool:
 
 
 def _live_processes(cgroup: Cgroup, signum: int) -> dict[int, _ProcessInfo]:
-    """Those that live, by their number."""
+    """Return the live processes of the cgroup, by PID."""
     procs = {}
     for pid in cgroup.pids():
         status = dict(line.partition(":\t")[::2] for line in read_value(f"/proc/{pid}/status").splitlines())
         if status.get("State", "Z")[0] not in "ZX":
-            # who blocks it takes it otherwise: MySQL waits for it, sigwait(3)
+            # A blocked signal is not ignored: MySQL, for example, receives it with sigwait(3).
             ignored = int(status["SigIgn"], 16) & ~int(status["SigBlk"], 16)
             procs[pid] = _ProcessInfo(int(status["PPid"]), not ignored >> (signum - 1) & 1)
     return procs

@@ -1,4 +1,4 @@
-"""Takes away what is on this machine of a group that has no business here."""
+"""Remove the addresses, processes and mounts of a group that must not run on this machine."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from hasys.resources.systemd_unit import clean_up_after_fence
 
 
 class OrphanCleaner:
-    """One per agent. ``base`` is the directory of this node's cgroups."""
+    """The cleaner for orphaned resources. Each agent has one. ``base`` is the root cgroup of this node."""
 
     def __init__(
         self,
@@ -37,7 +37,7 @@ class OrphanCleaner:
         ipvs: Ipvs | None = None,
         is_farm: Callable[[str], bool] = lambda group: False,
     ) -> None:
-        """``is_farm``: whether every node of the group serves its addresses."""
+        """Create the cleaner. ``is_farm`` returns whether every node of a group serves the group's addresses."""
         self._addresses = addresses
         self._groups_dir = base.path / GROUPS_DIR
         self._records = records
@@ -49,16 +49,17 @@ class OrphanCleaner:
         self._is_farm = is_farm
 
     def cgroup_path(self, group: str, name: str) -> Path:
-        """Where the processes of a resource or monitor of a group live."""
+        """Return the cgroup directory of a group's resource or monitor."""
         return self._groups_dir / group / name
 
     async def clean_group(
         self, group: str, addresses: Iterable[str], mounts: Iterable[MountTarget], cgroups: Iterable[str]
     ) -> tuple[AssignedAddress, ...]:
-        """Remove the addresses, kill the group's processes and those in ``cgroups`` (paths), unmount, forget its
-        records. Returns the addresses that were found.
+        """Remove everything that belongs to the group, and return the addresses that were found.
 
-        Raises ``TemporaryError`` naming what stays; then nothing may be released.
+        This removes the addresses, kills the group's processes and those in the ``cgroups`` paths, unmounts the disks
+        and deletes the runtime records. Raise ``TemporaryError`` naming whatever remains. In that case nothing may be
+        released.
         """
         removed = await self._remove_addresses(group, addresses)
         cgroup = Cgroup(self._groups_dir / group)
@@ -77,8 +78,13 @@ class OrphanCleaner:
     async def clean_deleted(
         self, group: str, addresses: Iterable[str], mounts: Iterable[MountTarget], known: Container[str]
     ) -> None:
-        """Remove addresses and mounts, and kill the processes of resources that are not ``known`` (by name): resources
-        that were deleted while no agent was there. Raises ``TemporaryError``."""
+        """Clean up after resources that were deleted while no agent was running.
+
+        Raise ``TemporaryError`` on failure.
+
+        This removes the given addresses and mounts, and kills the processes of every resource whose name is not in
+        ``known``.
+        """
         await self._remove_addresses(group, addresses)
         for cgroup in Cgroup(self._groups_dir / group).children():
             if cgroup.path.name not in known:
@@ -87,7 +93,10 @@ class OrphanCleaner:
         await self._unmount(mounts)
 
     async def unmount_foreign(self, mount: MountTarget) -> str:
-        """A mount that nobody of us made, where it must not be: unmounted if nobody uses it. Returns what was found."""
+        """Unmount a disk that was mounted outside hasys, unless it is in use.
+
+        Return a description of what was found.
+        """
         point = self._mounted_at(mount)
         if not point:
             return ""
@@ -96,7 +105,7 @@ class OrphanCleaner:
         return f"{finding} and stays: {blocker}: unmount it" if blocker else finding
 
     async def kill_holders(self, mount: MountTarget) -> str:
-        """End who has the device itself open, though nothing of it is mounted. Returns who stays."""
+        """Kill the processes that have the unmounted device itself open. Return a description of any that remain."""
         return await self._mounts.unmount(self._planned_disk(mount), mount.point, kill=True, include_device=True)
 
     async def _unmount(self, mounts: Iterable[MountTarget]) -> None:
@@ -106,7 +115,7 @@ class OrphanCleaner:
                 raise TemporaryError(blocker)
 
     def _mounted_at(self, mount: MountTarget) -> str:
-        """Where the disk is mounted here, be it elsewhere than it should be; "" when it is not."""
+        """Return where the disk is mounted, even if that is not its configured mount point, or "" if it is not."""
         number = self._planned_disk(mount).current_number
         return next((m.point for m in self._mounts.table() if is_mount_of(m, {number}, number_of)), "")
 
@@ -120,5 +129,5 @@ class OrphanCleaner:
         return tuple(removed)
 
     def _planned_disk(self, mount: MountTarget) -> Disk:
-        """As it was when it was planned: its name may lead to another one now."""
+        """Return the disk as it was when the mount was planned. Its path may refer to another disk by now."""
         return Disk(mount.device, mount.number, mount.seq) if mount.number else self._mounts.disk(mount.device)

@@ -1,7 +1,7 @@
-"""The network interfaces of this machine, by pyroute2. The guard, which must stay small, reads its few facts itself
-(hasys/netlink.py).
+"""List the network interfaces of this machine with pyroute2.
 
-pyroute2 is imported on first use: it costs 10 MB and 0.1 s.
+The guard must stay small, so it reads the few facts that it needs through hasys/netlink.py instead. pyroute2 is
+imported on first use, because it costs 10 MB and 0.1 s.
 """
 
 from __future__ import annotations
@@ -16,13 +16,15 @@ MASTER_KINDS = ("bridge", "bond", "team")
 
 
 def preload() -> None:
-    """Import what :func:`list_interfaces` needs: where the disk is slow that takes longer than the kernel may."""
+    """Import pyroute2 in advance. On a slow disk the import takes longer than the timeout of a netlink call."""
     import pyroute2  # noqa: F401
 
 
 def list_interfaces() -> list[Link]:
-    """Every interface, as they were at one moment: pyroute2 does not look whether the kernel says that they changed
-    while they were read. Raises ``OSError``."""
+    """Return a consistent snapshot of all interfaces. Raise ``OSError`` on failure.
+
+    pyroute2 does not check whether a change interrupted the dump, so this function checks and retries.
+    """
     from pyroute2 import IPRoute
     from pyroute2.netlink.exceptions import NetlinkError
 

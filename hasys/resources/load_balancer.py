@@ -1,8 +1,9 @@
-"""LoadBalancer: IPVS shares the clients of one of the group's addresses among other servers, while this node has it.
+"""Driver for LoadBalancer resources, which use IPVS to spread the clients of a group's address over servers.
 
-A server that drains, or does not answer its check, keeps its place and gets no new clients. By UDP it is taken away
-meanwhile: a client that goes on sending from one port is no new one for IPVS, and would never leave it. The rules of a
-node that was fenced stay until its agent is back (:func:`clean_up_after_fence`): no client reaches them.
+A server that is draining or fails its health check stays in the table but gets no new clients. For UDP it is removed
+instead, because IPVS does not treat a client that keeps sending from one port as new, and would never move it.
+
+The rules on a fenced node remain until its agent is back (:func:`clean_up_after_fence`). No client can reach them.
 """
 
 from __future__ import annotations
@@ -39,16 +40,19 @@ from hasys.resources.records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 
 ServerCheck = Callable[[], Awaitable[str]]
-"""Looks at a server once: what is wrong with it; empty: it may have clients."""
+"""A function that checks a server once and returns the problem, or "" if the server may have clients."""
 RECONCILE_SECONDS = 5.0
-"""Seconds between two looks whether the rules are still there."""
+"""The interval between checks that the IPVS rules are still in place."""
 START_ATTEMPTS, RETRY_SECONDS = 10, 0.5
-"""To start while the kernel does not answer, and the seconds in between."""
+"""The number of start attempts while the kernel does not respond, and the delay between them."""
 DRAINING_MESSAGE = "it drains"
 HASH_SCHEDULERS = ("mh", "sh")
-"""Schedulers that send a client where it was, whichever node does it."""
+"""The schedulers that map a client to the same server on every node."""
 SH_TABLE_SLOTS = 256
-"""Of the scheduler sh. It gives one server after the other as many as its weight, until none is left (ip_vs_sh.c)."""
+"""The table size of the sh scheduler.
+
+The scheduler gives each server in turn as many slots as its weight, until none is left (ip_vs_sh.c).
+"""
 PROTOCOLS = {pb.LoadBalancerSpec.TCP: socket.IPPROTO_TCP, pb.LoadBalancerSpec.UDP: socket.IPPROTO_UDP}
 
 
@@ -61,7 +65,7 @@ def backend_of(spec: pb.LoadBalancerSpec, server: pb.RealServer) -> Backend:
 
 
 def desired_service(spec: pb.LoadBalancerSpec) -> VirtualService:
-    """With every server at its full weight."""
+    """Return the virtual service for ``spec``, with every server at its full weight."""
     scheduler = pb.LoadBalancerSpec.Scheduler.Name(spec.scheduler)
     persistence = round(settings.seconds(spec, "persistence"))
     flags = FLAG_PERSISTENT if persistence else 0
@@ -80,7 +84,7 @@ def desired_service(spec: pb.LoadBalancerSpec) -> VirtualService:
 
 
 def _scale_weights(weights: list[int]) -> list[int]:
-    """The same shares in so few slots that each server gets one."""
+    """Scale the weights down proportionally, so that every server gets at least one slot of the sh table."""
     total = sum(weights)
     return (
         weights
@@ -90,7 +94,7 @@ def _scale_weights(weights: list[int]) -> list[int]:
 
 
 class LoadBalancerDriver(Driver):
-    """See the module."""
+    """The driver of a LoadBalancer resource."""
 
     def __init__(
         self,
@@ -101,7 +105,7 @@ class LoadBalancerDriver(Driver):
         records: RuntimeRecords,
         previous_status: Mapping[str, str] | None = None,
     ) -> None:
-        """``previous_status``: how the node that did this last found the servers, as :meth:`_report` says it."""
+        """Create the driver. ``previous_status`` is the server status that the previous node reported."""
         super().__init__(context)
         self._spec = spec
         self._ipvs = ipvs
@@ -111,7 +115,10 @@ class LoadBalancerDriver(Driver):
         self._frontend, self._desired = frontend_of(spec), desired_service(spec)
         self._drained = frozenset(backend_of(spec, server) for server in spec.servers if server.drain)
         self._unhealthy: dict[Backend, str] = {}
-        """Servers that get no clients, and why; empty: an earlier driver had found it so."""
+        """The servers that get no clients, with the reason.
+
+        The reason is empty if an earlier driver excluded the server.
+        """
         self._rules_lock = anyio.Lock()
         self._error = ""
 
@@ -126,7 +133,7 @@ class LoadBalancerDriver(Driver):
 
     async def prepare(self) -> None:
         await self._ipvs.load_module()
-        await self._ipvs.get_service(self._frontend)  # the first time takes longest
+        await self._ipvs.get_service(self._frontend)  # The first call is the slowest.
 
     def can_take_over(self, previous: Driver) -> bool:
         return isinstance(previous, LoadBalancerDriver) and previous._frontend == self._frontend
@@ -152,11 +159,12 @@ class LoadBalancerDriver(Driver):
                     self.context.record_event("DriftRepaired", "somebody had changed its rules of IPVS")
 
     async def _start(self) -> None:
+        """Load IPVS, work out which servers start out excluded, and apply the rules."""
         await self._ipvs.load_module()
         current = await self._ipvs.get_service(self._frontend)
         existing = current.servers if current is not None else {}
         problems = {backend: self._previous_status.get(endpoint(*backend), "") for backend in self._desired.servers}
-        if current is None:  # who is connected came while these got no clients: he must not find himself there now
+        if current is None:  # Existing clients were mapped without these servers and must not move to them.
             excluded = {backend for backend, problem in problems.items() if problem not in ("", DRAINING_MESSAGE)}
         else:
             excluded = {
@@ -176,7 +184,9 @@ class LoadBalancerDriver(Driver):
         self._records.delete(instance.group, instance.name)
 
     async def _save_record(self) -> None:
-        """For :func:`clean_up_after_fence`, and for the stop of a later agent."""
+        """Enable the required sysctls, and record the service for :func:`clean_up_after_fence` and for a later
+        agent.
+        """
         instance = self.context.instance
         previous = self._records.read(instance.group, instance.name) or {}
         needed = [EXPIRE_NODEST_CONN]
@@ -188,11 +198,11 @@ class LoadBalancerDriver(Driver):
     # ------------------------------------------------------------ rules
     @property
     def _removes_excluded(self) -> bool:
-        """A server that gets no new clients."""
+        """Whether a server that gets no new clients is removed from the table instead of set to weight 0."""
         return self._frontend.protocol == socket.IPPROTO_UDP
 
     async def _apply_rules(self) -> list[IpvsChange]:
-        """Make it so. Returns what was different."""
+        """Bring the IPVS rules into the desired state, and return the changes that were needed."""
         async with self._rules_lock:
             current, desired = await self._ipvs.get_service(self._frontend), self._desired
             if self._removes_excluded:
@@ -205,7 +215,7 @@ class LoadBalancerDriver(Driver):
             return pending
 
     async def _reconcile(self) -> list[IpvsChange]:
-        """The same, while it runs: what fails is told, and tried again."""
+        """Apply the rules and update the condition. A failure is reported and retried by a later call."""
         pending: list[IpvsChange] = []
         self._error = ""
         try:
@@ -217,7 +227,7 @@ class LoadBalancerDriver(Driver):
 
     # ------------------------------------------------------------ servers
     async def _monitor_server(self, server: pb.RealServer) -> None:
-        """The first look counts alone: what is known of a server is old, or nothing."""
+        """Check one server until cancelled. The first result applies at once, because earlier knowledge is stale."""
         check = server.check if server.HasField("check") else self._spec.check
         backend, run_check, first, failures = backend_of(self._spec, server), self._create_check(server), True, 0
         threshold = check.failures if check.HasField("failures") else int(settings.default(check, "failures"))
@@ -259,7 +269,7 @@ class LoadBalancerDriver(Driver):
 
 
 async def clean_up_after_fence(ipvs: Ipvs, records: Iterable[Mapping[str, Any]]) -> None:
-    """What a fence has left of the balancers that these records are of. Raises ``TemporaryError``."""
+    """Delete the virtual services in ``records``, which a fence leaves behind. Raise ``TemporaryError`` on failure."""
     for record in records:
         if frontend := record.get("balancer"):
             await ipvs.delete_service(Frontend(*frontend), record.get("tuned", ()))

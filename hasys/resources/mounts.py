@@ -1,6 +1,7 @@
-"""The file systems of this machine, as a driver needs them: read from the kernel, never remembered.
+"""Inspect and unmount the file systems of this machine. State is always read from the kernel.
 
-Whatever may wait for a disk is done by programs. One that hangs in the kernel is left behind, and counts as "in use".
+Anything that may block on a disk runs in a child process. A child that hangs in the kernel is abandoned, and the disk
+then counts as in use.
 """
 
 from __future__ import annotations
@@ -19,9 +20,9 @@ from hasys.model.mounts import Mount
 from hasys.resources.programs import CommandHung, CommandRunner
 
 PROBE_TIMEOUT_SECONDS = 1.0
-"""Seconds for one question to a disk."""
+"""The timeout for one probe of a disk."""
 MAX_ERROR_CHARS = 500
-"""Characters of what a program said."""
+"""The maximum length of a program's output in an error message."""
 EXT_TYPES = ("ext2", "ext3", "ext4")
 _LIST_CLAIMED_SCRIPT = """
 import errno, os, sys
@@ -37,13 +38,13 @@ _FAILURE_MESSAGES = ("Input/output error", "Read-only file system", "Structure n
 
 
 class MountManager:
-    """The mount table of the agent's namespace, and the devices of this machine."""
+    """Access to the mount table of the agent's namespace and to the block devices of this machine."""
 
     def __init__(self) -> None:
         self._runner = CommandRunner()
-        """Programs that did not answer: none is sent after one of them."""
+        """The runner remembers hung commands, so the same command is not started again while one hangs."""
         self._cached_table: tuple[str, tuple[Mount, ...]] = "", ()
-        """The table as it was last, and what it says: it is read each second and hardly ever changes."""
+        """The last text of the mount table and its parsed form. The table is read every second but rarely changes."""
 
     def table(self) -> tuple[Mount, ...]:
         text = Path(mounts.MOUNTINFO_PATH).read_text(errors="surrogateescape")
@@ -52,11 +53,11 @@ class MountManager:
         return self._cached_table[1]
 
     def disk(self, device: str) -> Disk:
-        """What the kernel calls the block device; without a number when there is none."""
+        """Return the kernel's identity of the block device. Its number is empty if the device does not exist."""
         return devices.disk_at(device)
 
     async def is_in_use(self, disk: Disk) -> bool:
-        """Does anything on this machine use the disk: a mount in any namespace, a volume on it, swap?"""
+        """Return whether anything on this machine uses the disk: a mount in any namespace, a volume on it, or swap."""
         if not disk.current_number or disk.is_replaced:
             return False
         path = (
@@ -66,13 +67,13 @@ class MountManager:
         return any(self._mounts_of(disk)) or await self._is_any_used({path, *aliases})
 
     def _mounts_of(self, disk: Disk) -> Iterator[Mount]:
-        """Where it is seen in this namespace, the last one first."""
+        """Yield the mounts of the disk in this namespace, the most recent first."""
         if disk.is_replaced:
             return iter(())
         return (m for m in reversed(self.table()) if is_mount_of(m, {disk.current_number}, devices.number_of))
 
     async def describe_claim(self, device: str) -> str:
-        """Who keeps the device from being mounted, in words; "" when nobody does."""
+        """Describe the claim that keeps the device from being mounted, or return "" if there is none."""
         number = devices.number_of(device)
         aliases = map(devices.node_path, devices.aliases(number))
         for path in await self._claimed_devices({device, *aliases}):
@@ -89,7 +90,10 @@ class MountManager:
         return ""
 
     async def _is_any_used(self, paths: Collection[str]) -> bool:
-        """A device that a volume manager has claimed carries no mount of its own: its volumes are asked instead."""
+        """Return whether any of these devices is in use.
+
+        A device that a volume manager has claimed has no mount of its own, so its volumes are checked instead.
+        """
         for path in await self._claimed_devices(paths):
             holders = devices.holders(devices.number_of(path))
             if not holders or await self._is_any_used({devices.node_path(holder) for holder in holders}):
@@ -97,7 +101,7 @@ class MountManager:
         return False
 
     async def _claimed_devices(self, paths: Collection[str]) -> list[str]:
-        """Which of these devices are claimed; all of them if they do not answer."""
+        """Return the devices among ``paths`` that are claimed exclusively, or all of them if the probe fails."""
         candidates = sorted(paths)
         code, output = await self._run(
             (sys.executable, "-I", "-S", "-c", _LIST_CLAIMED_SCRIPT, *candidates), PROBE_TIMEOUT_SECONDS
@@ -105,7 +109,7 @@ class MountManager:
         return output.splitlines() if code == 0 else candidates
 
     async def is_fs_larger_than_disk(self, device: str) -> bool:
-        """Is an ext4 on it larger than this kernel believes the disk to be?"""
+        """Return whether an ext4 file system on the device is larger than this kernel believes the disk to be."""
         _, output = await self._run(("env", "LC_ALL=C", "dumpe2fs", "-h", device), PROBE_TIMEOUT_SECONDS)
         header = dict(line.partition(":")[::2] for line in output.splitlines())
         count, size = header.get("Block count", "").strip(), header.get("Block size", "").strip()
@@ -113,22 +117,26 @@ class MountManager:
         return count.isdecimal() and size.isdecimal() and 0 < disk_bytes < int(count) * int(size)
 
     async def rescan_size(self, device: str, timeout: float) -> int:
-        """Bytes that the disk has, if this kernel had believed in another size; else 0."""
+        """Rescan the disk. Return its size in bytes if the kernel had a different size, or 0 otherwise."""
         code, output = await self._run((sys.executable, "-I", "-m", "hasys.disks.size", device), timeout)
         return int(output) if code == 0 else 0
 
     async def flush(self, point: str) -> None:
-        """Write back what this file system has in memory alone."""
+        """Write the dirty data of the file system at ``point`` to disk."""
         await self._run(("sync", "--file-system", "--", point))
 
     async def unmount(self, disk: Disk, point: str, *, kill: bool, include_device: bool = False) -> str:
-        """Unmount the disk wherever it is mounted; ``kill``: and kill who uses it; ``include_device``: nobody may have the
-        device itself open either. Returns what is in the way, "" when the kernel has let go of it."""
+        """Unmount the disk everywhere. Return the blocker, or "" once the kernel has released the disk.
+
+        If ``kill`` is true, kill the processes that use the disk. If ``include_device`` is true, a process that has
+        only the device itself open is a blocker too.
+        """
         for mount in self._mounts_of(disk):
             await self._run(("umount", "--", mount.point))
         if not include_device and not await self.is_in_use(disk):
             return ""
-        # In a process of the agent's cgroup: killing must not outlive a fenced agent. The guard has the same code.
+        # This runs in the agent's cgroup, because killing must not outlive a fenced agent. The guard uses the same
+        # code.
         options = [f"--number={disk.number}", f"--seq={disk.seq}"]
         options += [flag for flag, enabled in (("--kill", kill), ("--opened", include_device)) if enabled]
         code, output = await self._run((sys.executable, "-I", "-m", "hasys.guard.unmount", *options, disk.path, point))
@@ -139,10 +147,10 @@ class MountManager:
         )
 
     async def has_failed(self, mount: Mount) -> bool:
-        """Did the kernel stop the file system, or lose its disk, though the table does not say so?"""
+        """Return whether the file system has shut down or lost its disk without the mount table showing it."""
         if devices.is_removed(mount.device):
             return True
-        if mount.type == "xfs":  # it answers nothing any more once it was shut down: xfs_vn_getattr()
+        if mount.type == "xfs":  # After a shutdown even stat fails: xfs_vn_getattr().
             code, output = await self._run(("env", "LC_ALL=C", "stat", mount.point), PROBE_TIMEOUT_SECONDS)
         elif mount.type in EXT_TYPES and _has_ext4_errors(mount):
             code, output = await self._run(
@@ -153,16 +161,16 @@ class MountManager:
         return bool(code) and any(message in output for message in _FAILURE_MESSAGES)
 
     def unmount_blockers(self, disk: Disk, point: str) -> Collection[str]:
-        """What will keep the disk from being unmounted, and no kill ends."""
+        """Return the obstacles to an unmount that killing processes cannot remove: loop devices and swap files."""
         points = [m.point for m in self._mounts_of(disk)] or [point]
         return [*others.loop_devices(disk.current_number, points), *others.swap_files(disk.current_number, points)]
 
     def mounted_by_others(self, disk: Disk, point: str) -> Collection[str]:
-        """What else on this machine mounts the disk by itself."""
+        """Describe everything else on this machine that mounts the disk automatically."""
         return list(others.automatic_mounts(disk.current_number, point, self.table()))
 
     def rename_warning(self, disk: Disk) -> str:
-        """Does the name of a mounted disk lead to another one now? The next start here would take that one."""
+        """Return a warning if the path of a mounted disk now refers to another disk, which the next start would use."""
         current = devices.number_of(disk.path)
         if current in ("", disk.current_number, *devices.aliases(disk.current_number)):
             return ""
@@ -170,7 +178,10 @@ class MountManager:
         return f"{disk.path} is another disk now, {devices.node_path(current)}: {mounted} is mounted, let it lead there again"
 
     async def _run(self, argv: tuple[str, ...], timeout: float | None = None) -> tuple[int | None, str]:
-        """Its exit status and what it said. None: it did not end within its time, or another one like it never did."""
+        """Run a command and return its exit status and output.
+
+        The status is None if the command timed out, or if an earlier run of the same command still hangs.
+        """
         try:
             return await self._runner.run(argv, timeout, key=argv)
         except CommandHung:
@@ -178,5 +189,8 @@ class MountManager:
 
 
 def _has_ext4_errors(mount: Mount) -> bool:
-    """Did ext4 ever note an error? Before Linux 6.15 it stops writing without a word in the table."""
+    """Return whether ext4 has recorded an error.
+
+    Before Linux 6.15 it stops writing without updating the mount table.
+    """
     return procfs.read_value(Path("/sys/fs/ext4", devices.name_of(mount.device), "errors_count")) not in ("", "0")

@@ -1,7 +1,8 @@
-"""Reads a name at the server that has its zone, and replaces it there, with dig and nsupdate of BIND.
+"""Query and update a name on its authoritative server, using BIND's ``dig`` and ``nsupdate``.
 
-An update says what must be there still, exactly (RFC 2136, 2.4): so nothing is replaced that its writer has not seen.
-Beside the addresses stands who wrote them (:class:`OwnerStamp`), as a TXT record with a name of its own.
+Every update lists the exact records that must still exist (RFC 2136, section 2.4), so it never replaces records that
+the writer has not seen. The writer of the addresses (:class:`OwnerStamp`) is stored in a TXT record under a separate
+name.
 """
 
 from __future__ import annotations
@@ -22,10 +23,10 @@ from hasys.model.lines import one_line
 from hasys.resources.programs import CommandRunner
 
 TIMEOUT_SECONDS = 5.0
-"""Seconds for one program: what does not answer by then is asked again later."""
+"""The timeout for one request. A server that does not answer in time is tried again later."""
 NOT_INSTALLED_MESSAGE = "is not installed on this node: apt install bind9-dnsutils"
 OWNER_PREFIX = "_hasys."
-"""Before a name: that of the record that says who wrote it."""
+"""The prefix that turns a name into the name of its owner record."""
 _QUERY_TYPES = ("SOA", "A", "AAAA", "TXT")
 _STAMP = re.compile(r"hasys: history=(\d{1,10}) epoch=(\d{1,20}) node=([a-z0-9-]{1,63})", re.ASCII)
 _STATUS = re.compile(r"->>HEADER<<-.* status: (\w+)")
@@ -45,14 +46,14 @@ _RCODE_MESSAGES = {
 
 
 class DnsError(HasysError):
-    """A name is not as it should be at one server; one line for people."""
+    """A name could not be read or updated at one server. The message is a single line for the user."""
 
 
 class OwnerStamp(NamedTuple):
-    """Who wrote the addresses: a later writer has a greater one."""
+    """The identity of the node that wrote the addresses. A later writer has a greater stamp."""
 
     generation: int
-    """Of the cluster: another site that takes over begins the next one."""
+    """The cluster generation, which increases when another site takes over."""
     epoch: int
     node: str
 
@@ -62,15 +63,15 @@ class OwnerStamp(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class DnsCredentials:
-    """How a server knows who asks; neither: by the address."""
+    """The credentials for a name server. If both fields are empty, the server identifies the client by its address."""
 
     key: str = ""
-    """File with a key (TSIG)."""
+    """The path of a TSIG key file."""
     keytab: str = ""
-    """File with the keys of an account of Kerberos (GSS-TSIG)."""
+    """The path of a Kerberos keytab for GSS-TSIG."""
 
     async def check(self) -> None:
-        """Raises :class:`DnsError` when it cannot be used."""
+        """Raise :class:`DnsError` if a credential file is missing or exposed to other users."""
         for name in filter(None, (self.key, self.keytab)):
             try:
                 await to_thread.run_sync(check_private, Path(name))
@@ -81,27 +82,33 @@ class DnsCredentials:
 
     @property
     def environment(self) -> Mapping[str, str]:
-        """With these krb5 gets tickets by itself, and keeps them nowhere."""
+        """The variables that make krb5 obtain tickets from the keytab and hold them only in memory."""
         return {"KRB5_CLIENT_KTNAME": self.keytab, "KRB5CCNAME": "MEMORY:"} if self.keytab else {}
 
 
 @dataclass(frozen=True, slots=True)
 class NameRecords:
-    """What a server says of a name."""
+    """The records that a server returned for a name."""
 
     zone: str
     addresses: Mapping[str, Sequence[str]]
-    """Type of record -> what it says."""
+    """The addresses, by record type."""
     owner_texts: Sequence[str]
-    """The texts of the record beside it."""
+    """The texts of the TXT records under the owner name."""
     may_be_wildcard: bool = False
-    """The name beside it seems to exist but has no stamp, as happens below a wildcard. A wildcard answers queries for
-    names that do not exist, and only an update can tell its records from real ones (RFC 2136, 1.1.3)."""
+    """Whether the owner name seems to exist but has no stamp, as happens below a wildcard.
+
+    A wildcard answers queries for names that do not exist. Only an update can distinguish its records from real ones
+    (RFC 2136, section 1.1.3).
+    """
     is_alias: bool = False
-    """The answer was a CNAME, and the zone may be unknown."""
+    """Whether the answer was a CNAME. In that case the zone may be unknown."""
 
     def owner(self) -> OwnerStamp | None:
-        """None: nobody. Raises :class:`DnsError`."""
+        """Return the owner stamp, or None if there is none.
+
+        Raise :class:`DnsError` if hasys did not write the record.
+        """
         if not self.owner_texts or self.may_be_wildcard:
             return None
         match = _STAMP.fullmatch(self.owner_texts[0]) if len(self.owner_texts) == 1 else None
@@ -123,7 +130,7 @@ def _alias_error(server: str, name: str) -> DnsError:
 
 
 async def query(server: str, name: str, credentials: DnsCredentials) -> NameRecords:
-    """Raises :class:`DnsError`."""
+    """Return the records of ``name`` at ``server``. Raise :class:`DnsError` on failure."""
     await credentials.check()
     argv = ["dig", "-r", f"@{server}", "+tcp", "+time=2", "+tries=1", "+norecurse", "+nocmd", "+noall", "+comments"]
     argv += ["+answer", "+authority", *(("-k", credentials.key) if credentials.key else ())]
@@ -134,7 +141,7 @@ async def query(server: str, name: str, credentials: DnsCredentials) -> NameReco
 
 
 def parse_dig_output(server: str, name: str, output: str) -> NameRecords:
-    """What dig printed for the four questions. Raises :class:`DnsError`."""
+    """Parse the output of ``dig`` for the four queries. Raise :class:`DnsError` if it shows a failure."""
     if _CLOCK_SKEW.search(output):
         raise DnsError(f"{server}: {_CLOCK_SKEW_MESSAGE}")
     if _UNVERIFIED.search(output):
@@ -157,7 +164,7 @@ def parse_dig_output(server: str, name: str, output: str) -> NameRecords:
         ]
         if any(record_type in ("CNAME", "DNAME") for _, record_type, _ in records):
             aliases.add(rtype)
-            records = []  # they belong to the alias's target
+            records = []  # They belong to the alias's target.
         if status[1] == "NOERROR" or rtype in aliases:
             existing.add(rtype)
         if rtype == "SOA":
@@ -181,7 +188,7 @@ async def replace_records(
     ttl: int,
     credentials: DnsCredentials,
 ) -> None:
-    """If it is still as it was ``current``. Raises :class:`DnsError`."""
+    """Replace the records of ``name`` if they still equal ``current``. Raise :class:`DnsError` on failure."""
     await credentials.check()
     if not current.may_be_wildcard:
         await _send_update(server, build_update(server, name, current, addresses, stamp, ttl), credentials)
@@ -213,12 +220,12 @@ async def _send_update(server: str, lines: Iterable[str], credentials: DnsCreden
 def build_update(
     server: str, name: str, current: NameRecords, addresses: Sequence[str], stamp: OwnerStamp, ttl: int
 ) -> Iterator[str]:  # fmt: skip
-    """The lines for nsupdate: one message, which is carried out as a whole or not at all."""
+    """Yield the ``nsupdate`` commands for one message, which the server applies atomically."""
     owner_name = f"{OWNER_PREFIX}{name}"
     yield f"server {server}"
-    if current.zone:  # otherwise nsupdate looks it up
+    if current.zone:  # Otherwise nsupdate looks it up.
         yield f"zone {current.zone}."
-    if current.may_be_wildcard:  # a server silently ignores a record that is added to a real alias
+    if current.may_be_wildcard:  # A server silently ignores a record added to a real alias.
         yield from (*_prerequisites(name, "CNAME", ()), *_prerequisites(owner_name, "CNAME", ()))
     for owner, rtype, data in ((name, "A", current.addresses["A"]), (name, "AAAA", current.addresses["AAAA"])):
         yield from _prerequisites(owner, rtype, data)
@@ -243,12 +250,12 @@ def _record_type(address: str) -> str:
 
 
 def _join_txt_strings(data: str) -> str:
-    """Of a TXT record: its strings are one."""
+    """Concatenate the quoted strings of a TXT record."""
     return "".join(re.findall(r'"((?:[^"\\]|\\.)*)"', data))
 
 
 def _explain_failure(output: str) -> str:
-    """Of nsupdate's last words."""
+    """Translate the output of a failed ``nsupdate`` into a message for the user."""
     if _CLOCK_SKEW.search(output):
         return _CLOCK_SKEW_MESSAGE
     if _BAD_KEY.search(output):
@@ -262,7 +269,7 @@ def _explain_failure(output: str) -> str:
 
 
 async def _run(argv: Sequence[str], environment: Mapping[str, str], input_text: str) -> tuple[int, str]:
-    """Raises :class:`DnsError` when it cannot run, or does not end in time."""
+    """Run a BIND tool. Raise :class:`DnsError` if it cannot be started or times out."""
     try:
         with memory_file(input_text.encode()) as stdin:
             code, output = await CommandRunner().run(

@@ -1,8 +1,9 @@
-"""What programs print, kept with a bound.
+"""Capture the output of programs in files of bounded size.
 
-A program writes into a named pipe that it holds open for reading too: so it outlives the agent, and a flood is bounded
-by the kernel. The agent empties the pipes into files, whose ends it keeps, at a bounded rate; who prints faster waits,
-as with any log service. While the agent is away the pipe takes ``PIPE_BYTES`` bytes, after which printing waits for it.
+A program writes to a named pipe that it also holds open for reading. It therefore survives the agent's exit, and the
+kernel bounds a flood of output. The agent drains the pipes at a limited rate into files, and keeps only the end of each
+file. A program that writes faster blocks, as with any log service. While no agent is running, a pipe buffers
+``PIPE_BYTES`` and then blocks the writer.
 """
 
 from __future__ import annotations
@@ -17,15 +18,15 @@ import anyio
 from anyio.abc import TaskGroup
 
 RETAINED_BYTES = 64 * 1024
-"""Bytes kept of each program's output when the file is cut."""
+"""The amount of output that is kept when a file is truncated."""
 TRUNCATE_AT_BYTES = 4 * RETAINED_BYTES
-"""Bytes at which it is cut."""
+"""The file size above which a file is truncated."""
 TAIL_BYTES = 4 * 1024
-"""Bytes that a status carries."""
+"""The amount of output that a status includes."""
 PIPE_BYTES = 1024 * 1024
-"""Bytes that a program may print while nobody reads, and between two looks of the agent."""
+"""The pipe capacity, which is how much a program can write between two reads without blocking."""
 DRAIN_INTERVAL_SECONDS = 0.1
-"""Seconds between two looks at a pipe that is never empty."""
+"""The interval between reads from a pipe that is never empty."""
 
 
 class OutputFiles:
@@ -37,25 +38,25 @@ class OutputFiles:
         self._tasks: TaskGroup | None = None
 
     def ensure_file(self, group: str, name: str) -> Path:
-        """Where the end of what a resource prints is found; its pipe is there and emptied from now on."""
+        """Return the path of a resource's output file, after making sure that its pipe exists and is being drained."""
         file = self.directory / group / f"{name}.log"
         self._ensure_pipe(file)
         return file
 
     def drain(self, file: Path) -> None:
-        """Take over now what was printed so far."""
+        """Move pending output from the pipe to ``file`` now."""
         if file in self._pipes:
             self._pipes[file].drain()
 
     def remove(self, file: Path) -> None:
-        """Remove what one program printed."""
+        """Remove the output file and the pipe of one program."""
         if file in self._pipes:
             self._pipes.pop(file).close()
         for path in (file, pipe_path(file)):
             path.unlink(missing_ok=True)
 
     def remove_group(self, group: str) -> None:
-        """Remove what the programs of a group printed."""
+        """Remove the output files and pipes of a group."""
         directory = self.directory / group
         if directory.is_dir():
             for file in [path for path in self._pipes if path.parent == directory]:
@@ -63,7 +64,7 @@ class OutputFiles:
             shutil.rmtree(directory, ignore_errors=True)
 
     async def run(self) -> None:
-        """Empty the pipes until cancelled, those of programs that an earlier agent started too."""
+        """Drain the pipes until cancelled, including those of programs that an earlier agent started."""
         async with anyio.create_task_group() as self._tasks:
             for pipe in tuple(self._pipes.values()):
                 self._tasks.start_soon(pipe.follow)
@@ -72,7 +73,7 @@ class OutputFiles:
             await anyio.sleep_forever()
 
     def _ensure_pipe(self, file: Path) -> None:
-        """Have the pipe open; made anew when somebody removed it."""
+        """Open the pipe for ``file``, recreating it if it was removed."""
         existing = self._pipes.get(file)
         if existing is not None:
             if existing.is_current():
@@ -84,10 +85,10 @@ class OutputFiles:
 
 
 class _OutputPipe:
-    """One program's way to its file."""
+    """The named pipe that feeds one output file."""
 
     def __init__(self, file: Path) -> None:
-        """Raises ``OSError``."""
+        """Create and open the pipe. Raise ``OSError`` on failure."""
         self._file = file
         self._path = pipe_path(file)
         self._scope: anyio.CancelScope | None = None
@@ -96,18 +97,18 @@ class _OutputPipe:
         with contextlib.suppress(FileExistsError):
             os.mkfifo(self._path, 0o600)
         self._fd = os.open(self._path, os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
-        with contextlib.suppress(OSError):  # not permitted: it keeps the kernel's usual size
+        with contextlib.suppress(OSError):  # If not permitted, keep the default size.
             fcntl.fcntl(self._fd, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
 
     def is_current(self) -> bool:
-        """Whether a program that opens the path would get this pipe."""
+        """Return whether a program that opens the path would get this pipe."""
         try:
             return os.path.samestat(os.stat(self._path), os.fstat(self._fd))
         except OSError:
             return False
 
     async def follow(self) -> None:
-        """Empty it until closed."""
+        """Drain the pipe until it is closed."""
         if self._closed:
             return
         try:
@@ -120,7 +121,7 @@ class _OutputPipe:
             os.close(self._fd)
 
     def drain(self) -> None:
-        """One look: at most as much as the pipe holds, of which the end is kept."""
+        """Read at most one pipe's capacity, and append the end of that data to the file."""
         try:
             data = os.read(self._fd, PIPE_BYTES)
             with self._file.open("ab") as f:
@@ -129,10 +130,10 @@ class _OutputPipe:
             if size > TRUNCATE_AT_BYTES:
                 _truncate(self._file)
         except OSError:
-            return  # nothing there, or no place for it: neither is the program's fault
+            return  # No data or no disk space. Neither is the program's fault.
 
     def close(self) -> None:
-        """Stop reading. The descriptor is closed when nobody waits for it any more: its number may come again."""
+        """Stop reading. The descriptor is closed only when no task waits on it, because its number may be reused."""
         self._closed = True
         if self._scope is None:
             os.close(self._fd)
@@ -141,12 +142,12 @@ class _OutputPipe:
 
 
 def pipe_path(file: Path) -> Path:
-    """The pipe that leads to an output file."""
+    """Return the path of the pipe that feeds an output file."""
     return file.with_suffix(".pipe")
 
 
 def file_size(path: Path) -> int:
-    """Bytes in the file now; 0 when there is none."""
+    """Return the size of the file in bytes, or 0 if it does not exist."""
     try:
         return path.stat().st_size
     except OSError:
@@ -154,8 +155,10 @@ def file_size(path: Path) -> int:
 
 
 def tail(path: Path, offset: int = 0) -> str:
-    """The end of the file as text of at most :data:`TAIL_BYTES` bytes; empty when there is none. ``offset``: only what came
-    after so many bytes, unless the file was cut meanwhile."""
+    """Return at most the last :data:`TAIL_BYTES` of the file as text, or "" if the file does not exist.
+
+    Data before ``offset`` is left out, unless the file has since been truncated to less than that.
+    """
     try:
         with path.open("rb") as f:
             end = f.seek(0, os.SEEK_END)
@@ -168,13 +171,13 @@ def tail(path: Path, offset: int = 0) -> str:
 
 
 def last_line(path: Path) -> str:
-    """The last line that says something, at most 200 characters."""
+    """Return the last non-empty line of the file, cut to 200 characters."""
     lines = [line.strip() for line in tail(path).splitlines()]
     return next((line for line in reversed(lines) if line), "")[:200]
 
 
 def _truncate(path: Path) -> None:
-    """Keep the end, from the beginning of a line."""
+    """Discard all but the end of the file, starting at a line boundary."""
     with path.open("r+b") as f:
         f.seek(-RETAINED_BYTES, os.SEEK_END)
         data = f.read(RETAINED_BYTES)

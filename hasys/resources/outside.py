@@ -1,4 +1,4 @@
-"""Processes of a resource that run in another cgroup than its own: a fence would not end them."""
+"""Detect processes of a resource that run outside its cgroup, where a fence would not kill them."""
 
 from __future__ import annotations
 
@@ -14,13 +14,17 @@ from hasys.resources.port import ResourceInstance
 PROC = Path("/proc")
 MAX_LISTED = 3
 NODE_CGROUP_PATTERN = "/hasys.*"
-"""What is below here a guard fences: this node's, or that of another node on this machine, whose group has the same
-name."""
+"""The cgroups that some guard fences: this node's, or those of another node on this machine with a group of the same
+name.
+"""
 
 
 def describe_escaped(instance: ResourceInstance, cgroup: Cgroup, pipe: Path) -> str:
-    """Who left, in words for people; "" when nobody did. Found by what a program inherits: the environment that hasys
-    gives it, or the ``pipe`` that it prints into. What a daemon starts on request inherits neither."""
+    """Describe the processes that have escaped from the cgroup, or return "" if there are none.
+
+    Processes are recognized by what they inherit: the environment that hasys sets, or the output ``pipe``. A process
+    that a daemon starts on request inherits neither.
+    """
     mount = find_mount()
     external = tuple(f"/{os.path.relpath(path, mount)}" for path in cgroup.external_paths)
     escaped = [
@@ -40,13 +44,13 @@ def _is_below_any(path: str, patterns: tuple[str, ...]) -> bool:
 
 
 def _find_descendants(instance: ResourceInstance, pipe: str) -> Iterator[tuple[int, str, str]]:
-    """Number, name and cgroup of each process that comes from this resource."""
+    """Yield the PID, name and cgroup of every process that originates from this resource."""
     markers = {
         f"HASYS_{key}={value}".encode() for key, value in (("GROUP", instance.group), ("RESOURCE", instance.name))
     }
     for proc_dir in PROC.iterdir():
         if proc_dir.name.isdecimal():
-            with suppress(OSError):  # it ended meanwhile
+            with suppress(OSError):  # The process has exited.
                 if markers <= set((proc_dir / "environ").read_bytes().split(b"\0")) or _writes_to_pipe(proc_dir, pipe):
                     yield int(proc_dir.name), (proc_dir / "comm").read_text().strip(), _cgroup_of(proc_dir)
 
@@ -57,6 +61,6 @@ def _writes_to_pipe(proc_dir: Path, pipe: str) -> bool:
 
 
 def _cgroup_of(proc_dir: Path) -> str:
-    """Its place in the unified hierarchy."""
+    """Return the path of the process in the unified cgroup hierarchy."""
     lines = (proc_dir / "cgroup").read_text(errors="replace").splitlines()
     return next((line[3:] for line in lines if line.startswith("0::")), "/")

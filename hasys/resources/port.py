@@ -1,4 +1,4 @@
-"""What the reconciler and a driver expect of each other."""
+"""The interface between the reconciler and the resource drivers."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from hasys.model.errors import HasysError
 from hasys.model.view import ResourceState
 
 State = ResourceState
-"""The contract's resource states."""
+"""The resource states of the public API."""
 
 
 class PermanentError(HasysError):
-    """Trying again does not help until somebody changes the resource or the machine; the text says what."""
+    """A failure that persists until someone changes the resource or the machine. The message says what to change."""
 
 
 class TemporaryError(HasysError):
-    """May pass by itself: look again."""
+    """A failure that may resolve by itself, so the caller should retry."""
 
 
 @dataclass(frozen=True, slots=True)
 class AddressTarget:
-    """This resource may put the address (without prefix length) on the interface."""
+    """An address, without a prefix length, that the resource may add to an interface."""
 
     interface: str
     address: str
@@ -32,34 +32,36 @@ class AddressTarget:
 
 @dataclass(frozen=True, slots=True)
 class CgroupTarget:
-    """This resource may run processes in the cgroup (absolute path)."""
+    """The absolute path of a cgroup in which the resource may run processes."""
 
     path: str
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class MountTarget:
-    """This resource may mount the device there (absolute paths)."""
+    """A device that the resource may mount, and its mount point. Both paths are absolute."""
 
     device: str
     point: str
     number: str = field(default="", compare=False)
-    """``major:minor`` of the device now; empty when there is none."""
+    """The current ``major:minor`` of the device, or "" if the device does not exist."""
     seq: int = field(default=0, compare=False)
-    """As :class:`hasys.disks.device.Disk` has it."""
+    """The kernel's disk sequence number, as in :class:`hasys.disks.device.Disk`."""
 
 
 @dataclass(frozen=True, slots=True)
 class FuseTarget:
-    """A process of this resource may serve a file system there."""
+    """A mount point at which a process of the resource may serve a FUSE file system."""
 
     point: str
 
 
 @dataclass(frozen=True, slots=True)
 class SharedAddressTarget:
-    """This resource may put a farm's address on ``lo`` and serve a part of the clients that come by the interface. The
-    fields are those of :class:`hasys.guard.entries.SharedEntry`."""
+    """A farm address that the resource may add to ``lo``, to serve a share of the clients on an interface.
+
+    The fields are those of :class:`hasys.guard.entries.SharedEntry`.
+    """
 
     interface: str
     address: str
@@ -70,8 +72,10 @@ class SharedAddressTarget:
 
 @dataclass(frozen=True, slots=True)
 class RelayTarget:
-    """This resource may put a farm's address on the interface and answer for it there. The fields are those of
-    :class:`hasys.guard.entries.RelayEntry`."""
+    """A farm address that the resource may add to an interface and answer for there.
+
+    The fields are those of :class:`hasys.guard.entries.RelayEntry`.
+    """
 
     interface: str
     address: str
@@ -79,26 +83,26 @@ class RelayTarget:
 
 
 FenceTarget: TypeAlias = AddressTarget | CgroupTarget | MountTarget | FuseTarget | SharedAddressTarget | RelayTarget
-"""What a resource may leave on the machine, and the guard must be able to undo."""
+"""Something that a resource may leave on the machine and that the guard must be able to undo."""
 
 
 @dataclass(frozen=True, slots=True)
 class ResourceCondition:
-    """What is known of a resource on this node now."""
+    """The current status of a resource on this node."""
 
     state: State = State.STOPPED
     message: str = ""
-    """One line for people: the reason of the state, or what is being waited for."""
+    """A single line for the user that explains the state or says what the resource is waiting for."""
     restarts: int = 0
-    """Restarts in place since the last orderly start."""
+    """The number of restarts in place since the last regular start."""
     exit_code: int | None = None
-    """How the last process ended: its status, or minus the signal's number."""
+    """The exit status of the last process, or the negated signal number if a signal killed it."""
     output: str = ""
-    """Tail of the last process's output, when it failed."""
+    """The end of the last process's output, if the process failed."""
     servers: Mapping[str, str] = field(default_factory=dict)
-    """Those behind a load balancer, and why they get no new clients; empty: they do."""
+    """The servers behind a load balancer, each with the reason why it gets no new clients, or "" if it does."""
     degraded: bool = False
-    """The resource runs, but clients may not be served; ``message`` says why."""
+    """Whether the resource runs but may not be serving clients. ``message`` says why."""
 
     def with_(self, **changes: object) -> ResourceCondition:
         return replace(self, **changes)  # type: ignore[arg-type]
@@ -106,7 +110,7 @@ class ResourceCondition:
 
 @dataclass(frozen=True, slots=True)
 class ResourceInstance:
-    """Which resource, where, under which assignment."""
+    """The identity of a resource on one node under one assignment epoch."""
 
     node: str
     group: str
@@ -116,29 +120,34 @@ class ResourceInstance:
 
 @dataclass(frozen=True, slots=True)
 class DriverContext:
-    """What a driver may ask of the reconciler."""
+    """The services that the reconciler provides to a driver."""
 
     instance: ResourceInstance
     wait_for_permit: Callable[[], Awaitable[None]]
-    """Returns when the guard allows effects of this group and epoch; waits until then. Await it right before each
-    effect that others could notice."""
+    """Wait until the guard permits this group to act under this epoch.
+
+    Await it immediately before every action that is visible to others.
+    """
     on_change: Callable[[], None]
-    """The condition changed."""
+    """Notify the reconciler that the condition has changed."""
     record_event: Callable[..., None]
-    """Record an event: reason (hasys/model/events.py), cause in one line, ``took``: the seconds that it measures."""
+    """Record an event, given its reason (hasys/model/events.py) and a one-line cause.
+
+    The optional ``took`` argument is the duration in seconds that the event measures.
+    """
 
 
 class Driver(ABC):
-    """One resource on one node under one epoch.
+    """The controller of one resource on one node under one epoch.
 
-    The caller runs at most one of :meth:`prepare`, :meth:`run` and :meth:`stop` at a time. A cancelled ``run`` leaves
-    the resource as it is: only ``stop`` undoes.
+    The caller runs at most one of :meth:`prepare`, :meth:`run` and :meth:`stop` at a time. Cancelling ``run`` leaves
+    the resource as it is. Only ``stop`` undoes it.
     """
 
     supports_flush: ClassVar[bool] = False
-    """:meth:`flush` does something."""
+    """Whether :meth:`flush` does any work."""
     flush_timeout: ClassVar[float] = 10.0
-    """Seconds for which an orderly stop waits for :meth:`flush`."""
+    """The time in seconds that a graceful stop waits for :meth:`flush`."""
 
     def __init__(self, context: DriverContext) -> None:
         self.context = context
@@ -150,56 +159,67 @@ class Driver(ABC):
 
     @property
     def can_keep_running(self) -> bool:
-        """A stop that killed its users did not end it, and it is as whole as before: it can run on here."""
+        """Whether a stop killed the resource's users but failed to stop the resource, which is intact and usable
+        here.
+        """
         return False
 
     def set_state(self, state: State, message: str = "", **changes: object) -> None:
-        """Move to a state; the reconciler hears of it when anything differs."""
+        """Update the condition, and notify the reconciler if anything changed."""
         updated = self._condition.with_(state=state, message=message, **changes)
         if updated != self._condition:
             self._condition = updated
             self.context.on_change()
 
     def take_over(self, previous: Driver) -> None:
-        """Go on from where ``previous`` was; see :meth:`can_take_over`."""
+        """Continue from the state of the ``previous`` driver. See :meth:`can_take_over`."""
         self._condition = previous._condition
 
     @abstractmethod
     def fence_targets(self) -> tuple[FenceTarget, ...]:
-        """What the guard must undo when this node loses the group: known before anything is done."""
+        """Return what the guard must undo if this node loses the group. The targets are known before any action."""
 
     @abstractmethod
     async def adopt(self) -> bool:
-        """Look at the machine: does the resource run already, from before this agent? Changes nothing."""
+        """Return whether the resource is already running from before this agent started, without changing anything."""
 
     async def prepare(self) -> None:
-        """Do beforehand what nobody can notice before the permit comes. Failing is no harm: ``run`` does it again."""
+        """Do the work that is invisible to others before the permit arrives.
+
+        A failure is harmless: ``run`` repeats it.
+        """
         return
 
     @abstractmethod
     async def run(self) -> None:
-        """Bring it up and keep it up until cancelled. Returns only after the condition became Failed for good."""
+        """Start the resource and keep it running until cancelled. Return only after it has failed permanently."""
 
     async def flush(self) -> None:
-        """Write back what is only in memory, while it still serves: its stop is shorter for that. May take long, and
-        may be cancelled."""
+        """Write cached data to disk while the resource still serves, which shortens its stop.
+
+        The call may take a long time and may be cancelled.
+        """
         return
 
     def can_take_over(self, previous: Driver) -> bool:
-        """May this one, made from a changed spec, take over what ``previous`` runs, without a stop in between?"""
+        """Return whether this driver, created from a changed spec, can replace ``previous`` without a stop."""
         return False
 
     def kill(self) -> None:
-        """A stop with force begins: end what ``run`` may be waiting for, which is then cancelled. Does not wait."""
+        """Kill whatever ``run`` may be waiting for, without blocking.
+
+        The caller does this at the start of a forced stop, and then cancels ``run``.
+        """
         return
 
     def announce(self) -> None:
-        """Neighbours may have been led astray: tell them anew where it is, if it is here. Does not wait."""
+        """Announce the resource again if it runs here, because neighbors may have stale information. Do not block."""
         return
 
     @abstractmethod
     async def stop(self, *, force: bool) -> None:
-        """Return when nothing is left of it on this machine; ``force``: at once, without asking it first.
+        """Stop the resource, and return once nothing of it remains on this machine.
 
-        Raises :class:`TemporaryError` naming what is in the way; the caller repeats.
+        If ``force`` is true, skip the graceful shutdown. Raise :class:`TemporaryError` naming the blocker, in which
+        case the caller retries.
         """

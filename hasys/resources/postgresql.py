@@ -1,7 +1,7 @@
-"""PostgreSQL: this node's copy of a replicated database is open for writing while this node has the group.
+"""Driver for PostgreSQL resources, which make the local replica the primary while this node holds the group.
 
-Two things stand in a row. Who may serve at all is decided by the grant, and a fence kills the server. Which copy has
-every confirmed commit is recorded in the store (hasys/model/copies.py), and the group goes to no other.
+Two safeguards apply. The grant decides which node may serve at all, and a fence kills the server. The store records
+which replicas have every acknowledged commit (hasys/model/copies.py), and the group moves only to one of those.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from hasys.resources.supervised import RestartPolicy
 from hasys.v1 import objects_pb2 as pb
 
 OPENED = "opened"
-"""In the records of a group: its copy was opened here."""
+"""The name in a group's runtime records that marks its replica as promoted on this node."""
 
 
 class ReplicaHandle(Protocol):
-    """The copy on this node. It follows the primary until it is taken."""
+    """The agent's handle for the local replica, which follows the primary until the driver takes control."""
 
     on_change: Callable[[], None]
 
@@ -44,16 +44,16 @@ class ReplicaHandle(Protocol):
 
 
 class PostgreSQLDriver(Driver):
-    """See the module."""
+    """The driver of a PostgreSQL resource."""
 
     kind = "PostgreSQL"
     supports_flush = True
-    flush_timeout = 30.0  # whatever remains of the checkpoint is written during the outage
+    flush_timeout = 30.0  # The rest of the checkpoint is written during the outage.
 
     def __init__(
         self, context: DriverContext, spec: pb.PostgreSQLSpec, paths: ServicePaths, handle: ReplicaHandle
     ) -> None:
-        """``paths``: where the traces of a resource of this epoch are; the copy has its own."""
+        """Create the driver. ``paths`` holds the resource's state for this epoch. The replica has separate paths."""
         super().__init__(context)
         self._paths = paths
         self._handle = handle
@@ -76,7 +76,9 @@ class PostgreSQLDriver(Driver):
         return isinstance(previous, PostgreSQLDriver) and previous._handle is self._handle
 
     async def run(self) -> None:
-        """Restarted in place first: it has everything, and so has its partner."""
+        """Run the primary, and restart it in place before giving up: it has all commits, as does its synchronous
+        standby.
+        """
         instance = self.context.instance
         # The store refuses this too, but only after the server of this node has been stopped and changed.
         if not self._handle.record_store(instance.epoch).record.primary and self._first_replica not in (
@@ -114,7 +116,7 @@ class PostgreSQLDriver(Driver):
             await anyio.sleep(delay)
 
     async def flush(self) -> None:
-        """Run a checkpoint before the virtual IP goes, so that the shutdown checkpoint has little to write."""
+        """Run a checkpoint before the virtual IP is removed, so that the shutdown checkpoint has little to write."""
         if self._replica is not None:
             await self._replica.checkpoint()
 

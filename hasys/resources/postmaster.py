@@ -1,7 +1,8 @@
-"""A PostgreSQL that died with its machine leaves ``postmaster.pid`` on the shared disk: a number of that machine.
+"""Remove a stale ``postmaster.pid`` that a crashed machine left on a shared disk.
 
-On the next machine that number may belong to anything. If it is a process of the same user, PostgreSQL believes that
-it runs already and refuses to start, and ``pg_ctl stop`` would end that process: perhaps another group's database.
+On the next machine, the PID in that file may belong to any process. If that process has the same user, PostgreSQL
+believes that it is already running and refuses to start. ``pg_ctl stop`` would then terminate that process, which may
+be the database of another group.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from pathlib import Path
 
 
 def data_directory(command: Sequence[str], environment: Mapping[str, str]) -> str:
-    """Where the command that starts it says that the data are; "" when it does not say, or is no PostgreSQL."""
+    """Return the data directory of a PostgreSQL start command, or "" if it has none or does not start PostgreSQL."""
     names = [arg.rpartition("/")[2] for arg in command]
     if not {"pg_ctl", "postgres"} & set(names):
         return ""
@@ -27,8 +28,10 @@ def data_directory(command: Sequence[str], environment: Mapping[str, str]) -> st
 
 
 def remove_if_stale(directory: str) -> bool:
-    """Remove the file if the process that it names lives and is another one: a postmaster works in its data directory.
-    Was it removed? May block. What is not certain is left to PostgreSQL."""
+    """Remove the PID file if it names a live process that is not this postmaster. Return whether it was removed.
+
+    A postmaster's working directory is its data directory. Uncertain cases are left to PostgreSQL. This call may block.
+    """
     file = Path(directory, "postmaster.pid")
     try:
         pid = int(file.read_text().split(maxsplit=1)[0])

@@ -1,7 +1,8 @@
-"""Starts a program in its own cgroup and session, waits for its end, recognises it again after a restart of the agent.
+"""Start a program in its own cgroup and session, wait for it, and adopt it after an agent restart.
 
-The program is started through ``/bin/sh``, which puts itself into the cgroup before it becomes the program: so nothing
-that it forks can be outside, and nothing of Python runs between fork and exec. An agent that dies leaves it running.
+The program is launched through ``/bin/sh``, which joins the cgroup before it executes the program. No child can
+therefore start outside the cgroup, and no Python code runs between fork and exec. The program keeps running if the
+agent dies.
 """
 
 from __future__ import annotations
@@ -29,25 +30,28 @@ LAUNCHER_SCRIPT = (
     'echo 0 >"$1" || exit 125; { echo 0 >/proc/self/oom_score_adj; } 2>/dev/null; umask 022; '
     'cd "$2" || exit 124; shift 2; exec "$@"'
 )
-"""Arguments: cgroup.procs, working directory, command. Runs as root; setpriv then drops to the user. What protects the
-agent when memory is short, and its umask, are not the program's."""
+"""The shell script that launches a program. Its arguments are cgroup.procs, the working directory and the command.
+
+It runs as root, and setpriv then switches to the user. The program inherits neither the agent's OOM protection nor its
+umask.
+"""
 LAUNCHER_ERRORS = {
     124: "the working directory cannot be entered",
     125: "the cgroup cannot be joined",
     126: "the command cannot be executed",
     127: "the command was not found",
 }
-"""Exit statuses that the launcher uses when the program never ran."""
+"""The exit statuses with which the launcher reports that the program never ran."""
 LOOKUP_TIMEOUT_SECONDS = 5.0
-"""Seconds that the file system with the working directory and the command may take."""
+"""The timeout for the file system that holds the working directory and the executable."""
 REAP_TIMEOUT_SECONDS = 5.0
-"""Seconds that process 1 may take to reap what was killed."""
+"""The time that PID 1 may take to reap killed processes."""
 _CATCHABLE_SIGNALS = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
 
 
 @dataclass(frozen=True, slots=True)
 class CommandSpec:
-    """What to run and how."""
+    """A command line with its user, working directory and environment."""
 
     argv: tuple[str, ...]
     user: str = "root"
@@ -59,8 +63,11 @@ _accounts = AccountCache()
 
 
 async def validate_command(command: CommandSpec) -> Account:
-    """Who would run it. Raises :class:`PermanentError` or :class:`TemporaryError` when it cannot be started. Everything that may
-    block (a slow user database, a hung network mount) happens here, in threads."""
+    """Check that the command can be started, and return the account that it would run as.
+
+    Raise :class:`PermanentError` or :class:`TemporaryError` if it cannot. Everything that may block, such as a slow
+    user database or a hung network mount, happens here in threads.
+    """
     account = await _accounts.find(command.user)
     try:
         with anyio.fail_after(LOOKUP_TIMEOUT_SECONDS):
@@ -73,26 +80,26 @@ async def validate_command(command: CommandSpec) -> Account:
 
 
 class Process:
-    """A running program, or one that ended. Held by a pidfd: its number cannot come to mean another process."""
+    """A running or exited process. It is held by a pidfd, so PID reuse cannot confuse it with another process."""
 
     def __init__(self, pid: int, pidfd: int, start_ticks: int) -> None:
         self.pid = pid
         self.start_ticks = start_ticks
-        """Start time in clock ticks since boot (/proc/pid/stat field 22)."""
+        """The start time in clock ticks since boot (field 22 of /proc/pid/stat)."""
         self.code: int | None = None
-        """Once ended: exit status or minus signal; None when it was not our child or still runs."""
+        """The exit status or negated signal number. None while the process runs, or if it was not our child."""
         self.exited = False
         self._pidfd = pidfd
 
     async def wait(self) -> int | None:
-        """Wait for the end; may be cancelled and called again. Returns :attr:`code`."""
+        """Wait for the process to exit and return :attr:`code`. The call may be cancelled and repeated."""
         if not self.exited:
             await anyio.wait_readable(self._pidfd)
             self._reap()
         return self.code
 
     def has_exited(self) -> bool:
-        """By now? Does not wait."""
+        """Return whether the process has exited, without waiting."""
         if not self.exited:
             poller = select.poll()
             poller.register(self._pidfd, select.POLLIN)
@@ -101,7 +108,7 @@ class Process:
         return self.exited
 
     def signal(self, signum: int) -> None:
-        """Send a signal; nothing happens when it has ended."""
+        """Send a signal unless the process has exited."""
         if not self.exited:
             try:
                 syscalls.pidfd_send_signal(self._pidfd, signum)
@@ -112,7 +119,7 @@ class Process:
         try:
             result = os.waitid(syscalls.P_PIDFD, self._pidfd, os.WEXITED)
         except ChildProcessError:
-            result = None  # adopted: its parent is another process
+            result = None  # An adopted process has another parent.
         if result is not None:
             exited = result.si_code == os.CLD_EXITED
             self.code = result.si_status if exited else -result.si_status
@@ -121,11 +128,11 @@ class Process:
 
 
 _hung_processes: list[Process] = []
-"""Killed, and hanging in the kernel."""
+"""Processes that were killed but hang in the kernel."""
 
 
 async def reap_killed(killed: Process) -> None:
-    """Wait for its end, so that it leaves no corpse. What hangs in the kernel is left to a later call."""
+    """Wait for a killed process so that it leaves no zombie. One that hangs in the kernel is left to a later call."""
     _hung_processes[:] = [hung for hung in _hung_processes if not hung.has_exited()]
     with anyio.move_on_after(HUNG_AFTER_SECONDS):
         await killed.wait()
@@ -134,19 +141,22 @@ async def reap_killed(killed: Process) -> None:
 
 
 async def start(command: CommandSpec, cgroup: Cgroup, output: Path) -> Process:
-    """Start a program that prints into a pipe (its path). Raises :class:`PermanentError` or :class:`TemporaryError`."""
+    """Start a program whose output goes to the pipe ``output``.
+
+    Raise :class:`PermanentError` or :class:`TemporaryError`.
+    """
     account = await validate_command(command)
     cgroup.create()
     argv = ["/bin/sh", "-c", LAUNCHER_SCRIPT, "hasys-launch", str(cgroup.procs_file), command.directory]
     argv += [*_reset_priority_args(), *_setpriv_args(account), *command.argv]
     try:
-        pid = syscalls.spawn(  # returns when the child has become sh: under 1 ms
+        pid = syscalls.spawn(  # Returns once the child has executed sh, within 1 ms.
             argv[0],
             argv,
             _build_environment(command, account),
             file_actions=[
                 (os.POSIX_SPAWN_OPEN, 0, "/dev/null", os.O_RDONLY, 0),
-                (os.POSIX_SPAWN_OPEN, 1, str(output), os.O_RDWR, 0),  # reading too: no agent, yet no broken pipe
+                (os.POSIX_SPAWN_OPEN, 1, str(output), os.O_RDWR, 0),  # Read-write: no SIGPIPE without an agent.
                 (os.POSIX_SPAWN_DUP2, 1, 2),
                 *((os.POSIX_SPAWN_CLOSE, fd) for fd in _inheritable_fds()),
             ],
@@ -160,12 +170,12 @@ async def start(command: CommandSpec, cgroup: Cgroup, output: Path) -> Process:
 
 
 def adopt(pid: int, start_ticks: int, cgroup: Cgroup) -> Process | None:
-    """The process that an earlier agent started, if it is still that one and lives in its cgroup."""
+    """Return the process that an earlier agent started, if the PID still refers to it and it is in its cgroup."""
     try:
         pidfd = syscalls.pidfd_open(pid)
     except OSError:
         return None
-    # The pidfd is taken first: what is verified now is what it holds.
+    # The pidfd is opened first, so the checks below apply to the process that it holds.
     if started_at(pid) == start_ticks and pid in cgroup.pids():
         return Process(pid, pidfd, start_ticks)
     os.close(pidfd)
@@ -173,8 +183,11 @@ def adopt(pid: int, start_ticks: int, cgroup: Cgroup) -> Process | None:
 
 
 async def wait_until_reaped(pids: Iterable[int]) -> None:
-    """Wait until no corpse of these is left, for :data:`REAP_TIMEOUT_SECONDS` seconds at most. Who looks by its number whether its
-    earlier process lives, as mysqld_safe and PostgreSQL do, takes a corpse for it and does not start."""
+    """Wait at most :data:`REAP_TIMEOUT_SECONDS` until none of these processes is a zombie.
+
+    Programs such as mysqld_safe and PostgreSQL check by PID whether their previous process is alive. They take a zombie
+    for a live process and refuse to start.
+    """
     deadline, zombies = anyio.current_time() + REAP_TIMEOUT_SECONDS, set(pids)
     while zombies and anyio.current_time() < deadline:
         zombies = {pid for pid in zombies if (info := stat(pid)) and info.state == "Z"}
@@ -182,7 +195,7 @@ async def wait_until_reaped(pids: Iterable[int]) -> None:
 
 
 def describe_exit(code: int | None) -> str:
-    """How a process ended, in words."""
+    """Describe how a process exited."""
     if code is None:
         return "ended"
     if code < 0:
@@ -195,7 +208,9 @@ def describe_exit(code: int | None) -> str:
 
 
 def parse_signal(text: str) -> int:
-    """SIGTERM, TERM or 15. Raises :class:`PermanentError`."""
+    """Return the number of a signal written like SIGTERM, TERM or 15. Raise :class:`PermanentError` if it is
+    invalid.
+    """
     try:
         if text.isdecimal():
             return signal.Signals(int(text)).value
@@ -206,13 +221,14 @@ def parse_signal(text: str) -> int:
 
 def _build_environment(command: CommandSpec, account: Account) -> dict[str, str]:
     base = {"PATH": DEFAULT_PATH, "HOME": account.home, "USER": account.name, "LOGNAME": account.name}
-    # the machine's encoding, for file names; its language would change the words that status commands are known by
+    # Pass on only the machine's encoding, for file names. Its language would change the output by which status commands
+    # are recognized.
     locale = os.environ.get("LC_ALL") or os.environ.get("LANG")
     return {**base, **({"LC_CTYPE": locale} if locale else {}), **command.environment}
 
 
 def _check_executable(command: CommandSpec) -> None:
-    """Refuse in clear words what can be known to fail."""
+    """Raise :class:`PermanentError` with a clear message if the command is certain to fail."""
     if not os.path.isdir(command.directory):
         raise PermanentError(f"working directory {command.directory} does not exist on this node")
     name = command.argv[0]
@@ -230,12 +246,12 @@ def _check_executable(command: CommandSpec) -> None:
 
 
 def _check_interpreter(script: str) -> None:
-    """The kernel calls a script "not found" when it means the program that its first line names."""
+    """Check the shebang line. The kernel reports a script as "not found" when its interpreter is missing."""
     try:
         with open(script, "rb") as f:
             first_line = f.readline(256)
     except OSError:
-        return  # it may be executed and not read
+        return  # It may be executable but not readable.
     if not first_line.startswith(b"#!"):
         return
     if first_line.endswith(b"\r\n"):
@@ -246,23 +262,23 @@ def _check_interpreter(script: str) -> None:
 
 
 def _reset_priority_args() -> list[str]:
-    """The words that take the agent's nice value off the program. In a drill everybody stays behind the others."""
+    """Return the command prefix that undoes the agent's nice value. In a drill, programs keep the lowest priority."""
     niceness = os.getpriority(os.PRIO_PROCESS, 0)
     return ["nice", "-n", str(-niceness), "--"] if niceness not in (0, syscalls.LOWEST_PRIORITY) else []
 
 
 def _inheritable_fds() -> list[int]:
-    """Descriptors that a program would inherit: whoever started the agent, or a library of it, left them open."""
+    """Return the inheritable descriptors that the agent's parent or one of its libraries left open."""
     fds = []
     for fd in map(int, os.listdir("/proc/self/fd")):
-        with contextlib.suppress(OSError):  # the one that listed them
+        with contextlib.suppress(OSError):  # The descriptor used for the listing is gone.
             if fd > 2 and os.get_inheritable(fd):
                 fds.append(fd)
     return fds
 
 
 def _setpriv_args(account: Account) -> list[str]:
-    """The words that become the user before the program runs."""
+    """Return the command prefix that switches to ``account`` before the program runs."""
     if account.uid == os.geteuid():
         return []
     groups = f"--groups={','.join(map(str, account.groups))}" if account.groups else "--clear-groups"

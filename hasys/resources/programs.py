@@ -1,4 +1,4 @@
-"""Runs programs that ask or change the machine, to their end and with a limit of time."""
+"""Run system commands to completion, with a timeout."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ import anyio
 from anyio.abc import Process
 
 KILL_TIMEOUT_SECONDS = 1.0
-"""Seconds for a program that was killed to be gone."""
+"""The time that a killed command may take to exit."""
 MAX_OUTPUT_BYTES = 256 * 1024
-"""Bytes of its output that are kept."""
+"""The amount of a command's output that is kept."""
 
 
 class CommandHung(Exception):
-    """An earlier program of this kind hangs in the kernel, where no kill reaches it: none is started beside it."""
+    """An earlier command with the same key hangs in the kernel and cannot be killed, so no other one is started."""
 
     def __init__(self, pid: int) -> None:
         super().__init__(f"process {pid} has not ended")
@@ -25,7 +25,7 @@ class CommandHung(Exception):
 
 
 class CommandRunner:
-    """What hangs in the kernel is left behind and remembered, one for each ``kind``."""
+    """A runner for system commands. It abandons a command that hangs in the kernel, and remembers one per ``key``."""
 
     def __init__(self) -> None:
         self.hung: dict[object, Process] = {}
@@ -40,14 +40,17 @@ class CommandRunner:
         new_session: bool = False,
         environment: Mapping[str, str] | None = None,
     ) -> tuple[int | None, str]:
-        """Exit status (None: it did not end within ``timeout`` seconds, and was killed) and output, errors included.
-        ``stdin``: its standard input; ``environment``: what it has beside that of this process. Raises :class:`CommandHung`,
-        and ``OSError`` when it cannot be started."""
+        """Run a command, and return its exit status and its combined stdout and stderr.
+
+        The status is None if the command was killed after ``timeout`` seconds. ``environment`` is added to the
+        environment of this process. Raise :class:`CommandHung` if an earlier command with the same ``key`` still hangs,
+        and ``OSError`` if the command cannot be started.
+        """
         previous = self.hung.pop(key, None)
         if previous is not None and previous.returncode is None:
             self.hung[key] = previous
             raise CommandHung(previous.pid)
-        with anyio.CancelScope(shield=True):  # a cancelled start would leave a process behind that nobody waits for
+        with anyio.CancelScope(shield=True):  # Cancellation here would leak a process that is never reaped.
             process = await anyio.open_process(
                 argv, stdin=stdin, stderr=subprocess.STDOUT, start_new_session=new_session,
                 env={**os.environ, **(environment or {})},

@@ -1,4 +1,4 @@
-"""Small notes under runDir about what was started: read by the next agent to adopt it, gone after a reboot."""
+"""Record under ``runDir`` what was started, so that the next agent can adopt it. The records end with a reboot."""
 
 from __future__ import annotations
 
@@ -12,15 +12,18 @@ from hasys.procfs import boot_id
 
 
 class RuntimeRecords:
-    """One JSON file per resource. Written by rename, so a reader sees the old or the new one; not synced, because a
-    power loss ends what it speaks of too."""
+    """A directory with one JSON file per resource.
+
+    Files are replaced by rename, so a reader sees either the old or the new record. They are not synced, because a
+    power loss also ends whatever they describe.
+    """
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.boot_id = boot_id()
 
     def read(self, group: str, name: str) -> dict[str, Any] | None:
-        """The record of this boot, or None: none, unreadable or of an earlier boot."""
+        """Return the record of a resource, or None if it is missing, unreadable or from an earlier boot."""
         try:
             raw = json.loads(self._path(group, name).read_bytes())
         except (OSError, ValueError, RecursionError):
@@ -28,7 +31,7 @@ class RuntimeRecords:
         return raw if isinstance(raw, dict) and raw.get("boot") == self.boot_id else None
 
     def read_group(self, group: str) -> list[dict[str, Any]]:
-        """Every record of the group."""
+        """Return every record of the group."""
         names = sorted(file.stem for file in (self.directory / group).glob("*.json"))
         return [record for name in names if (record := self.read(group, name))]
 

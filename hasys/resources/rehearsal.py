@@ -1,4 +1,4 @@
-"""What each kind of resource does in a drill. A kind that is not named here does nothing, and the report says so."""
+"""Define what each kind of resource does in a drill. Other kinds are skipped, and the drill report says so."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ _SWITCHOVER_HINT = "at a quiet time 'hasys switchover' tries the same for real"
 def create_drill_driver(
     resource: Resource, context: DriverContext, paths: ServicePaths, systemctl: Systemctl
 ) -> Driver | None:
-    """Its driver behind the walls of a drill; None: it is left out. ``systemctl``: of the systemd there."""
+    """Return the driver for ``resource`` inside the drill sandbox, or None if the resource is skipped.
+
+    ``systemctl`` talks to the systemd of the sandbox.
+    """
     match resource:
         case pb.Application():
             return create_application_driver(context, resource.spec, paths)
@@ -48,7 +51,7 @@ def create_drill_driver(
 
 
 def drill_obstacle(resource: Resource) -> str:
-    """Why a group that has this cannot be drilled; "" when it can."""
+    """Return why a group with this resource cannot be drilled, or "" if it can."""
     match resource:
         case pb.SharedDisk() | pb.ReplicatedVolume():
             return f"its files can be seen on one node at a time; {_SWITCHOVER_HINT}"
@@ -60,7 +63,7 @@ def drill_obstacle(resource: Resource) -> str:
 
 
 class PreprovisionedDriver(Driver):
-    """It is there when the drill begins."""
+    """The driver of a resource that already exists when the drill begins."""
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
         return ()
@@ -77,4 +80,4 @@ class PreprovisionedDriver(Driver):
 
 
 async def _discard_edit(request: api_pb2.SaveFileRequest) -> None:
-    """An edit of a drill is thrown away like all that it writes."""
+    """Discard an edit, like everything else that a drill writes."""

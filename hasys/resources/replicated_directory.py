@@ -1,7 +1,7 @@
-"""ReplicatedDirectory: the application sees the directory through the worker of this node while the group is here.
+"""Driver for ReplicatedDirectory resources, which this node's worker serves while the group runs here.
 
-Who may serve at all is decided by the grant, and a fence aborts the file system and kills the worker. Which copies have
-everything is recorded in the store (hasys/model/copyset.py), and the group goes to no other.
+The grant decides which node may serve at all, and a fence aborts the file system and kills the worker. The store
+records which replicas are in sync (hasys/model/copyset.py), and the group moves only to one of those.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ RESTART_REQUIRED_MESSAGE = (
 
 
 class WorkerHandle(Protocol):
-    """The worker of the group on this node."""
+    """The agent's handle for the group's replication worker on this node."""
 
     @property
     def cgroup(self) -> Path: ...
 
     def is_serving(self, path: str) -> bool:
-        """Does the application see it through the worker?"""
+        """Return whether the application accesses ``path`` through the worker."""
 
     async def serve(self, name: str, epoch: int, on_status: Callable[[WorkerState | None, str], None]) -> str: ...
 
@@ -37,12 +37,12 @@ class WorkerHandle(Protocol):
 
 
 class ReplicatedDirectoryDriver(Driver):
-    """See the module."""
+    """The driver of a ReplicatedDirectory resource."""
 
     def __init__(
         self, context: DriverContext, spec: pb.ReplicatedDirectorySpec, paths: ServicePaths, worker: WorkerHandle
     ) -> None:
-        """``paths``: where it is remembered that this epoch began here."""
+        """Create the driver. ``paths`` is used to record that this epoch has started on this node."""
         super().__init__(context)
         self._path = spec.path
         self._paths = paths
@@ -51,7 +51,7 @@ class ReplicatedDirectoryDriver(Driver):
 
     @property
     def was_mounted(self) -> bool:
-        """Return whether programs may have files open in a mount of this directory, alive or dead."""
+        """Whether programs may have files open in a live or dead mount of this directory."""
         return self._has_run or self._worker.is_serving(self._path)
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:

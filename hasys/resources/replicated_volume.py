@@ -1,10 +1,15 @@
-"""ReplicatedVolume: a file system on a volume of DRBD, promoted and mounted while this node has the group.
+"""Promote and demote the DRBD volume of a ReplicatedVolume, which is mounted while this node holds the group.
 
-Three guards stand in a row. Who may mount it at all is decided by the grant, as for a SharedDisk (shared_disk.py), and
-a fence unmounts it. Which copies have everything is recorded in the store (whole.py), and the group goes to no other.
-Whether this one may be used now is decided by DRBD: it is promoted only with an UpToDate local disk and never by force,
-and DRBD itself refuses while another connected node is Primary. A fence does not demote,
-which would need the tools of DRBD in the guard: an agent does it when it cleans up; until then DRBD holds others back.
+Three safeguards apply:
+
+- The grant decides which node may mount the volume at all, as for a SharedDisk (hasys/resources/shared_disk.py), and a
+  fence unmounts it.
+- The store records which replicas are in sync (hasys/resources/whole.py), and the group moves only to one of those.
+- DRBD decides whether the local replica may be used now. It is promoted only with an UpToDate local disk and never by
+  force, and DRBD itself refuses while another connected node is Primary.
+
+A fence does not demote the volume, because the guard would need the DRBD tools for that. The agent demotes it during
+cleanup, and until then DRBD keeps other nodes from promoting.
 """
 
 from __future__ import annotations
@@ -23,11 +28,11 @@ from hasys.resources.whole import InSyncRecorder
 from hasys.v1 import objects_pb2
 
 RETRY_SECONDS = 0.5
-"""Seconds between attempts to promote."""
+"""The delay between attempts to promote."""
 
 
 class DrbdReplica:
-    """What makes a :class:`SharedDisk` of DRBD usable here, and gives it up again."""
+    """The local DRBD replica, which a :class:`SharedDiskDriver` promotes before mounting and demotes afterwards."""
 
     def __init__(
         self,
@@ -36,7 +41,7 @@ class DrbdReplica:
         drbd: DrbdAdmin,
         recorder: InSyncRecorder | None = None,
     ) -> None:
-        """``recorder``: None: nobody records which copies are."""
+        """Create the replica. If ``recorder`` is None, the in-sync replicas are not recorded in the store."""
         self._context = context
         self._drbd = drbd
         self._recorder = recorder
@@ -44,7 +49,7 @@ class DrbdReplica:
         self._timeout = settings.seconds(spec, "promote_timeout")
 
     async def demote(self) -> None:
-        """Secondary, or not up at all. Raises :class:`TemporaryError`."""
+        """Make the volume Secondary unless it is down. Raise :class:`TemporaryError` on failure."""
         try:
             is_primary = (await self._drbd.status(self.resource, self._device)).is_primary
             error = await self._drbd.set_role("secondary", self.resource, self._timeout) if is_primary else ""
@@ -56,21 +61,27 @@ class DrbdReplica:
             raise TemporaryError(error)
 
     async def promote(self, on_wait: Callable[[str], None]) -> None:
-        """Promote; wait while what is in the way may pass by itself, and say for what. Raises :class:`PermanentError`."""
+        """Promote the volume, reporting transient obstacles to ``on_wait``.
+
+        Raise :class:`PermanentError` on failure.
+        """
         deadline = anyio.current_time() + self._timeout
         while error := await self._try_promote():
             if anyio.current_time() >= deadline:
                 raise PermanentError(f"{self.resource} is not promoted: {error} (for {self._timeout:g} s)")
             on_wait(f"waiting: {self.resource}: {error}")
             await anyio.sleep(RETRY_SECONDS)
-        if self._recorder is not None:  # before anything is written that only this copy has
+        if self._recorder is not None:  # Before anything is written that only this replica has.
             try:
                 await self._recorder.update(await self._drbd.status(self.resource, self._device))
             except HasysError as e:
                 raise PermanentError(f"{self.resource}: {e}") from None
 
     async def _try_promote(self) -> str:
-        """One attempt. Returns what is in the way; "" when it is Primary. Raises :class:`PermanentError`."""
+        """Try once to promote. Return the obstacle, or "" if the volume is Primary.
+
+        Raise :class:`PermanentError` if a retry cannot help.
+        """
         try:
             volume = await self._drbd.status(self.resource, self._device)
         except VolumeDown as e:
@@ -92,7 +103,7 @@ class DrbdReplica:
         return error
 
     async def check_replication(self) -> str:
-        """What keeps the copies from being the same, for people and for the store."""
+        """Update the store's replica record, and return what keeps the replicas out of sync, or ""."""
         try:
             volume = await self._drbd.status(self.resource, self._device)
             problem = volume.replication_problems()

@@ -1,11 +1,13 @@
-"""Routes that the kernel drops together with a virtual address, or with the link below it, come back with it.
+"""Restore the routes that the kernel drops together with a virtual IP or with its link.
 
-A step of a flow may set a route through the network of a virtual address. When that address is lost and repaired, the
-route is gone: the kernel takes away those that name the address as their source, and with the last address of an
-interface, or with its link, all of its routes. It does so in silence, while it tells what people or programs delete. So
-the routes to bring back are those that are known and were not deleted, and those that were deleted together with the
-address: a network service that starts anew clears away what it did not make. Routing daemons look after their own, and
-who gave the machine its own addresses after the routes through their networks.
+A start step may add a route through the network of a virtual IP. When that address is lost and repaired, the route is
+gone. The kernel removes the routes that use the address as their source, and all routes of an interface that loses its
+last address or its link. It does so without a notification, whereas it does report deletions by users and programs.
+
+Two kinds of route are therefore restored: known routes that were never deleted, and routes that were deleted together
+with the address. The latter happens when a network service restarts and clears whatever it did not create. Routing
+daemons restore their own routes. Routes through the machine's native networks are left to whatever configured those
+addresses.
 """
 
 from __future__ import annotations
@@ -41,42 +43,45 @@ from hasys.netlink import (
 
 RTM_NEWLINK, RTM_NEWROUTE, RTM_DELROUTE, RTM_GETROUTE = 16, 24, 25, 26
 RTMGRP = 0x1 | 0x10 | 0x40 | 0x100 | 0x400
-"""Multicast groups LINK, IPV4_IFADDR, IPV4_ROUTE, IPV6_IFADDR and IPV6_ROUTE."""
+"""The multicast groups LINK, IPV4_IFADDR, IPV4_ROUTE, IPV6_IFADDR and IPV6_ROUTE."""
 FAMILIES = (socket.AF_INET, socket.AF_INET6)
 STATIC_PROTOCOLS = (3, 4)
-"""RTPROT_BOOT, which is what ``ip route`` says, and RTPROT_STATIC."""
+"""RTPROT_BOOT, which ``ip route`` uses by default, and RTPROT_STATIC."""
 RTA_OIF, RTA_GATEWAY, RTA_PREFSRC, RTA_CACHEINFO = 4, 5, 7, 12
 RTM_F_PREFIX, RTNH_F_ONLINK = 0x800, 0x4
 CORRELATION_SECONDS = 1.0
-"""Seconds between the end of a route and that of its address that are one event."""
+"""The deletions of a route and of its address count as one event if they are at most this far apart."""
 _RTMSG = struct.Struct("=BBBBBBBBI")  # family, two lengths, tos, table, protocol, scope, type, flags
 _IFADDR = struct.Struct("=BBBBI")
 _IFINFO = struct.Struct("=BxHiII")
 
 
 class _Route(NamedTuple):
-    """One that leaves by one interface."""
+    """A route with a single outgoing interface."""
 
     payload: bytes
-    """The message that makes it, but for the interface: that may be made anew and have another number then."""
+    """The message that creates the route, without the interface, whose index changes if it is recreated."""
     interface: int
     family: int
     source: bytes
     gateway: bytes
-    """Packed, as the source is; empty: none is named."""
+    """The packed gateway address. Like ``source``, it is empty if the route has none."""
 
 
 class RouteTracker:
-    """Of the network namespace in which it was made. Calls do not wait for anything but the kernel's lists."""
+    """A tracker of the static routes in the network namespace where it was created.
+
+    Its methods block only for kernel dumps.
+    """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._events = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, NETLINK_ROUTE)
-        protocol_offset = 16 + 5  # of a route: behind the header
+        protocol_offset = 16 + 5  # The route's protocol field, after the netlink header.
         attach_filter(
             self._events,
             [
-                (0x28, 0, 0, 4),  # the message's type
+                (0x28, 0, 0, 4),  # Load the message type.
                 (0x15, 1, 0, socket.htons(RTM_NEWROUTE)),
                 (0x15, 0, 3, socket.htons(RTM_DELROUTE)),
                 (0x30, 0, 0, protocol_offset),
@@ -88,23 +93,26 @@ class RouteTracker:
         )
         self._events.bind((0, RTMGRP))
         self._known: dict[_Route, None] = {}
-        """In the order in which they were made."""
+        """The known routes, in the order of their creation."""
         self._deleted: dict[_Route, float] = {}
-        """Lately, and when."""
+        """Recently deleted routes, with the time of deletion."""
         self._link_names: dict[int, str] = {}
-        """Of interfaces, also of those that are gone."""
+        """Interface names by index, including interfaces that no longer exist."""
         self._stale = True
         self._down: set[int] = set()
         self._recovered: set[int] = set()
-        """Interfaces that are down, and that were since the last look."""
+        """The interfaces that are down, and those that have come back up since the last refresh."""
         self._deleted_sources: set[bytes] = set()
-        """Sources of known routes, that were deleted."""
+        """The deleted addresses that are the source of a known route."""
 
     def close(self) -> None:
         self._events.close()
 
     def refresh(self, rtnetlink: RouteNetlink, addresses: Collection[InterfaceAddress]) -> None:
-        """Take in what happened; an interface that is up again gets its routes back. Raises ``OSError``."""
+        """Process pending events and restore the routes of interfaces that are up again.
+
+        Raise ``OSError`` on failure.
+        """
         self._process_events()
         if self._recovered:
             self._restore(rtnetlink, addresses, self._recovered, self._known)
@@ -113,13 +121,13 @@ class RouteTracker:
             self._known, self._deleted, self._stale = dict.fromkeys(_dump_routes(rtnetlink)), {}, False
 
     def invalidate(self) -> None:
-        """Addresses were taken away on purpose: what went with them stays away."""
+        """Forget the known routes after addresses were removed on purpose, so that their routes are not restored."""
         self._stale = True
 
     def restore(
         self, rtnetlink: RouteNetlink, addresses: Iterable[InterfaceAddress], interfaces: Collection[int]
     ) -> None:
-        """Make the routes again that were lost with virtual addresses of these interfaces. Raises ``OSError``."""
+        """Recreate the routes that were lost with virtual IPs on these interfaces. Raise ``OSError`` on failure."""
         self._process_events()
         self._restore(rtnetlink, addresses, interfaces, (*self._known, *self._deleted))
 
@@ -178,7 +186,7 @@ class RouteTracker:
             elif (
                 route in self._known and route.interface not in self._down and route.source not in self._deleted_sources
             ):
-                del self._known[route]  # else it went with its link or its source: some kernels tell of that, too
+                del self._known[route]  # Some kernels also report routes lost with their link or source.
                 self._deleted[route] = self._clock()
 
 
@@ -197,7 +205,7 @@ def _dump_routes(rtnetlink: RouteNetlink) -> list[_Route]:
 
 
 def _parse_route(body: bytes) -> _Route | None:
-    """Without what only describes its present state."""
+    """Parse a route message without its transient state. Return None unless it is a static route with one interface."""
     family, *numbers, flags = _RTMSG.unpack_from(body)
     attrs = dict(attributes(body[_RTMSG.size :]))
     if numbers[4] not in STATIC_PROTOCOLS or RTA_OIF not in attrs:
@@ -211,7 +219,7 @@ def _parse_route(body: bytes) -> _Route | None:
 
 
 def _depends_on_virtual_ip(route: _Route, addresses: Iterable[InterfaceAddress]) -> bool:
-    """Whether it is there thanks to a virtual address alone."""
+    """Return whether the route exists only because of a virtual IP."""
     on_link = [a for a in addresses if a.index == route.interface and a.family == route.family and not a.link_local]
     virtual, native = [a for a in on_link if a.added_by_hasys], [a for a in on_link if not a.added_by_hasys]
     if route.source:
@@ -222,6 +230,9 @@ def _depends_on_virtual_ip(route: _Route, addresses: Iterable[InterfaceAddress])
 
 
 def _creation_flags(route: _Route) -> int:
-    """An IPv6 route outlives its source and only forgets it: then it is there and must be replaced."""
+    """Return the netlink flags that recreate the route.
+
+    An IPv6 route outlives its source address and merely loses that attribute, so it must be replaced.
+    """
     replaced = route.family == socket.AF_INET6 and route.source
     return NLM_F_CREATE | (NLM_F_REPLACE if replaced else NLM_F_EXCL)

@@ -1,4 +1,4 @@
-"""A service that detaches: started, stopped and asked by commands."""
+"""Run a service that daemonizes and is controlled by start, stop and status scripts."""
 
 from __future__ import annotations
 
@@ -20,33 +20,33 @@ from hasys.resources.service import Service, ServiceExit, ServicePaths, ServiceS
 from hasys.v1 import objects_pb2
 
 EXIT_NOT_RUNNING = 7
-"""The exit status of a stop script that found nothing to stop: LSB, init script actions."""
+"""The exit status of a stop script that found nothing to stop (LSB, "Init Script Actions")."""
 CLEANUP_TIMEOUT_SECONDS = 5.0
-"""Seconds that a disk gets for it."""
+"""The timeout for the cleanup before a start, which may block on a disk."""
 MAX_POLL_SECONDS = 1.0
-"""Most seconds between two questions to a service that comes up."""
+"""The longest interval between status checks of a service that is starting or stopping."""
 EXEC_FAILURE_CODES = (126, 127)
-"""Exit statuses of a shell that could not run what it was told: they say nothing of the service."""
+"""The exit statuses of a shell that could not run its command. They say nothing about the service."""
 
 
 @dataclass(frozen=True, slots=True)
 class ScriptConfig:
-    """What a manifest says of such a service."""
+    """The scripts and timing of a scripted service, from its manifest."""
 
     start: objects_pb2.Script
     stop: objects_pb2.Script | None
     status: objects_pb2.Script | None
     interval: float
-    """Seconds between two runs of the status script."""
+    """The interval in seconds between runs of the status script."""
     start_time: float
-    """Seconds after the start for which a bad answer does not count."""
+    """The time in seconds after a start during which a failed status check is tolerated."""
     cleanup: Callable[[], None] = lambda: None
-    """Takes away what a dead machine left and the start would stumble over. May block."""
+    """A function that removes files left by a crashed machine that would break the start. It may block."""
 
 
 @dataclass(frozen=True, slots=True)
 class _ScriptFailure:
-    """How a script ended that did not succeed."""
+    """The result of a script that did not succeed."""
 
     cause: str
     code: int | None
@@ -54,12 +54,12 @@ class _ScriptFailure:
 
     @property
     def means_stopped(self) -> bool:
-        """As an answer to "does it run?"."""
+        """Whether this result of a status script means that the service is definitely not running."""
         return self.code is not None and self.code not in EXEC_FAILURE_CODES and not self.is_starting
 
 
 NO_STATUS_SCRIPT = _ScriptFailure("", None, is_starting=False)
-"""Of a service that nobody can ask."""
+"""The status result of a service that has no status script."""
 
 
 def _starting_message(failure: _ScriptFailure) -> str:
@@ -67,11 +67,14 @@ def _starting_message(failure: _ScriptFailure) -> str:
 
 
 class ScriptedService(Service):
-    """What the start script leaves running belongs to the service's cgroup; without a status script the service counts
-    as dead when that cgroup, once inhabited, is empty."""
+    """A service that is controlled by scripts.
+
+    The processes that the start script leaves running belong to the service's cgroup. Without a status script, the
+    service counts as dead when that cgroup was populated and becomes empty.
+    """
 
     CGROUP_POLL_SECONDS = 0.5
-    """Seconds between looks at the cgroup when there is no status script."""
+    """The interval between checks of the cgroup when there is no status script."""
 
     def __init__(self, paths: ServicePaths, config: ScriptConfig) -> None:
         super().__init__(paths)
@@ -92,9 +95,7 @@ class ScriptedService(Service):
     async def start(self) -> None:
         deadline = anyio.current_time() + settings.seconds(self._config.start, "timeout")
         record = self.paths.load_record()
-        in_progress = record.get("script") == "starting" and self.paths.is_current(
-            record
-        )  # begun by an agent that is gone
+        in_progress = record.get("script") == "starting" and self.paths.is_current(record)  # By an earlier agent.
         if not (in_progress and await self._wait_until_up(deadline)):
             await self._run_start_script(deadline)
         self.paths.save_record(script="started")
@@ -108,10 +109,10 @@ class ScriptedService(Service):
             await to_thread.run_sync(self._config.cleanup, abandon_on_cancel=True)
         self.paths.save_record(script="starting")
         try:
-            # Not cancelled half way: a start script may have a half-made world to finish. Its own timeout bounds it.
+            # A start script must not be interrupted with its work half done. Its own timeout bounds it.
             with anyio.CancelScope(shield=True):
                 failure = await self._run_script(self._config.start, "start")
-        except HasysError:  # it was never run
+        except HasysError:  # The script never ran.
             self._record_failed_start(clean)
             raise
         if failure is not None and not await self._wait_until_up(deadline):
@@ -121,8 +122,11 @@ class ScriptedService(Service):
             raise StartFailed(failure.cause, failure.code)
 
     async def _wait_until_up(self, deadline: float) -> bool:
-        """Does what was started come up without the start script? pg_ctl gives the waiting up after a minute, while the
-        database goes on with its recovery. As long as the status says "not yet" it gets the time until ``deadline``."""
+        """Return whether the service comes up even though the start script is no longer waiting for it.
+
+        For example, pg_ctl gives up after a minute while the database continues its recovery. The service has until
+        ``deadline``, as long as the status script reports that it is starting.
+        """
         while self._config.status is not None and self.paths.cgroup.is_populated() and anyio.current_time() < deadline:
             failure = await self._run_script(self._config.status, "status")
             if failure is None or not failure.is_starting:
@@ -132,7 +136,7 @@ class ScriptedService(Service):
         return False
 
     async def _stop_remnants(self) -> bool:
-        """Stop what is left of an earlier start; was it stopped for sure?"""
+        """Stop whatever remains of an earlier start, and return whether it has certainly stopped."""
         stopped, pids = True, self.paths.cgroup.pids()
         try:
             await self.stop_gracefully()
@@ -146,7 +150,7 @@ class ScriptedService(Service):
         if clean:
             self.paths.save_record(script="failed")
 
-    # ------------------------------------------------------------ watch
+    # ------------------------------------------------------------ monitoring
     async def wait_for_exit(self) -> ServiceExit:
         while True:
             if self._config.status is None:
@@ -160,7 +164,7 @@ class ScriptedService(Service):
                 return result
 
     async def _check_status(self, status: objects_pb2.Script) -> ServiceExit | None:
-        """Ask once how it is; an ending when it is over."""
+        """Run the status script once. Return the exit if the service has died, or None otherwise."""
         failure = await self._run_script(status, "status")
         if failure is None:
             self._set_status(State.RUNNING)
@@ -174,7 +178,7 @@ class ScriptedService(Service):
         return result
 
     def _evaluate_failure(self, failure: _ScriptFailure, now: float) -> ServiceExit | None:
-        """What a bad answer means; None: it is on its way, as long as its processes live."""
+        """Return the exit that a failed status check implies, or None if the service may still be starting."""
         dead = ServiceExit(failure.cause, failure.code)
         if self._had_processes and not self.paths.cgroup.is_populated():
             return dead
@@ -194,8 +198,11 @@ class ScriptedService(Service):
 
     # ------------------------------------------------------------ stop
     async def stop(self, *, force: bool) -> str:
-        """A stop script may return before the service has ended (apachectl, Tomcat's shutdown.sh): it gets the rest of
-        the script's time, and a signal in case that it was not asked at all."""
+        """Stop the service, and return a description of any problem.
+
+        A stop script may return before the service has exited (apachectl, Tomcat's shutdown.sh). The service then gets
+        the rest of the script's timeout, and a signal in case the script never reached it.
+        """
         timeout = settings.seconds(self._config.stop, "timeout") if self._config.stop else DEFAULT_GRACE_SECONDS
         deadline = anyio.current_time() + timeout
         error = "" if force else await self.stop_gracefully()
@@ -217,7 +224,7 @@ class ScriptedService(Service):
         if failure is None:
             return ""
         if self.paths.cgroup.is_populated():
-            return failure.cause  # what it did not stop is killed
+            return failure.cause  # The remaining processes are killed.
         if (
             self._had_processes
             or record.get("script") == "failed"
@@ -228,8 +235,11 @@ class ScriptedService(Service):
         raise TemporaryError(f"{failure.cause}; nothing else is known to stop it")
 
     async def _wait_for_shutdown(self, timeout: float) -> None:
-        """Wait while it still says that it runs, or while somebody else runs it: who was asked is not asked twice. A
-        signal to the emulator of a virtual machine that shuts down would be a power cut."""
+        """Wait while the service still reports that it runs, or while it has processes in an external cgroup.
+
+        A service that is shutting down must not be told a second time. For a virtual machine, a signal to its emulator
+        would be a power cut.
+        """
         with anyio.move_on_after(timeout):
             while self._config.stop is not None and self.paths.cgroup.is_populated():
                 if (
@@ -240,7 +250,7 @@ class ScriptedService(Service):
                 await anyio.sleep(min(self._config.interval, MAX_POLL_SECONDS))
 
     async def _reports_running(self) -> bool:
-        """Does the status script say that it runs, or will?"""
+        """Return whether the status script reports that the service is running or starting."""
         failure = (
             await self._run_script(self._config.status, "status")
             if self._config.status is not None
@@ -249,7 +259,7 @@ class ScriptedService(Service):
         return failure is None or failure.is_starting
 
     async def _reports_stopped(self) -> bool:
-        """Does the status script say that it does not run?"""
+        """Return whether the status script reports that the service is not running."""
         if self._config.status is None:
             return False
         try:
@@ -259,7 +269,10 @@ class ScriptedService(Service):
         return failure is not None and failure.means_stopped
 
     async def _run_script(self, script: objects_pb2.Script, name: str) -> _ScriptFailure | None:
-        """Run a script to its end; None when it succeeded. What the start script leaves running is the service."""
+        """Run a script to completion. Return None if it succeeded.
+
+        The processes that the start script leaves running become the service.
+        """
         script_cgroup = self.paths.cgroup if name == "start" else self.paths.helper_cgroup
         timeout = settings.seconds(script, "timeout")
         offset = output.file_size(self.log_file)

@@ -1,4 +1,4 @@
-"""Runs a program to its end, within its time, and says how it ended."""
+"""Run a script to completion in a cgroup, with a timeout."""
 
 from __future__ import annotations
 
@@ -17,23 +17,24 @@ from hasys.resources.process import CommandSpec, Process
 
 @dataclass(frozen=True, slots=True)
 class ScriptResult:
-    """How it ended; ``code`` None: it did not end within its time and was killed."""
+    """The outcome of a script. ``code`` is None if the script timed out and was killed."""
 
     code: int | None
     timeout: float
 
     @property
     def cause(self) -> str:
-        """In words, for "start script ..."."""
+        """A description of the outcome that can follow the name of the script in a message."""
         return f"did not end within {self.timeout:g} s" if self.code is None else process.describe_exit(self.code)
 
 
 async def run(
     command: CommandSpec, cgroup: Cgroup, pipe: Path, timeout: float, *, keep_children: bool = False
 ) -> ScriptResult:
-    """Run it in the cgroup with its output going to ``pipe``; ``keep_children``: what it leaves running stays, if it ended.
+    """Run the command in ``cgroup`` with its output going to ``pipe``.
 
-    Raises ``Permanent`` or ``Temporary`` when it cannot be started. Cancelled: it is killed.
+    If ``keep_children`` is true and the script exits by itself, the processes that it leaves behind keep running.
+    Cancellation kills the script. Raise ``PermanentError`` or ``TemporaryError`` if it cannot be started.
     """
     child = await process.start(command, cgroup, pipe)
     try:
@@ -46,10 +47,10 @@ async def run(
 
 
 async def _kill_script(child: Process, cgroup: Cgroup) -> None:
-    """Kill a script that was given up, and all that it started in its process group and cgroup."""
+    """Kill a script and everything that it started in its process group and cgroup."""
     with anyio.CancelScope(shield=True):
         with contextlib.suppress(ProcessLookupError):
-            if not child.exited:  # else the number may mean another group by now
+            if not child.exited:  # Otherwise the process group ID may have been reused.
                 os.killpg(child.pid, signal.SIGKILL)
         await cgroup.destroy()
         await child.wait()

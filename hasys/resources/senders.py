@@ -1,8 +1,9 @@
-"""As whom this machine speaks: its own connections must leave from an address that stays when a group moves. Pure.
+"""Keep virtual IPs from becoming the source address of this machine's outgoing connections.
 
-The kernel chooses the sender. IPv4: the first address of a subnet (``primary``). IPv6: RFC 6724, by which a deprecated
-address comes last. So the virtual ones step behind the machine's own, and only where it has one on that interface:
-elsewhere the virtual address is the right one.
+Those connections must use an address that stays when a group moves. For IPv4 the kernel chooses the first (primary)
+address of a subnet. For IPv6 it follows RFC 6724, which ranks deprecated addresses last. Virtual IPs are therefore
+ranked behind the machine's native addresses, but only on interfaces that have one. On other interfaces the virtual IP
+is the correct source. The module does no I/O.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from hasys.netlink import (
 
 
 def links_with_native_ipv6(addresses: Iterable[InterfaceAddress]) -> frozenset[int]:
-    """Interfaces on which the machine has an address of its own that reaches beyond the link."""
+    """Return the indexes of the interfaces that have a native, non-deprecated IPv6 address beyond link-local scope."""
     return frozenset(
         a.index
         for a in addresses
@@ -30,7 +31,7 @@ def links_with_native_ipv6(addresses: Iterable[InterfaceAddress]) -> frozenset[i
 
 
 def reordering_requests(addresses: Sequence[InterfaceAddress]) -> list[Request]:
-    """The changes that put virtual addresses behind the machine's own; normally none."""
+    """Return the netlink requests that rank virtual IPs behind native addresses. Normally there are none."""
     native_ipv6 = links_with_native_ipv6(addresses)
     outranked = {
         (a.index, a.network)
@@ -49,5 +50,5 @@ def reordering_requests(addresses: Sequence[InterfaceAddress]) -> list[Request]:
                 delete_address_request(a.index, a.address, a.prefix),
                 add_address_request(a.index, a.address, a.prefix),
             )
-            requests += [*promote_requests([a.index]), *readd]  # the last of the subnet from now on
+            requests += [*promote_requests([a.index]), *readd]  # It becomes the last address of the subnet.
     return requests

@@ -1,6 +1,6 @@
-"""The places of replicated directories on this machine: who has files open there, and how they are taken away.
+"""Inspect and tear down the mount points of replicated directories on this machine.
 
-Everything here may block, and belongs into a thread.
+Every function may block and must be called in a thread.
 """
 
 from __future__ import annotations
@@ -20,17 +20,19 @@ from hasys.fuse import mount
 from hasys.model import mounts
 
 MAX_SCANNED_ENTRIES = 200
-"""Files whose owners are looked at."""
+"""The maximum number of directory entries that a scan examines."""
 _INTERNAL_NAMES = frozenset({".hasys", "lost+found"})
 
 
 def describe_bypassers(paths: Sequence[str]) -> str:
-    """Name the processes and containers that could write there without going through a worker, or return ""."""
+    """Describe the processes and containers that could write to ``paths`` without going through a worker, or return
+    "".
+    """
     return bypass.describe_openers(dict.fromkeys(paths, ()))
 
 
 def describe_holders(paths: Sequence[str], kill: bool) -> str:
-    """Who uses the file systems that are served there; ``kill``: end them."""
+    """Describe the processes that use the file systems served at ``paths``, and kill them if ``kill`` is true."""
     table = bypass.mount_table(Path(mounts.MOUNTINFO_PATH))
     devices = frozenset(m.device for m in table if m.type == "fuse.hasys" and m.point in paths)
     criteria = HolderCriteria(devices=devices)
@@ -44,7 +46,7 @@ def describe_holders(paths: Sequence[str], kill: bool) -> str:
 
 
 def abort(paths: Collection[str]) -> None:
-    """Let every request fail, and take the file systems away. The files below stay as they are."""
+    """Fail all requests and unmount the file systems. The underlying files are not changed."""
     for path in paths:
         for _ in range(4):
             if path not in mount.mount_points(path):
@@ -53,21 +55,24 @@ def abort(paths: Collection[str]) -> None:
 
 
 def disconnect(paths: Collection[str]) -> None:
-    """Let every request fail, so that programs which wait for an answer can end. The mounts stay."""
+    """Fail all requests, so that programs which wait for a reply can exit. The mounts remain."""
     for path in paths:
         if path in mount.mount_points(path):
             mount.abort_connection(path)
 
 
 def uncover(paths: Collection[str]) -> None:
-    """The directories are ordinary ones again."""
+    """Turn ``paths`` back into ordinary directories."""
     for path in paths:
         with suppress(OSError):
             exposure.unmount(path)
 
 
 def has_files(paths: Mapping[str, Collection[str]]) -> bool:
-    """Does anything lie there but empty directories, and what is excluded? ``paths``: each with its exclusions."""
+    """Return whether the directories contain anything but empty and excluded directories.
+
+    ``paths`` maps each directory to its exclusions.
+    """
     scanned = 0
     for path, exclude in paths.items():
         ignored = {*_INTERNAL_NAMES, *exclude}
@@ -81,7 +86,7 @@ def has_files(paths: Mapping[str, Collection[str]]) -> bool:
 
 
 def owner_names(paths: Sequence[str]) -> Mapping[str, str]:
-    """What the owners of these directories, and of what lies right in them, are called here."""
+    """Return the local names of the users and groups that own these directories and their direct entries."""
     names: dict[str, str] = {}
     for path in paths:
         with suppress(OSError):

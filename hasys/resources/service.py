@@ -1,4 +1,4 @@
-"""What a service is to the kinds that keep one running, and where its traces are on this node."""
+"""The interface of a supervised service, and the locations of its state on this node."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from hasys.v1 import objects_pb2
 
 
 class StartFailed(Exception):
-    """It did not come up; the text says why."""
+    """The service did not start. The message says why."""
 
     def __init__(self, message: str, code: int | None = None) -> None:
         super().__init__(message)
@@ -29,7 +29,7 @@ class StartFailed(Exception):
 
 @dataclass(frozen=True, slots=True)
 class ServiceExit:
-    """It is over, though nobody asked."""
+    """The unrequested exit of a service."""
 
     cause: str
     code: int | None = None
@@ -37,48 +37,49 @@ class ServiceExit:
 
 @dataclass(frozen=True, slots=True)
 class ServiceStatus:
-    """How a service is whose processes live."""
+    """The status of a service whose processes are alive."""
 
     state: State = State.RUNNING
-    """STARTING: it comes up by itself, or recovers, and does not serve yet."""
+    """STARTING means that the service is coming up or recovering by itself and does not serve yet."""
     message: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class ServicePaths:
-    """Where the traces of one application are on this node."""
+    """The cgroups, runtime record and output file of one resource on this node."""
 
     instance: ResourceInstance
     cgroup: Cgroup
-    """Its processes."""
+    """The cgroup of the service's processes."""
     helper_cgroup: Cgroup
-    """Its stop and status scripts: below the agent's cgroup, because they must not outlive a fenced agent."""
+    """The cgroup for stop and status scripts. It is below the agent's, because they must not outlive a fenced agent."""
     records: RuntimeRecords
     outputs: OutputFiles
     fingerprint: str = ""
-    """Tells one set of programs from another: what was started from other ones is not adopted."""
+    """A hash of the configured commands. Processes that were started from other commands are not adopted."""
     in_drill: bool = False
-    """Behind the walls of a drill."""
+    """Whether the service runs in the sandbox of a drill."""
 
     def save_record(self, **values: object) -> None:
-        """Raises ``TemporaryError`` when there is no place for it."""
+        """Replace the runtime record. Raise ``TemporaryError`` if it cannot be written."""
         try:
             self.records.write(self.instance.group, self.instance.name, {**self._identity(), **values})
         except OSError as e:
             raise TemporaryError(f"{self.records.directory}: {e.strerror}") from None
 
     def output_file(self) -> Path:
-        """The file with what it printed; see ``OutputFiles.ensure_file``. Raises ``TemporaryError`` when there is no place for it."""
+        """Return the output file (see ``OutputFiles.ensure_file``). Raise ``TemporaryError`` if it cannot be set up."""
         try:
             return self.outputs.ensure_file(self.instance.group, self.instance.name)
         except OSError as e:
             raise TemporaryError(f"{self.outputs.directory}: {e.strerror}") from None
 
     def load_record(self) -> dict[str, object]:
+        """Return the runtime record, or an empty dictionary if there is none."""
         return self.records.read(self.instance.group, self.instance.name) or {}
 
     def is_current(self, record: Mapping[str, object]) -> bool:
-        """Does the record speak of this epoch and these programs?"""
+        """Return whether ``record`` belongs to this epoch and these commands."""
         return self._identity().items() <= record.items()
 
     def _identity(self) -> dict[str, object]:
@@ -88,7 +89,7 @@ class ServicePaths:
         self.records.delete(self.instance.group, self.instance.name)
 
     def environment(self) -> dict[str, str]:
-        """What a program may know of where it runs."""
+        """Return the environment variables that tell a program where it runs."""
         instance = self.instance
         return {
             "HASYS_NODE": instance.node,
@@ -100,54 +101,56 @@ class ServicePaths:
 
 
 class Service(ABC):
-    """Start once, notice the end, stop. Not concurrent with itself."""
+    """A service that can be started, watched and stopped. Its methods must not be called concurrently."""
 
     inherits_environment: ClassVar[bool] = True
-    """What it runs comes from hasys, with its environment and its output."""
+    """Whether hasys spawns the processes, so that they inherit its environment variables and output pipe."""
 
     def __init__(self, paths: ServicePaths) -> None:
         self.paths = paths
         self.started_at = -math.inf
-        """When it was started, on anyio's clock; an adopted one counts as started long ago."""
+        """The start time on anyio's clock. An adopted service counts as started long ago."""
         self.status = ServiceStatus()
-        """By its own word, as far as it is asked."""
+        """The status that the service itself reports, if it is queried at all."""
         self.on_change: Callable[[], None] = lambda: None
-        """Called by :meth:`wait_for_exit` when :attr:`status` is different."""
+        """The callback that :meth:`wait_for_exit` calls when :attr:`status` changes."""
 
     @property
     def log_file(self) -> Path:
-        """What it printed, up to now."""
+        """The output file, brought up to date with everything written so far."""
         file = self.paths.output_file()
         self.paths.outputs.drain(file)
         return file
 
     @property
     def output_pipe(self) -> Path:
-        """What it prints into."""
+        """The pipe that the service writes its output to."""
         return output.pipe_path(self.paths.output_file())
 
     @abstractmethod
     async def adopt(self) -> bool:
-        """Does it run from before this agent, under this epoch?"""
+        """Return whether the service is already running under this epoch, from before this agent started."""
 
     def take_over(self, previous: Service) -> None:
-        """Go on with what ``previous``, of the same programs, runs."""
+        """Continue with the processes of ``previous``, which has the same commands."""
         self.started_at = previous.started_at
         record = previous.paths.load_record()
-        if record:  # under another epoch, perhaps
+        if record:  # The record may be from another epoch.
             self.paths.save_record(**{key: value for key, value in record.items() if key not in ("epoch", "programs")})
 
     @abstractmethod
     async def start(self) -> None:
-        """Returns when it was started. Raises :class:`StartFailed`."""
+        """Start the service. Raise :class:`StartFailed` if it does not start."""
 
     @abstractmethod
     async def wait_for_exit(self) -> ServiceExit:
-        """Returns when it has ended by itself."""
+        """Wait until the service exits by itself."""
 
     async def stop(self, *, force: bool) -> str:
-        """Returns when nothing of it runs: what went wrong when it was asked, before it was killed; "" nothing.
-        Raises ``TemporaryError`` naming what is left."""
+        """Stop the service, killing it if necessary, and return the error of the graceful stop or "".
+
+        Raise ``TemporaryError`` naming the processes that remain.
+        """
         error = "" if force else await self.stop_gracefully()
         await self.paths.cgroup.destroy(allow_hung_after=KILL_TIMEOUT_SECONDS)
         self.paths.delete_record()
@@ -155,11 +158,11 @@ class Service(ABC):
 
     @abstractmethod
     async def stop_gracefully(self) -> str:
-        """Let it end in its own way, for as long as its settings allow. Returns what went wrong; "" nothing."""
+        """Ask the service to stop and wait for as long as its settings allow. Return an error message or ""."""
 
 
 def build_command(source: objects_pb2.Run | objects_pb2.Script, paths: ServicePaths) -> CommandSpec:
-    """The command of a manifest, with the environment that hasys adds."""
+    """Return the command from a manifest, with the environment variables that hasys adds."""
     return CommandSpec(
         tuple(source.command),
         settings.text(source, "user"),

@@ -1,7 +1,8 @@
-"""Share: a folder that clients of the network mount, offered by the node that has the group and by no other.
+"""Driver for Share resources, which export a directory over NFS or SMB only from the node that holds the group.
 
-NFS goes by exportfs(8). SMB goes by a file below /run that smb.conf includes, so that no share outlives a reboot. Who
-closes a share also ends what the server holds open below it: else the disk could not be unmounted.
+NFS shares are managed with exportfs(8). SMB shares are defined in a file below /run that smb.conf includes, so no share
+survives a reboot. Closing a share also closes whatever the server holds open below it. Otherwise the disk could not be
+unmounted.
 """
 
 from __future__ import annotations
@@ -27,38 +28,41 @@ from hasys.resources.programs import CommandHung, CommandRunner
 from hasys.v1 import objects_pb2 as pb
 
 CHECK_SECONDS = 5.0
-"""Seconds between two looks whether the share is still offered."""
+"""The interval between checks that the share is still exported."""
 COMMAND_TIMEOUT_SECONDS = 10.0
-"""Seconds that a program may take."""
+"""The timeout for one command."""
 RUN_DIR = Path("/run/hasys")
-"""Where the shares of SMB are: gone after a reboot, as they must be."""
+"""The directory for SMB share definitions, which must not survive a reboot."""
 PACKAGES = {"exportfs": "nfs-kernel-server (nfs-utils)", "testparm": "samba", "smbcontrol": "samba"}
 
 
 class ShareExporter(ABC):
-    """Offers one share."""
+    """The interface for exporting one share through a file server."""
 
     def __init__(self) -> None:
         self._runner = CommandRunner()
 
     @abstractmethod
     async def open(self) -> None:
-        """Raises ``HasysError``."""
+        """Export the share. Raise ``HasysError`` on failure."""
 
     @abstractmethod
     async def close(self, *, force: bool) -> None:
-        """Also when it is not open. ``force``: nothing else is stopped in order. Raises ``HasysError``."""
+        """Withdraw the share, whether or not it is exported. Raise ``HasysError`` on failure.
+
+        ``force`` means that the group's other resources are not being stopped gracefully either.
+        """
 
     @abstractmethod
     async def check(self) -> str:
-        """Why clients may not find it; empty: it is offered. Raises ``HasysError``."""
+        """Return why clients may not reach the share, or "" if it is exported. Raise ``HasysError`` on failure."""
 
     @abstractmethod
     async def withdraw_obsolete(self, previous: ShareExporter) -> None:
-        """End what an earlier one of the same share offers and this one will not."""
+        """Withdraw whatever the ``previous`` exporter of the same share offers and this one does not."""
 
     async def _run(self, *argv: str) -> str:
-        """What a program printed. Raises ``HasysError``."""
+        """Run a command and return its output. Raise ``HasysError`` if it fails."""
         try:
             code, output = await self._runner.run(argv, COMMAND_TIMEOUT_SECONDS)
         except CommandHung as e:
@@ -76,19 +80,21 @@ class ShareExporter(ABC):
 
 
 class NfsExporter(ShareExporter):
-    """The kernel's server: one per machine, for all shares.
+    """An export of the kernel NFS server, which serves all shares of the machine.
 
-    What a client of NFSv4 has open keeps the disk in use until the server forgets the client, which by itself may take
-    a day. A server that moves with the group (module nfs) is stopped after the share instead: it must not forget, or
-    the next node would not give the clients their locks back.
+    Files that an NFSv4 client has open keep the disk busy until the server expires the client, which by itself may take
+    a day. A server that moves with the group (the ``nfs`` module) is stopped after the share instead. That server must
+    not expire its clients, or the next node would not let them reclaim their locks.
     """
 
     NFSD_DIR = Path("/proc/fs/nfsd")
     FLOATING_SERVER_FILE = RUN_DIR / "nfs-server"
-    """Written by who started the server: the folder that it moves with."""
+    """A file written by whatever started a server that moves with a group. It names the directory of that share."""
 
     def __init__(self, spec: pb.ShareSpec, uid: str) -> None:
-        """``uid``: of the share; by it clients know the file system again on another node."""
+        """Create the exporter. The share's ``uid`` determines the fsid, by which clients recognize it on another
+        node.
+        """
         super().__init__()
         self._path = spec.path
         options = ["ro" if spec.read_only else "rw", *spec.options]
@@ -105,15 +111,15 @@ class NfsExporter(ShareExporter):
 
     async def close(self, *, force: bool) -> None:
         for export in self._exports:
-            with suppress(HasysError):  # it was not exported
+            with suppress(HasysError):  # It was not exported.
                 await self._run("exportfs", "-u", export)
-        with suppress(PermanentError):  # no such program, no exports
+        with suppress(PermanentError):  # Without exportfs there are no exports.
             await self._run("exportfs", "-f")
-        with anyio.move_on_after(COMMAND_TIMEOUT_SECONDS):  # a server that waits for a dead disk lets nobody go
+        with anyio.move_on_after(COMMAND_TIMEOUT_SECONDS):  # A server that waits for a dead disk releases nothing.
             await to_thread.run_sync(self._release_client_state, force, abandon_on_cancel=True)
 
     def _release_client_state(self, force: bool) -> None:
-        """Nothing that clients have open or locked keeps the disk from being unmounted."""
+        """Release the open files and locks of clients, which would keep the disk from being unmounted."""
         if self.FLOATING_SERVER_FILE.exists() and self.FLOATING_SERVER_FILE.read_text().rstrip("\n") == self._path:
             if force:
                 (self.NFSD_DIR / "threads").write_text("0\n")
@@ -122,7 +128,7 @@ class NfsExporter(ShareExporter):
             (self.NFSD_DIR / "unlock_filesystem").write_text(self._path)
         marker = _superblock_marker(self._path, mount_table())
         for client in self.NFSD_DIR.glob("clients/*") if marker else ():
-            with suppress(OSError):  # it has just gone
+            with suppress(OSError):  # The client has just gone.
                 if marker in (client / "states").read_text(errors="replace"):
                     (client / "ctl").write_text("expire\n")
 
@@ -145,7 +151,7 @@ class NfsExporter(ShareExporter):
 
 
 def _superblock_marker(path: str, mounts: Iterable[Mount]) -> str:
-    """How the server's list of what clients have open names the file system; empty: it is not mounted."""
+    """Return the text that identifies the file system in nfsd's lists of client state, or "" if it is not mounted."""
     parents = [mount for mount in mounts if is_below(path, mount.point)]
     if not parents:
         return ""
@@ -154,14 +160,14 @@ def _superblock_marker(path: str, mounts: Iterable[Mount]) -> str:
 
 
 class SmbExporter(ShareExporter):
-    """Samba."""
+    """A share of the Samba server."""
 
     def __init__(self, spec: pb.ShareSpec, group: str, name: str, directory: Path = RUN_DIR) -> None:
         super().__init__()
         self._spec = spec
         self._name = spec.name or name
         self._index_file = directory / "smb.conf"
-        """Names the file of each share, because Samba includes no folders."""
+        """The file that includes the file of every share, because Samba cannot include a directory."""
         self._file = directory / "smb" / f"{group}.{name}.conf"
 
     async def open(self) -> None:
@@ -174,7 +180,7 @@ class SmbExporter(ShareExporter):
         if not self._file.exists():
             return
         await to_thread.run_sync(self._remove_config)
-        with suppress(HasysError):  # no server, no clients
+        with suppress(HasysError):  # Without a server there are no clients.
             await self._run("smbcontrol", "all", "reload-config")
             await self._run("smbcontrol", "smbd", "close-share", self._name)
 
@@ -212,7 +218,7 @@ class SmbExporter(ShareExporter):
 
 
 class ShareDriver(Driver):
-    """See the module."""
+    """The driver of a Share resource."""
 
     def __init__(self, context: DriverContext, exporter: ShareExporter) -> None:
         super().__init__(context)
@@ -250,7 +256,7 @@ class ShareDriver(Driver):
             await anyio.sleep(CHECK_SECONDS)
             try:
                 if error := await self._exporter.check():
-                    await self._exporter.open()  # somebody typed exportfs -au, or restarted the server
+                    await self._exporter.open()  # Someone ran exportfs -au or restarted the server.
             except HasysError as e:
                 error = str(e)
             self.set_state(State.RUNNING, error)
@@ -264,7 +270,7 @@ class ShareDriver(Driver):
 
 
 def create_share_driver(context: DriverContext, resource: pb.Share) -> ShareDriver:
-    """The driver of a share."""
+    """Return the driver for a Share."""
     spec, meta = resource.spec, resource.metadata
     if spec.protocol == pb.ShareSpec.SMB:
         return ShareDriver(context, SmbExporter(spec, context.instance.group, meta.name))

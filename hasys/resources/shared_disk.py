@@ -1,8 +1,8 @@
-"""SharedDisk: a file system on storage that several nodes reach, mounted while this node has the group.
+"""Driver for SharedDisk resources, which mount a file system on shared storage while this node holds the group.
 
-That no other node has it mounted is what the permit says: the group is granted to this node only after the kernel of
-the other one has let go of the disk, which its guard confirms, or after that machine must have ended. On this machine
-the kernel is asked: a device that anything has claimed is not mounted a second time.
+The permit guarantees that no other node has the file system mounted. The group is granted to this node only after the
+previous node's guard confirms that its kernel has released the disk, or after that machine must have stopped. On this
+machine the kernel is consulted: a device that is already claimed is not mounted a second time.
 """
 
 from __future__ import annotations
@@ -28,26 +28,28 @@ from hasys.resources.service import ServicePaths
 from hasys.v1 import objects_pb2
 
 POLL_SECONDS = 1.0
-"""Seconds between looks at the mount table."""
+"""The interval between checks of the mount table."""
 POLLS_PER_PROBE = 5
-"""Looks at the table for one question to a file system whose type does not say there that it was stopped."""
+"""The number of polls per probe of a file system whose failure does not show in the mount table."""
 POLLS_PER_RISK_CHECK = 10
-"""Looks at the table for one at what would keep the disk here."""
+"""The number of polls per check for anything that would keep the disk from moving."""
 BUSY_RETRY_SECONDS = 0.2
-"""Seconds between attempts while the device is claimed."""
+"""The delay between attempts while the device is claimed."""
 FSCK_OK_CODES = (0, 1)
-"""Exit statuses of fsck(8) after which the file system is sound: nothing found, everything corrected."""
+"""The exit statuses of fsck(8) for a sound file system: no errors found, or all errors corrected."""
 MMP_CHECK_SECONDS = 5.0
-"""Seconds that the look of ext4's multi-mount protection takes at least: twice its interval, which is 5 s or more."""
+"""A lower bound for ext4's multi-mount protection check, which takes twice its interval of at least 5 s."""
 PATH_TIMEOUT_SECONDS = 5.0
-"""Seconds for the folders above the mount point, which may lie on another disk."""
+"""The timeout for accessing the parent directories of the mount point, which may be on another disk."""
 
 
 class DeviceBusy(PermanentError):
-    """The device was claimed when it was to be mounted."""
+    """The mount failed because the device was claimed."""
 
 
 class SharedDiskDriver(Driver):
+    """The driver of a SharedDisk or ReplicatedVolume resource."""
+
     supports_flush = True
 
     def __init__(
@@ -58,7 +60,7 @@ class SharedDiskDriver(Driver):
         mounts: MountManager,
         replica: DrbdReplica | None = None,
     ) -> None:
-        """``replica``: of a ReplicatedVolume, which is Primary here before it is mounted."""
+        """Create the driver. A ReplicatedVolume has a ``replica``, which is promoted before the mount."""
         super().__init__(context)
         self._replica = replica
         self._spec = spec
@@ -66,19 +68,25 @@ class SharedDiskDriver(Driver):
         self._mounts = mounts
         self._device, self._point = spec.device, spec.mount_point
         self._real_point = self._point
-        """The mount point without symbolic links: what the kernel's table says."""
+        """The mount point with symbolic links resolved, as it appears in the mount table."""
         self._fs_type = settings.text(spec, "fs_type")
         self._kill_after = settings.seconds(spec, "kill_after")
         self._busy_since: float | None = None
         self._disk: Disk | None = None
-        """What is mounted here, or about to be. The device's name may lead elsewhere meanwhile: to a copy that the
-        storage shows, to the same disk after its path was lost. None: what the name says counts."""
+        """The disk that is mounted or about to be, or None if the device path decides.
+
+        The path may meanwhile refer to another device, such as a copy that the storage exposes, or the same disk after
+        its path was lost.
+        """
         self._mounted_by_us = False
-        """It was mounted here, by this driver or one before: what uses the device may be what is left of that."""
+        """Whether this or an earlier driver mounted the disk.
+
+        If so, a remaining user of the device may be that mount.
+        """
         self._killed_holders = ""
-        """Who was in the way when users were last killed at a stop."""
+        """The blockers at the time when a stop last killed the users of the disk."""
         self._warning = ""
-        """What would keep the disk here, as last said."""
+        """The last reported warning about what would keep the disk from moving."""
 
     @property
     def can_keep_running(self) -> bool:
@@ -145,7 +153,7 @@ class SharedDiskDriver(Driver):
                 self.context.record_event("DriftRepaired", f"{self._device} was unmounted from {self._point}")
 
     async def _rescan_size(self) -> bool:
-        """Let the kernel ask for the size of the disk: it may have been enlarged while another node had it. Was it?"""
+        """Rescan the disk, which may have grown while another node had it. Return whether its size changed."""
         size = await self._mounts.rescan_size(self._device, settings.seconds(self._spec, "mount_timeout"))
         if size:
             self.context.record_event("DriftRepaired", f"{self._device} has another size: {size} bytes")
@@ -161,16 +169,19 @@ class SharedDiskDriver(Driver):
         if self._replica is not None:
             try:
                 await self._replica.demote()
-            except TemporaryError:  # it is no longer mounted, and may be open all the same
+            except TemporaryError:  # The device may be open even though it is unmounted.
                 await self._unmount(force=force, include_device=True)
                 await self._replica.demote()
         self._disk, self._mounted_by_us, self._busy_since, self._killed_holders = None, False, None, ""
         self._paths.delete_record()
 
-    # ------------------------------------------------------------------------------------------------ up
+    # ------------------------------------------------------------------------------------------------ start
 
     async def _unmount_if_failed(self) -> bool:
-        """A file system that stopped before this start, here or by a fence, is checked and mounted anew."""
+        """Unmount a file system that failed or was fenced before this start, so that it is checked and mounted again.
+
+        Return False if it cannot be unmounted.
+        """
         mount = self._find_mount()
         if mount is not None and "ro" not in self._spec.options and not await self._is_writable(mount):
             try:
@@ -181,7 +192,7 @@ class SharedDiskDriver(Driver):
         return True
 
     async def _check_and_mount(self) -> None:
-        """Check and mount. Raises :class:`PermanentError`."""
+        """Check the file system and mount it. Raise :class:`PermanentError` on failure."""
         await self.context.wait_for_permit()
         if self._replica is not None:
             await self._replica.promote(lambda message: self.set_state(State.STARTING, message))
@@ -192,15 +203,14 @@ class SharedDiskDriver(Driver):
         other = tables.mount_at(self._mounts.table(), self._real_point)
         if other is not None and other.type != "autofs":
             raise PermanentError(f"{other.source} is mounted on {self._point} already: unmount it there")
-        if not (
-            self._mounted_by_us and await self._mounts.is_in_use(self._current_disk)
-        ):  # else unmounted lazily: it is still the same
+        # Otherwise it was only unmounted lazily.
+        if not (self._mounted_by_us and await self._mounts.is_in_use(self._current_disk)):
             await self._wait_until_unclaimed()
             await self._fsck()
         elif self._current_disk.number != disk.number:
             raise PermanentError(f"{self._device} is another disk now, and the one before it is still in use here")
         self._disk = disk
-        with suppress(TemporaryError):  # only an agent that comes later needs it
+        with suppress(TemporaryError):  # Only a later agent needs the record.
             self._paths.save_record(disk=disk.number, seq=disk.seq)
         await self.context.wait_for_permit()
         await self._create_mount_point()
@@ -216,7 +226,7 @@ class SharedDiskDriver(Driver):
         return ("mount", "-t", self._fs_type, *options, self._device, self._point)
 
     async def _create_mount_point(self) -> None:
-        """Raises :class:`PermanentError`."""
+        """Create the mount point. Raise :class:`PermanentError` on failure."""
         try:
             with anyio.fail_after(PATH_TIMEOUT_SECONDS):
                 make = partial(os.makedirs, self._point, exist_ok=True)
@@ -231,12 +241,15 @@ class SharedDiskDriver(Driver):
             raise PermanentError(f"{self._point} cannot be made: {e.strerror}: make this folder yourself") from None
 
     async def _resolve_mount_point(self) -> None:
-        """Follow the links of the mount point; the folders above it may be slow, and then it stays as it is."""
+        """Resolve symbolic links in the mount point.
+
+        If its parent directories are too slow, keep the previous result.
+        """
         with anyio.move_on_after(PATH_TIMEOUT_SECONDS):
             self._real_point = await to_thread.run_sync(os.path.realpath, self._point, abandon_on_cancel=True)
 
     async def _wait_until_unclaimed(self) -> None:
-        """Wait while something on this machine has claimed the device."""
+        """Wait until nothing on this machine claims the device."""
         claim = ""
         with anyio.move_on_after(settings.seconds(self._spec, "mount_timeout")):
             while claim := await self._mounts.describe_claim(self._device):
@@ -246,12 +259,14 @@ class SharedDiskDriver(Driver):
         raise PermanentError(f"{self._device} stays in use on this machine ({claim}): a second mount is refused")
 
     async def _fsck(self) -> None:
-        """What this machine read of the disk while another one wrote to it is forgotten first: fsck(8) would bring an
-        old journal back."""
+        """Check the file system as the spec requires.
+
+        The device's buffers are dropped first. They may date from when another node was writing to the disk, and
+        fsck(8) would then replay an old journal.
+        """
         await self._run_tool(("blockdev", "--flushbufs", self._device), "mount_timeout", (0,))
-        if await self._mounts.is_fs_larger_than_disk(
-            self._device
-        ):  # else fsck(8) would take it for damage, and check everything
+        # fsck(8) would take that for damage and do a full check.
+        if await self._mounts.is_fs_larger_than_disk(self._device):
             await self._rescan_size()
         if self._spec.check == objects_pb2.SharedDiskSpec.Never:
             return
@@ -264,7 +279,7 @@ class SharedDiskDriver(Driver):
         )
 
     async def _replay_journal(self) -> None:
-        """xfs_repair(8) refuses a journal that a crash left: only a mount replays it."""
+        """Mount and unmount the file system. xfs_repair(8) refuses a dirty journal, and only a mount replays it."""
         await self.context.wait_for_permit()
         await self._create_mount_point()
         self._mounted_by_us = True
@@ -272,7 +287,7 @@ class SharedDiskDriver(Driver):
         await self._run_tool(("umount", "--", self._point), "check_timeout", (0,))
 
     async def _run_tool(self, argv: tuple[str, ...], timeout_field: str, ok_codes: tuple[int, ...]) -> None:
-        """Run a tool. Raises :class:`PermanentError` with the last thing it said."""
+        """Run a tool. Raise :class:`PermanentError` with its last line of output if it fails."""
         file = self._paths.output_file()
         timeout = settings.seconds(self._spec, timeout_field)
         result = await scripts.run(CommandSpec(argv), self._paths.helper_cgroup, output.pipe_path(file), timeout)
@@ -289,8 +304,11 @@ class SharedDiskDriver(Driver):
         return f"{self._device} is in use on another node: its multi-mount protection says so"
 
     async def _mount_with_retry(self) -> None:
-        """mount(8) calls busy what somebody only looks at in that moment, and also what another node has mounted: the
-        protection of ext4 takes its time to find out."""
+        """Mount the file system, retrying while the device is only briefly busy.
+
+        mount(8) reports "busy" both when a process is probing the device and when another node has it mounted. The
+        second case takes longer, because of ext4's multi-mount protection.
+        """
         deadline = anyio.current_time() + settings.seconds(self._spec, "mount_timeout")
         while True:
             started_at = anyio.current_time()
@@ -304,10 +322,10 @@ class SharedDiskDriver(Driver):
                     raise PermanentError(self._mmp_message) from None
             await anyio.sleep(BUSY_RETRY_SECONDS)
 
-    # ------------------------------------------------------------------------------------------------ while it runs
+    # ------------------------------------------------------------------------------------------------ monitoring
 
     async def _watch(self, mount: Mount) -> None:
-        """Returns when the mount is not as it was, or was stopped."""
+        """Wait until the mount changes or the file system fails."""
         polls = 0
         while self._find_mount() == mount:
             if polls % POLLS_PER_RISK_CHECK == 0:
@@ -316,15 +334,15 @@ class SharedDiskDriver(Driver):
                 return
             self.set_state(State.RUNNING, await self._status_message())
             polls += 1
-            await anyio.sleep(POLL_SECONDS)  # the kernel announces changes by POLLPRI alone
+            await anyio.sleep(POLL_SECONDS)  # The kernel signals changes only through POLLPRI.
 
     async def _status_message(self) -> str:
-        """What is to be said of a disk that runs."""
+        """Return the status message for a mounted disk."""
         replication = await self._replica.check_replication() if self._replica is not None else ""
         return "; ".join(filter(None, [replication, self._warning]))
 
     def _check_risks(self) -> None:
-        """What would make the next move fail is said now."""
+        """Report in advance anything that would make the next move fail."""
         blockers = "; ".join(self._mounts.unmount_blockers(self._current_disk, self._real_point))
         other_mounters = "; ".join(self._mounts.mounted_by_others(self._current_disk, self._real_point))
         renamed = self._mounts.rename_warning(self._current_disk)
@@ -342,7 +360,7 @@ class SharedDiskDriver(Driver):
         self._warning = warning
 
     async def _fail_if_broken(self, mount: Mount) -> bool:
-        """Did the file system fail? Then the group does not serve from it any longer."""
+        """Mark the resource as failed if its file system has failed, and return whether it has."""
         if "ro" in self._spec.options or await self._is_writable(mount):
             return False
         symptom = "lost its disk" if is_removed(mount.device) else "became read-only"
@@ -353,11 +371,15 @@ class SharedDiskDriver(Driver):
     async def _is_writable(self, mount: Mount) -> bool:
         return mount.writable and not await self._mounts.has_failed(mount)
 
-    # ------------------------------------------------------------------------------------------------ down
+    # ------------------------------------------------------------------------------------------------ stop
 
     async def _unmount(self, *, force: bool, include_device: bool = False) -> None:
-        """Ask first; after the grace time kill who uses it. ``include_device``: also who has only the device open. Raises
-        :class:`TemporaryError` naming them."""
+        """Unmount the disk, and kill its users once the grace period is over.
+
+        Raise :class:`TemporaryError` naming them.
+
+        If ``include_device`` is true, processes that have only the device open count as users too.
+        """
         if self._busy_since is None:
             self._busy_since = anyio.current_time()
         blocker = await self._mounts.unmount(
@@ -378,10 +400,10 @@ class SharedDiskDriver(Driver):
     def _busy_message(self, blocker: str) -> str:
         return f"{self.context.instance.node} still uses {self._device}: {blocker}"
 
-    # ------------------------------------------------------------------------------------------------ looks
+    # ------------------------------------------------------------------------------------------------ mount table
 
     def _find_mount(self) -> Mount | None:
-        """Our mount, if it is there."""
+        """Return the mount of our disk at the mount point, or None if there is none."""
         number = self._current_disk.current_number
         at_point = (m for m in reversed(self._mounts.table()) if m.point in (self._real_point, self._point))
         return next((m for m in at_point if is_mount_of(m, {number}, number_of)), None)

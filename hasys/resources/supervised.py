@@ -1,4 +1,4 @@
-"""What every kind that keeps a service running does: start, watch, restart in place, give up."""
+"""Supervise a service: start it, watch it, restart it in place, and eventually give up."""
 
 from __future__ import annotations
 
@@ -18,13 +18,15 @@ from hasys.resources.service import Service, ServiceExit, StartFailed
 from hasys.v1 import objects_pb2
 
 STABLE_RUN_SECONDS = 60.0
-"""A run of at least this many seconds (or ten start times, when longer) forgets earlier failures: the retries are meant
-for a program that does not come up, not for one that dies once a week."""
+"""The run time after which earlier failures are forgotten, unless ten times the start time is longer.
+
+The retry limit is meant for a program that does not come up, not for one that dies once a week.
+"""
 
 
 @dataclass(slots=True)
 class RestartPolicy:
-    """Counts failures in a row. Durations in seconds."""
+    """The restart limit and the count of consecutive failures. Durations are in seconds."""
 
     retries: int
     start_time: float
@@ -37,13 +39,13 @@ class RestartPolicy:
 
     @property
     def restarts_text(self) -> str:
-        """How many restarts were used, for people."""
+        """The number of restarts used, as text for a message."""
         return f"{self.used} restart{'' if self.used == 1 else 's'}"
 
     def record_failure(self, ran_for: float) -> float | None:
-        """A run ended by itself after ``ran_for``: the wait before the next start, or None when retries are used up.
+        """Record an exit after ``ran_for`` seconds. Return the delay before a restart, or None if no retries remain.
 
-        The first restart is at once, each further one after ``backoff``.
+        The first restart is immediate, and each later one waits for ``backoff``.
         """
         if ran_for >= self.stable_after:
             self.used = 0
@@ -54,16 +56,16 @@ class RestartPolicy:
 
 
 class SupervisedDriver(Driver):
-    """See the module. ``service`` is what it keeps running."""
+    """A driver that keeps a :class:`Service` running."""
 
     def __init__(self, context: DriverContext, service: Service, restart: objects_pb2.Restart) -> None:
         super().__init__(context)
         self._service = service
         self._service.on_change = self._report
         self._start_time_passed = False
-        """It has lived for its start time."""
+        """Whether the service has stayed up for its start time."""
         self._escaped = ""
-        """What of it runs where a fence does not reach."""
+        """A description of the service's processes that a fence cannot reach."""
         self._policy = RestartPolicy(
             retries=settings.retries(restart),
             start_time=settings.seconds(restart, "start_time"),
@@ -94,7 +96,7 @@ class SupervisedDriver(Driver):
         while True:
             try:
                 result = await (self._watch() if running else self._start_and_watch())
-            except PermanentError as e:  # a missing command, an unknown user: starting again cannot help
+            except PermanentError as e:  # A restart cannot fix a missing command or user.
                 self.set_state(State.FAILED, str(e))
                 return
             running = False
@@ -119,7 +121,7 @@ class SupervisedDriver(Driver):
             self.context.record_event("StopFailed", error)
 
     async def _start_and_watch(self) -> ServiceExit:
-        """Start it and keep watch; returns when it has ended or did not come up."""
+        """Start the service and wait until it exits or fails to start."""
         self.set_state(State.STARTING, self.condition.message)
         await self.context.wait_for_permit()
         self._service.started_at = anyio.current_time()
@@ -129,12 +131,12 @@ class SupervisedDriver(Driver):
             return ServiceExit(str(e), e.code)
         except PermanentError:
             raise
-        except HasysError as e:  # no memory to fork, an earlier process that does not die
+        except HasysError as e:  # For example, fork failed or an old process will not die.
             return ServiceExit(str(e))
         return await self._watch()
 
     async def _watch(self) -> ServiceExit:
-        """Running once it has lived for the start time."""
+        """Wait until the service exits. Report it as running once it has stayed up for its start time."""
         self._start_time_passed = False
         remaining = self._service.started_at + self._policy.start_time - anyio.current_time()
         if remaining > 0:
@@ -146,19 +148,17 @@ class SupervisedDriver(Driver):
         return await self._service.wait_for_exit()
 
     def _report(self) -> None:
-        """How the service says it is."""
+        """Update the condition from the status that the service reports."""
         status = self._service.status
         message = "; ".join(filter(None, (status.message, self._escaped if self._start_time_passed else "")))
         self.set_state(status.state if self._start_time_passed else State.STARTING, message)
 
     async def _check_for_escaped(self) -> None:
-        """What a fence could not end is said now."""
+        """Report in advance any process that a fence could not kill."""
         paths = self._service.paths
         if not self._service.inherits_environment:
             return
-        with anyio.move_on_after(
-            LOOKUP_TIMEOUT_SECONDS
-        ):  # the kernel may keep what it knows of a process whose disk hangs
+        with anyio.move_on_after(LOOKUP_TIMEOUT_SECONDS):  # Reading /proc may block for a process whose disk hangs.
             args = paths.instance, paths.cgroup, output.pipe_path(paths.output_file())
             escaped = await to_thread.run_sync(describe_escaped, *args, abandon_on_cancel=True)
             if escaped and escaped != self._escaped:
@@ -172,5 +172,8 @@ class SupervisedDriver(Driver):
 
 
 def command_fingerprint(message: Message) -> str:
-    """Changes when what is run changes: give it what is run alone, not limits, intervals or the flow."""
+    """Return a hash that changes when the commands change.
+
+    ``message`` must contain only the commands, and no limits, intervals or start order.
+    """
     return hashlib.blake2b(message.SerializeToString(deterministic=True), digest_size=8).hexdigest()

@@ -1,4 +1,4 @@
-"""What systemd says of a unit, and how it is asked: every question and every order has an end."""
+"""Query and control systemd units through ``systemctl``, with a timeout on every call."""
 
 from __future__ import annotations
 
@@ -12,18 +12,23 @@ from hasys.resources.port import TemporaryError
 from hasys.resources.programs import CommandHung, CommandRunner
 
 QUERY_TIMEOUT_SECONDS = 3.0
-"""Seconds for an answer. systemd gives it within milliseconds unless it hangs; it is away for a moment when it is
-executed anew (``systemctl daemon-reexec``)."""
+"""The default timeout for a call.
+
+systemd answers within milliseconds unless it hangs, or is briefly unavailable during ``systemctl daemon-reexec``.
+"""
 RELOAD_TIMEOUT_SECONDS = 60.0
-"""Seconds for a reload, which reads every unit of the machine and runs its generators."""
+"""The timeout for a reload, which reads every unit of the machine and runs the generators."""
 
 JOURNAL_LINES = 20
-"""Kept of what a unit printed, when it failed."""
+"""The number of journal lines that are kept when a unit fails."""
 
 ACTIVE_STATES = ("active", "reloading", "refreshing")
 TRANSITION_STATES = ("activating", "deactivating")
-"""``ActiveState`` of a service that serves, and of one on its way. The others are inactive, failed and maintenance
-(its files are being cleaned): unit_active_state_table in systemd's unit-def.c."""
+"""The ``ActiveState`` values of a unit that is starting or stopping.
+
+The values in neither list are inactive, failed and maintenance (its files are being cleaned). See
+``unit_active_state_table`` in systemd's unit-def.c.
+"""
 
 PROPERTIES = (
     "Id", "LoadState", "ActiveState", "SubState", "Result", "ExecMainStatus", "ConditionResult", "Job", "Type",
@@ -38,15 +43,18 @@ _CONTROLLERS = frozenset((
 
 
 def node_unit_name(instance: str, parent_cgroup: str = "") -> str:
-    """The unit that hands this node's groups over when it stops: that of ``hasys node run``, if it is one, else the one
-    that ``hasys install`` makes. ``parent_cgroup``: /proc/PID/cgroup of who started this process."""
+    """Return the name of the unit that hands this node's groups over when it stops.
+
+    That is the unit of ``hasys node run`` if it runs as a service, and otherwise the unit that ``hasys install``
+    creates. ``parent_cgroup`` is the content of /proc/PID/cgroup for the process that started this one.
+    """
     unit = parent_cgroup.strip().rpartition("/")[2]
     return unit if unit.endswith(".service") else f"hasys-{instance}.service"
 
 
 @dataclass(frozen=True, slots=True)
 class UnitStatus:
-    """A unit as systemd sees it; the names are those of its properties."""
+    """The properties of a unit as systemd reports them, indexed by property name."""
 
     properties: Mapping[str, str]
 
@@ -54,12 +62,12 @@ class UnitStatus:
         return self.properties.get(name, "")
 
     def get_list(self, name: str) -> list[str]:
-        """A property that lists units or files."""
+        """Return a property that lists units or files."""
         return self[name].split()
 
     @property
     def is_restarting(self) -> bool:
-        """It has ended, and systemd is about to start it again."""
+        """Whether the unit has exited and systemd is about to start it again."""
         return "auto-restart" in self["SubState"]
 
     @property
@@ -68,28 +76,28 @@ class UnitStatus:
 
     @property
     def has_job(self) -> bool:
-        """systemd has an order for it (a job) that is not carried out yet."""
+        """Whether systemd has a pending job for the unit."""
         return self["Job"] not in ("", "0")
 
     @property
     def is_exiting(self) -> bool:
-        """It has ended by itself, and systemd is busy with what is left: other processes, ``ExecStopPost=``."""
+        """Whether the unit has exited by itself and systemd is cleaning up (other processes, ``ExecStopPost=``)."""
         return self["ActiveState"] == "deactivating" and not self.has_job
 
     @property
     def is_active_or_pending(self) -> bool:
-        """It serves or is on its way."""
+        """Whether the unit is active, is starting or stopping, or has a pending job."""
         return self["ActiveState"] in (*ACTIVE_STATES, *TRANSITION_STATES) or self.has_job
 
     def cgroup_path(self, unit: str) -> str:
-        """Where its processes are, or will be once it is started: relative to the cgroup file system."""
+        """Return the cgroup that the unit has, or will have once started, relative to the cgroup file system."""
         return (
             self["ControlGroup"].lstrip("/") or f"{_slice_path(self['Slice'])}{_escape_cgroup_name(self['Id'] or unit)}"
         )
 
 
 def _slice_path(name: str) -> str:
-    """``a-b.slice`` is a part of ``a.slice``: systemd.slice(5)."""
+    """Return the cgroup path of a slice. ``a-b.slice`` is nested in ``a.slice``; see systemd.slice(5)."""
     if name == "-.slice":
         return ""
     parts = (name or "system.slice").removesuffix(".slice").split("-")
@@ -97,34 +105,37 @@ def _slice_path(name: str) -> str:
 
 
 def _escape_cgroup_name(unit: str) -> str:
-    """The name of a unit's cgroup: one that could be taken for a file of the kernel gets ``_`` in front
-    (cg_needs_escape in systemd's cgroup-util.c)."""
+    """Return the name of a unit's cgroup.
+
+    A name that could be mistaken for a kernel file gets a leading underscore (``cg_needs_escape`` in systemd's
+    cgroup-util.c).
+    """
     first = unit.partition(".")[0]
     return f"_{unit}" if unit[:1] in ("_", ".") or first == "cgroup" or first in _CONTROLLERS else unit
 
 
 @dataclass(frozen=True, slots=True)
 class Systemctl:
-    """systemd, as far as SystemdUnit needs it, by the programs systemctl and journalctl."""
+    """The ``systemctl`` and ``journalctl`` operations that a SystemdUnit needs."""
 
     program: str = "systemctl"
     runtime_dir: Path = Path("/run/systemd/system")
-    """Where drop-ins that last until the next boot are kept."""
+    """The directory for drop-ins that last until the next boot."""
     node_unit: str = ""
     """The unit that hands this node's groups over when it stops."""
     agent_sentinel: Path = Path(f"/proc/{os.getpid()}/exe")
-    """A file that is there as long as this process lives, as systemd sees it."""
+    """A path that exists, from systemd's point of view, for as long as this process lives."""
     journalctl: str = "journalctl"
     _runner: CommandRunner = field(default_factory=CommandRunner)
 
     def availability_error(self) -> str:
-        """Why there is no systemd here; "" when there is."""
+        """Return why systemd is not available on this node, or "" if it is."""
         return (
             "" if self.runtime_dir.is_dir() else "systemd is not process 1 on this node: a SystemdUnit cannot run here"
         )
 
     async def show(self, *units: str) -> Sequence[UnitStatus]:
-        """Each of the units. Raises ``TemporaryError``."""
+        """Return the status of each unit. Raise ``TemporaryError`` on failure."""
         code, text = await self._run(QUERY_TIMEOUT_SECONDS, "show", f"--property={','.join(PROPERTIES)}", "--", *units)
         parsed = [dict(line.split("=", 1) for line in part.splitlines() if "=" in line) for part in text.split("\n\n")]
         if code or len(parsed) != len(units):
@@ -132,14 +143,16 @@ class Systemctl:
         return [UnitStatus(properties) for properties in parsed]
 
     async def call(self, *args: str, timeout: float = QUERY_TIMEOUT_SECONDS) -> tuple[int, str]:
-        """Exit status, and the last line that was said but for hints where to look. Raises ``TemporaryError`` when no answer
-        comes in time."""
+        """Run ``systemctl`` and return its exit status and last line of output, ignoring "See ..." hints.
+
+        Raise ``TemporaryError`` on a timeout.
+        """
         code, text = await self._run(timeout, *args)
         lines = [line for raw in text.splitlines() if (line := raw.strip()) and not line.startswith("See ")]
         return code, lines[-1][:200] if lines else ""
 
     async def journal_tail(self, unit: str) -> str:
-        """The end of what the unit printed, as the journal has it; "" when there is none."""
+        """Return the last lines that the unit wrote to the journal, or "" if there are none."""
         command = (
             self.journalctl,
             "--no-pager",

@@ -1,13 +1,14 @@
-"""SystemdUnit: a service of systemd that runs while this node has the group.
+"""Driver for SystemdUnit resources, which run a systemd service while this node holds the group.
 
-A drop-in below /run, made before the first start, hands the decisions to hasys:
+A drop-in below /run, written before the first start, gives hasys control over the service:
 
-- systemd does not restart the service by itself;
-- it starts it only while the agent lives, or once hasys has stopped it in order. A fence kills the agent first: after
-  that nobody starts the service here, whether a socket, a timer, a package's upgrade or an order that still waited;
-- at a shutdown of the machine it leaves the service alone until the node has handed its groups over.
+- systemd does not restart the service by itself.
+- systemd starts the service only while the agent is alive, or after hasys has stopped it gracefully. A fence kills the
+  agent first. After that nothing can start the service here, whether a socket, a timer, a package upgrade or a queued
+  job.
+- When the machine shuts down, systemd leaves the service running until the node has handed its groups over.
 
-The guard kills the processes without systemd: its plan names the cgroup where systemd says that they are.
+The guard kills the processes without involving systemd. Its plan names the cgroup that systemd reports for the unit.
 """
 
 from __future__ import annotations
@@ -35,11 +36,11 @@ from hasys.v1 import objects_pb2
 log = logging.getLogger(__name__)
 
 START_LINK = "hasys.holder"
-"""Beside the drop-in: a link that leads to the living agent, or to / when hasys has nothing against a start."""
+"""A symbolic link next to the drop-in. It points to the live agent, or to / when hasys does not object to a start."""
 LEGACY_DROP_IN = "50-hasys.conf"
-"""The drop-in of versions before 0.2: it counted before the operator's."""
+"""The drop-in of versions before 0.2, which the operator's drop-ins could override."""
 TIMEOUT_MARGIN_SECONDS = 5.0
-"""Seconds that systemd's own limits are longer than those of the manifest: hasys's come first."""
+"""The amount by which systemd's timeouts exceed those of the manifest, so that hasys times out first."""
 
 
 def create_systemd_unit_driver(
@@ -49,7 +50,7 @@ def create_systemd_unit_driver(
     cgroup_root: Path,
     systemctl: Systemctl,
 ) -> SupervisedDriver:
-    """The driver of a SystemdUnit. ``cgroup_root``: where the cgroup file system is mounted."""
+    """Return the driver for a SystemdUnit. ``cgroup_root`` is the mount point of the cgroup file system."""
     paths = replace(paths, fingerprint=command_fingerprint(objects_pb2.SystemdUnitSpec(unit=spec.unit)))
     recorded = paths.load_record().get("cgroup")
     cgroup_path = recorded if isinstance(recorded, str) else str(cgroup_root / UnitStatus({}).cgroup_path(spec.unit))
@@ -58,7 +59,7 @@ def create_systemd_unit_driver(
 
 
 class SystemdService(Service):
-    """Starts, watches and stops the service by systemctl. Where systemd does not answer, the kernel does."""
+    """A service that is controlled through ``systemctl``. If systemd does not answer, its cgroup is consulted."""
 
     inherits_environment = False
 
@@ -81,13 +82,13 @@ class SystemdService(Service):
         self._timeouts = [
             (name, settings.seconds(spec, field) + TIMEOUT_MARGIN_SECONDS)
             for name, field in (("TimeoutStartSec", "start_timeout"), ("TimeoutStopSec", "stop_timeout"))
-            if spec.HasField(field)  # type: ignore[arg-type]  # both are fields of it
+            if spec.HasField(field)  # type: ignore[arg-type]  # Both are fields of the spec.
         ]
         self._triggers: Sequence[UnitStatus] = ()
         self._risks = ""
-        """What the last event said of them."""
+        """The risks that the last event reported."""
         self._needs_reload = False
-        """A drop-in was written that systemd has perhaps not read."""
+        """Whether a drop-in was written that systemd may not have loaded."""
 
     async def adopt(self) -> bool:
         if self._systemctl.availability_error() or not self.paths.is_current(self.paths.load_record()):
@@ -96,7 +97,7 @@ class SystemdService(Service):
             return True
         try:
             return (await self._query_unit()).is_active
-        except TemporaryError:  # nothing of it is there that could be stopped
+        except TemporaryError:  # No process is left that could be stopped.
             return False
 
     def take_over(self, previous: Service) -> None:
@@ -117,7 +118,7 @@ class SystemdService(Service):
         if await self._install_drop_in(status):
             status = await self._query_unit()
         await self._update_cgroup(status)
-        await self._context.wait_for_permit()  # the guard knows by now where to look for it
+        await self._context.wait_for_permit()  # The guard now knows the unit's cgroup.
         self._triggers = await self._triggers_of(status)
         enabled_triggers = [trigger["Id"] for trigger in self._triggers if unit_rules.is_enabled(trigger)]
         self._save_record(status)
@@ -129,7 +130,7 @@ class SystemdService(Service):
             code, output = await self._systemctl.call("start", "--", *enabled_triggers, self._unit, timeout=math.inf)
         if code and not output:
             output = f"did not start within {self._start_timeout:g} s"
-            await self.stop_gracefully()  # the next start would only join this one, and may wait for ever
+            await self.stop_gracefully()  # The next start would join this job and might wait forever.
         if code:
             await self._capture_journal()
             raise StartFailed(f"{self._unit}: {output}", code)
@@ -145,7 +146,7 @@ class SystemdService(Service):
         """Return why a fence could not kill the running unit, or an empty string if it could."""
         if status["SubState"] != "running" or self.paths.cgroup.path.is_dir():
             return ""
-        again = await self._query_unit()  # the cgroup is also missing for a moment when the unit ends or restarts
+        again = await self._query_unit()  # The cgroup also vanishes briefly when the unit exits or restarts.
         if again["SubState"] != "running" or (self._cgroup_root / again.cgroup_path(self._unit)).is_dir():
             return ""
         return (
@@ -154,16 +155,18 @@ class SystemdService(Service):
         )
 
     async def _expedite_exit(self) -> None:
-        """What is left of a service that died gets a moment, not all the time that its unit gives it: no start would
-        begin before."""
+        """Wait briefly for the remains of a dead service to exit, then kill them.
+
+        Otherwise the next start would have to wait for the unit's full stop timeout.
+        """
         with anyio.move_on_after(min(DEFAULT_GRACE_SECONDS, self._stop_timeout)):
-            while (await self._query_unit()).is_exiting:  # noqa: ASYNC110  # systemd tells nobody
+            while (await self._query_unit()).is_exiting:  # noqa: ASYNC110  # systemd sends no event.
                 await anyio.sleep(self._interval)
             return
         await self._systemctl.call("kill", "--signal=SIGKILL", "--", self._unit)
 
     async def _install_drop_in(self, status: UnitStatus) -> bool:
-        """See the module. True when something changed."""
+        """Write the drop-in and its link, and reload systemd if needed. Return whether systemd was reloaded."""
         directory = self._systemctl.runtime_dir / f"{status['Id'] or self._unit}.d"
         file, legacy, link = directory / unit_rules.DROP_IN_NAME, directory / LEGACY_DROP_IN, directory / START_LINK
         node_unit = self._systemctl.node_unit
@@ -189,7 +192,7 @@ class SystemdService(Service):
         return True
 
     async def _update_cgroup(self, status: UnitStatus) -> None:
-        """Note where its processes are; the guard's plan is made anew when that is news."""
+        """Record the unit's cgroup. If it has changed, notify the reconciler so that the guard's plan is updated."""
         cgroup = Cgroup(self._cgroup_root / status.cgroup_path(self._unit))
         if cgroup.path != self.paths.cgroup.path:
             self.paths = replace(self.paths, cgroup=cgroup)
@@ -201,7 +204,7 @@ class SystemdService(Service):
         unit = status["Id"] or self._unit
         self.paths.save_record(unit=unit, cgroup=str(self.paths.cgroup.path), triggers=status.get_list("TriggeredBy"))
 
-    # ------------------------------------------------------------------------------------------------ watch
+    # ------------------------------------------------------------------------------------------------ monitoring
 
     async def wait_for_exit(self) -> ServiceExit:
         self._set_start_link(self._systemctl.agent_sentinel)
@@ -211,11 +214,11 @@ class SystemdService(Service):
                 if result is not None:
                     return result
                 await anyio.sleep(self._interval)
-        finally:  # an agent that stops in order, perhaps for an earlier version of it, leaves nothing forbidden
+        finally:  # An agent that stops gracefully, perhaps for a downgrade, must leave the unit startable.
             self._allow_start()
 
     async def _check_unit(self) -> ServiceExit | None:
-        """One look: None while it is there."""
+        """Check the unit once. Return its exit if it has stopped, or None otherwise."""
         try:
             status = await self._query_unit()
         except TemporaryError as e:
@@ -230,18 +233,20 @@ class SystemdService(Service):
             return ServiceExit(f"{self._unit} is {status['ActiveState']} ({status['Result'] or 'unknown'})", code)
         try:
             await self._reconcile_unit(status)
-        except (PermanentError, TemporaryError) as e:  # it serves: what hasys cannot put right is said, and tried again
+        except (PermanentError, TemporaryError) as e:  # The unit still serves, so report and retry.
             self._set_message(str(e))
         return None
 
     async def _capture_journal(self) -> None:
-        """What it printed is in the journal: the end of it is shown with the failure, as for any other program."""
+        """Copy the end of the unit's journal to the output file, so that a failure shows it as for any other
+        program.
+        """
         journal = await self._systemctl.journal_tail(self._unit)
         with contextlib.suppress(OSError):
             self.log_file.write_text(journal)
 
     async def _reconcile_unit(self, status: UnitStatus) -> None:
-        """Somebody may have changed the unit since it was started: ``systemctl revert`` takes every drop-in away."""
+        """Repair the drop-in and report risks. The unit may have changed: ``systemctl revert`` removes all drop-ins."""
         await self._update_cgroup(status)
         if await self._install_drop_in(status):
             status = await self._query_unit()
@@ -255,7 +260,7 @@ class SystemdService(Service):
             self._context.record_event("RiskFound", risks)
 
     def _set_message(self, message: str) -> None:
-        """What is not as it should be while it runs."""
+        """Set the warning that is shown while the unit runs."""
         status = ServiceStatus(message=message)
         if status != self.status:
             self.status = status
@@ -266,7 +271,7 @@ class SystemdService(Service):
         return await self._systemctl.show(*names) if names else ()
 
     async def _query_unit(self) -> UnitStatus:
-        """Raises ``TemporaryError``."""
+        """Return the status of the unit. Raise ``TemporaryError`` on failure."""
         return (await self._systemctl.show(self._unit))[0]
 
     # ------------------------------------------------------------------------------------------------ stop
@@ -276,7 +281,8 @@ class SystemdService(Service):
             status = await self._query_unit()
             stop_args: tuple[str, ...] = ("stop", "--")
             if await self._is_node_stopping():
-                # in systemd's order it would wait for the node's own stop, which waits for this one
+                # With normal ordering this job would wait for the node's unit to stop, which in turn waits for this
+                # job.
                 stop_args = ("stop", "--job-mode=ignore-dependencies", "--")
                 dependents = [
                     name for relation in ("BoundBy", "RequiredBy", "ConsistsOf") for name in status.get_list(relation)
@@ -290,7 +296,7 @@ class SystemdService(Service):
         return f"{self._unit} did not stop within {self._stop_timeout:g} s: killed"
 
     async def _is_node_stopping(self) -> bool:
-        """Is the unit of this node being stopped, or about to be?"""
+        """Return whether the unit of this node is being stopped or is about to be."""
         if not self._systemctl.node_unit:
             return False
         node = (await self._systemctl.show(self._systemctl.node_unit))[0]
@@ -330,12 +336,15 @@ class SystemdService(Service):
         if (await self._query_unit()).is_active_or_pending:
             await self._systemctl.call("kill", "--signal=SIGKILL", "--", self._unit)
             with anyio.move_on_after(DEFAULT_GRACE_SECONDS):
-                await self.stop_gracefully()  # so that systemd calls it stopped, not failed
+                await self.stop_gracefully()  # So that systemd shows it as stopped, not failed.
         return error
 
 
 async def preflight_error(unit: str, systemctl: Systemctl) -> str:
-    """Why the unit cannot run in a group on this node, and the mend; "" when it can. Raises ``TemporaryError``."""
+    """Return why the unit cannot run in a group on this node and how to fix that, or "" if it can.
+
+    Raise ``TemporaryError`` if systemd does not answer.
+    """
     if error := systemctl.availability_error():
         return error
     status = (await systemctl.show(unit))[0]
@@ -343,7 +352,7 @@ async def preflight_error(unit: str, systemctl: Systemctl) -> str:
 
 
 def _generator_link(unit: str, status: UnitStatus, systemctl: Systemctl) -> Path | None:
-    """The link by which a generator of systemd enables the unit, which ``systemctl disable`` does not take away."""
+    """Return the link through which a systemd generator enables the unit. ``systemctl disable`` does not remove it."""
     if status["UnitFileState"] != "enabled-runtime":
         return None
     links = systemctl.runtime_dir.parent.glob("generator*/*.*/*")
@@ -351,8 +360,7 @@ def _generator_link(unit: str, status: UnitStatus, systemctl: Systemctl) -> Path
 
 
 async def clean_up_after_fence(systemctl: Systemctl, records: Iterable[Mapping[str, object]]) -> None:
-    """The guard has killed what these records speak of, without systemd: let systemd know that they are stopped, and
-    what starts them too."""
+    """Tell systemd to stop the units in ``records`` and their triggers, after the guard has killed their processes."""
     for record in records:
         unit = record.get("unit")
         if isinstance(unit, str) and not systemctl.availability_error():
@@ -365,21 +373,21 @@ async def clean_up_after_fence(systemctl: Systemctl, records: Iterable[Mapping[s
 
 
 def _recorded_triggers(record: Mapping[str, object]) -> list[str]:
-    """The units by which systemd starts the one that was started."""
+    """Return the units that can activate the recorded unit."""
     names = record.get("triggers")
     return [str(name) for name in names] if isinstance(names, list) else []
 
 
 def _retarget_start_link(systemctl: Systemctl, unit: str, target: Path) -> None:
-    """Systemd may start the unit as long as the target is there; / is for ever."""
+    """Allow systemd to start the unit for as long as ``target`` exists. A target of / allows it indefinitely."""
     link = systemctl.runtime_dir / f"{unit}.d" / START_LINK
     if link.is_symlink():
-        with contextlib.suppress(OSError):  # no place: it stays as it is
+        with contextlib.suppress(OSError):  # Without free space the link stays as it is.
             _replace_symlink(link, target)
 
 
 def _replace_symlink(link: Path, target: Path) -> None:
-    """Let the link lead there, without a moment in which it leads nowhere."""
+    """Point ``link`` at ``target`` atomically."""
     if link.is_symlink() and link.readlink() == target:
         return
     temp_link = link.with_suffix(".new")

@@ -1,4 +1,4 @@
-"""What a unit of systemd must be like to run in a group, and what hasys tells systemd about it. Pure."""
+"""Check whether a systemd unit can run in a group, and generate its drop-in. The module does no I/O."""
 
 from __future__ import annotations
 
@@ -9,21 +9,25 @@ from pathlib import Path
 from hasys.resources.systemctl import UnitStatus
 
 DROP_IN_NAME = "zzz-hasys.conf"
-"""Drop-ins count in the order of their names, whatever folder they are in (systemd.unit(5)): this one comes after
-``override.conf``, which ``systemctl edit`` writes."""
+"""Drop-ins apply in the order of their names, regardless of directory (systemd.unit(5)).
+
+This name sorts after ``override.conf``, which ``systemctl edit`` writes.
+"""
 
 _LOAD_STATE_FIXES = {
     "masked": "systemctl unmask {unit}",
     "bad-setting": "systemd-analyze verify {unit} says what systemd refuses",
     "error": "systemctl status {unit} says why",
 }
-"""By ``LoadState``."""
+"""The suggested fix for each ``LoadState``."""
 _POSTGRESQL_UNIT = re.compile(r"postgresql@(\d+(?:\.\d+)?)-(.+)\.service")
 
 
 def find_obstacle(unit: str, status: UnitStatus, generator_link: Path | None) -> str:
-    """Why the unit cannot run in a group, and the mend; "" when it can. ``generator_link``: the link by which a generator
-    enables it."""
+    """Return why the unit cannot run in a group and how to fix that, or "" if it can.
+
+    ``generator_link`` is the link through which a generator enables the unit, if there is one.
+    """
     load_state = status["LoadState"]
     if load_state != "loaded":
         fix = _LOAD_STATE_FIXES.get(load_state, "install it there").format(unit=unit)
@@ -39,7 +43,7 @@ def find_obstacle(unit: str, status: UnitStatus, generator_link: Path | None) ->
 
 
 def is_enabled(status: UnitStatus) -> bool:
-    """Would systemd start it at boot?"""
+    """Return whether systemd would start the unit at boot."""
     return status["UnitFileState"] in ("enabled", "enabled-runtime")
 
 
@@ -57,7 +61,7 @@ def _disable_advice(unit: str, status: UnitStatus, generator_link: Path | None) 
 
 
 def find_risks(status: UnitStatus, triggers: Iterable[UnitStatus]) -> list[str]:
-    """What could go wrong at a failover though the unit runs well now, each with its mend."""
+    """Return what could go wrong at a failover although the unit is healthy now, each with its fix."""
     risks = []
     if status["Restart"] not in ("", "no"):
         overriding = [path for path in status.get_list("DropInPaths") if Path(path).name > DROP_IN_NAME]
@@ -77,8 +81,11 @@ def find_risks(status: UnitStatus, triggers: Iterable[UnitStatus]) -> list[str]:
 
 
 def render_drop_in(group: str, start_link: str, before: str, timeouts: Sequence[tuple[str, float]]) -> str:
-    """The text of the drop-in. ``start_link``: the link that must lead somewhere; ``before``: the unit whose stop this one
-    waits for; ``timeouts``: seconds by setting."""
+    """Return the text of the drop-in.
+
+    The unit starts only if the target of ``start_link`` exists. It stops only after the unit ``before`` has stopped.
+    ``timeouts`` pairs systemd settings with their values in seconds.
+    """
     before_line = f"Before={before}\n" if before else ""
     timeout_lines = "".join(f"{name}={seconds:g}s\n" for name, seconds in timeouts)
     return f"""\

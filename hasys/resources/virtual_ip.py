@@ -1,11 +1,12 @@
-"""VirtualIP: an address that is on the right interface while this node has the group, and nowhere on it otherwise.
+"""Driver for VirtualIP resources, which keep an address on its interface only while this node holds the group.
 
-Whether anybody is reached through that interface is not asked here: :mod:`hasys.monitors.networks` tells the leader,
-who moves the group if another node is better. And what starts after the address may be what gives the interface its
-carrier: a virtual machine on a bridge, a tunnel.
+The driver does not check connectivity through the interface. :mod:`hasys.monitors.networks` reports that to the leader,
+which moves the group if another node is better. Moreover, a resource that starts after the address may be what gives
+the interface its carrier, such as a virtual machine on a bridge or a tunnel.
 
-The address may be added before the permit: the guard's gate keeps it silent. Drift (removed by hand, a second copy on
-another interface) is repaired as soon as the kernel tells of it, and by the periodic dump if it does not.
+The address may be added before the permit arrives, because the guard's address filter blocks it. Drift, such as a
+manual removal or a duplicate on another interface, is repaired as soon as the kernel reports it, or otherwise after the
+next periodic dump.
 """
 
 from __future__ import annotations
@@ -25,40 +26,46 @@ from hasys.resources.port import AddressTarget, Driver, DriverContext, FenceTarg
 from hasys.v1 import objects_pb2
 
 LINK_GRACE_SECONDS = 1.0
-"""Seconds for which a missing interface changes nothing: it is being made anew. One that was set down by hand is not
-forgiven: nobody does that by accident."""
+"""The time for which a missing interface is tolerated, because it may be being recreated.
+
+An interface that was set down gets no grace period, because that does not happen by accident.
+"""
 CLAIM_GRACE_SECONDS = 0.5
-"""Seconds after the first announcement in which another claim may be a late word of the node that had it before."""
+"""The time after the first announcement in which a competing claim may be a late packet from the previous owner."""
 DEFEND_INTERVAL_SECONDS = 0.25
-"""Shortest time in seconds between two announcements against a foreign machine."""
+"""The minimum interval between announcements that defend the address against another machine."""
 CLAIM_EXPIRY_SECONDS = 60.0
-"""Seconds of silence after which a foreign machine that speaks again is an event again."""
+"""The quiet time after which a new claim by the same machine raises another event."""
 CLAIM_DEGRADED_SECONDS = 4.0
-"""Seconds after a foreign machine's last claim for which the resource is degraded. Three probes fall into this time."""
+"""The time after another machine's last claim for which the resource is degraded. It spans three probes."""
 CLAIM_EVENT_INTERVAL_SECONDS = 10.0
-"""Shortest time in seconds between two events, however many machines are forged."""
+"""The minimum interval between claim events, however many MAC addresses are forged."""
 
 RETRY_SECONDS = 0.2
-"""Seconds until the next attempt when the kernel refuses."""
+"""The delay before a retry when the kernel rejects a change."""
 
 
 AddressProbe = Callable[[], Awaitable[None]]
-"""Asks the network who has the address, and returns after any foreign machine has been reported."""
+"""A function that probes the network for the address, and returns after any other owner has been reported."""
 ClaimWatcher = Callable[[str, str, Callable[[str], None]], AbstractContextManager[AddressProbe | None]]
-"""Interface, address, and who hears the MAC address of each foreign machine that claims it while the block lasts."""
+"""A factory for a context manager that watches for claims to an address.
+
+Its arguments are the interface, the address, and a callback that receives the MAC address of every other machine that
+claims the address while the block runs.
+"""
 NO_CLAIM_WATCHER: ClaimWatcher = lambda interface, address, challenged: nullcontext()  # noqa: E731
-"""Where nobody listens."""
+"""A watcher that never reports a claim."""
 
 
 class LinkChecker:
-    """Whether an interface can be used."""
+    """A checker for whether an interface is usable."""
 
     def __init__(self, addresses: AddressTable, interface: str) -> None:
         self._addresses, self._name = addresses, interface
         self._lost_at: float | None = None
 
     def check(self, now: float) -> tuple[str, float]:
-        """What is wrong with it ("" nothing), and for how many seconds more that is forgiven."""
+        """Return the problem with the interface or "", and the number of seconds for which it is still tolerated."""
         link = self._addresses.link(self._name)
         if link is not None and (fault := alternative_name_fault(self._name, link)):
             return fault, 0.0
@@ -72,11 +79,13 @@ class LinkChecker:
         return f"interface {self._name} is down: ip link set {self._name} up", 0.0
 
     def reset(self) -> None:
-        """It is stopped: what is wrong begins anew with the next start."""
+        """Reset the grace period when the resource stops, so that it begins again at the next start."""
         self._lost_at = None
 
 
 class VirtualIPDriver(Driver):
+    """The driver of a VirtualIP resource."""
+
     def __init__(
         self,
         context: DriverContext,
@@ -89,9 +98,13 @@ class VirtualIPDriver(Driver):
         relay: bool = False,
         first_start: bool = False,
     ) -> None:
-        """``conflict``: why the address is not ours to have or to take away; "" when it is. ``relay``: this node
-        answers for a farm; a rule of the guard's passes frames on to all nodes, and what is on ``lo`` is the seat's.
-        ``first_start``: no node has run the resource yet, so the network is probed before it counts as running."""
+        """Create the driver.
+
+        ``conflict`` returns why hasys must neither add nor remove the address, or "" if it may. ``relay`` means that
+        this node answers for a farm: a rule of the guard forwards frames to all nodes, and the address on ``lo``
+        belongs to the farm instance. ``first_start`` means that no node has run the resource yet, so the network is
+        probed before the resource counts as running.
+        """
         super().__init__(context)
         self._is_relay = relay
         parsed = ipaddress.ip_interface(spec.address)
@@ -102,15 +115,15 @@ class VirtualIPDriver(Driver):
         self._send = send or announce.Announcer().send
         self._schedule = announce.AnnouncementSchedule(settings.seconds(spec, "announce_interval"))
         self._announced_mac = b""
-        """What neighbours were told last: a bond, or a virtual machine that moved, may have another one."""
+        """The MAC address that was last announced. It can change on a bond, or when a virtual machine migrates."""
         self._link_checker = LinkChecker(addresses, interface)
         self._watch_claims = watch_claims
         self._conflict = conflict
         self._reported_claim = ("", float("-inf"))
-        """The foreign machine of the last event, and when that was."""
+        """The MAC address in the last claim event, and the time of that event."""
         self._claimed_at = self._defended_at = float("-inf")
         self._claimant = ""
-        """The foreign machine that claimed the address last."""
+        """The MAC address of the machine that claimed the address most recently."""
         self._first_start = first_start
         self._wait_scope: anyio.CancelScope | None = None
 
@@ -124,7 +137,7 @@ class VirtualIPDriver(Driver):
         return (AddressTarget(self.desired.interface, self.desired.address),)
 
     def assignments(self) -> tuple[AssignedAddress, ...]:
-        """Where the address is, as far as this resource puts it there and takes it away."""
+        """Return the assignments of the address that this resource manages."""
         assignments = self._addresses.assignments(self.desired.address)
         return (
             tuple(assigned for assigned in assignments if assigned.interface != "lo") if self._is_relay else assignments
@@ -135,7 +148,7 @@ class VirtualIPDriver(Driver):
 
     async def prepare(self) -> None:
         link = self._addresses.link(self.desired.interface)
-        if link is None or not link.up or link.hardware == INFINIBAND:  # there the gate does not know ARP
+        if link is None or not link.up or link.hardware == INFINIBAND:  # The filter cannot block ARP on InfiniBand.
             return
         if not (self._conflict() or await self.adopt()):
             await self._addresses.add(self.desired)
@@ -169,21 +182,22 @@ class VirtualIPDriver(Driver):
     def announce(self) -> None:
         link = self._addresses.link(self.desired.interface)
         if self.condition.state is State.RUNNING and link is not None:
-            with suppress(OSError):  # the link went away: its event is on the way
+            with suppress(OSError):  # The link is gone. A link event follows.
                 self._send(self.desired.address, link)
 
     async def stop(self, *, force: bool) -> None:
         self._link_checker.reset()
         for assigned in () if self._conflict() else self.assignments():
-            # After a fence nothing could leave, and a farm's connections go on: another node answers for it.
+            # After a fence no reset could be sent. A farm's connections survive, because another node takes over the
+            # relay.
             await self._addresses.remove(assigned, reset_connections=not (force or self._is_relay))
 
     async def _reconcile(self, now: float) -> float | None:
-        """Make it so, as far as possible; returns the seconds after which to look again."""
+        """Repair and announce the address. Return the seconds until the next pass, or None to wait for a change."""
         error, grace = self._link_checker.check(now)
         if error:
-            self._schedule.started_at = None  # to be announced anew when the link is back
-            # Not a failure of the resource: whether another node is better off is the leader's to judge.
+            self._schedule.started_at = None  # Announce again when the link is back.
+            # This is not a failure of the resource. The leader decides whether another node is better.
             tolerated = grace > 0 and self.condition.state is State.RUNNING
             self.set_state(State.RUNNING if tolerated else State.STARTING, f"waiting: {error}", degraded=False)
             return grace if tolerated else None
@@ -194,7 +208,7 @@ class VirtualIPDriver(Driver):
             return RETRY_SECONDS
         link = self._addresses.link(self.desired.interface)
         if link is not None and not link.carrier:
-            self._schedule.started_at = None  # nobody hears it now
+            self._schedule.started_at = None  # Without a carrier nobody would receive it.
         else:
             self._announce_if_due(now)
         due, claim_ends = self._schedule.next_due(), self._claimed_at + CLAIM_DEGRADED_SECONDS
@@ -207,7 +221,7 @@ class VirtualIPDriver(Driver):
         return None if due is None else max(0.0, due - anyio.current_time())
 
     async def _ensure_address(self) -> None:
-        """On the right interface, with the right prefix, and nowhere else."""
+        """Put the address on the right interface with the right prefix length, and remove it everywhere else."""
         assignments = self.assignments()
         for assigned in assignments:
             if assigned != self.desired:
@@ -231,10 +245,10 @@ class VirtualIPDriver(Driver):
         try:
             self._send(self.desired.address, link)
         except OSError:
-            return  # the link went away: its event is on the way, the schedule repeats
+            return  # The link is gone. A link event follows, and the schedule repeats.
 
     def _on_foreign_claim(self, mac: str) -> None:
-        """A foreign machine claims the address: neighbours hear at once where it really is, and an operator too."""
+        """Defend the address against another machine by announcing it at once, and record an event for the operator."""
         now, started_at = anyio.current_time(), self._schedule.started_at
         established = (
             self.condition.state is State.RUNNING and started_at is not None and now >= started_at + CLAIM_GRACE_SECONDS
@@ -257,7 +271,7 @@ class VirtualIPDriver(Driver):
 
 
 def link_warning(link: Link | None) -> str:
-    """Why nobody may reach an address on this link, though it is there; "" when nothing speaks against it."""
+    """Return why an address on this link may be unreachable even though it is assigned, or ""."""
     if link is not None and not link.carrier:
         return f"interface {link.name} has no carrier: cable or switch port"
     if link is not None and link.port_of:
