@@ -1,1 +1,4 @@
-"""The command line: thin commands over the API. Each command's module is imported when the command is used."""
+"""The ``hasys`` command line, a thin layer over the cluster API.
+
+The module of a command is imported only when that command is used.
+"""

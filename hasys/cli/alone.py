@@ -1,7 +1,9 @@
-"""The day without a majority: ``resolve`` and ``failover --force`` on the very node, as root, through its guard.
+"""Quorum override: ``hasys resolve`` and ``hasys failover --force`` when the cluster has no majority.
 
-Nothing here decides whether it is safe: the operator swears, the guard refuses while a leader answers, and the leader's
-word counts again as soon as there is one. docs/decisions/0005, docs/scenarios/no-majority.md.
+The commands run as root on the target node and talk to its guard directly. This module does not judge whether the
+override is safe. The operator takes that responsibility, the guard refuses while a leader is reachable, and the
+leader's decisions apply again as soon as there is a leader. See docs/decisions/0005-an-operators-oath.md and
+docs/scenarios/no-majority.md.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 POLL_SECONDS = 0.1
-"""Seconds between looks at what the guard did."""
+"""Interval between two polls of the guard's status."""
 
 OVERRIDE_WARNING = """\
 WARNING: there is no majority, so nothing but your word keeps a second node from running {group}.
@@ -49,25 +51,29 @@ WARNING: two nodes, policy {policy}: {others} serves {group} as long as it has p
 
 @dataclass(frozen=True, slots=True)
 class OverrideRequest:
-    """What the operator asked for."""
+    """An operator's request to start or end a quorum override for one group on one node."""
 
     group: str
     node: str
     active: bool
-    """Run the group here; False: stop running it on an oath."""
+    """True starts the override and runs the group on the node; False ends the override."""
     reason: str
     confirmed: bool
     timeout: float
-    """Seconds."""
+    """Time to wait for the result, in seconds."""
 
     @property
     def description(self) -> str:
+        """The requested action, as error messages name it."""
         return f"{'hold' if self.active else 'let go of'} {self.group} on {self.node}"
 
 
 def override_quorum(request: OverrideRequest, store_error: HasysError) -> None:
-    """Carry it out without the store. ``store_error`` is what the store's servers said. Raises ``Refused`` with what is
-    missing, ``TimedOut`` when the guard or the agent did not get it done."""
+    """Start or end a quorum override through the local guard, without the store.
+
+    ``store_error`` is the error with which the regular operation failed. Raises ``Refused`` if a precondition is not
+    met, and ``TimedOut`` if the guard or the agent does not finish in time.
+    """
     cause = str(store_error).removeprefix("no majority: ")
     socket_path = _guard_socket_path(load_context(context_path()).cluster, request.node)
     if not socket_path.exists():
@@ -85,12 +91,18 @@ def override_quorum(request: OverrideRequest, store_error: HasysError) -> None:
 
 
 def _guard_socket_path(cluster: str, node: str) -> Path:
-    """Where the guard of a node listens; ``HASYS_RUN`` names its run directory when node.yaml does."""
+    """Return the path of the socket on which a node's guard listens.
+
+    If node.yaml sets a custom run directory, the user must name that directory in ``HASYS_RUN``.
+    """
     return Path(os.environ.get("HASYS_RUN", f"/run/hasys/{cluster}-{node}")) / "guard.sock"
 
 
 async def _load_guard_config(socket_path: Path) -> NodeConfig | None:
-    """None: the guard does not answer, which the command will say when it comes to it."""
+    """Return the node configuration that the guard uses, or None if the guard does not answer.
+
+    The failure is not reported here, because the next step of the command reports it.
+    """
     try:
         async with connect(socket_path) as guard:
             return load(Path((await guard.status())["config"]))
@@ -99,6 +111,7 @@ async def _load_guard_config(socket_path: Path) -> NodeConfig | None:
 
 
 def _warn_and_confirm(request: OverrideRequest, cause: str, config: NodeConfig | None) -> None:
+    """Print the split-brain warning and ask for confirmation, unless ``--yes`` was given."""
     others = ", ".join(m.name for m in config.members if m.name != request.node) if config else ""
     template = TWO_NODES_WARNING if config and config.policy else OVERRIDE_WARNING
     click.echo(f"no majority: {cause}", err=True)
@@ -112,8 +125,10 @@ def _warn_and_confirm(request: OverrideRequest, cause: str, config: NodeConfig |
 
 
 async def merge_local_guard_status(status: api.StatusResponse) -> None:
-    """Into a status without a majority: what a guard of this machine holds on its operator's word. The stores do not
-    know of it."""
+    """Add the groups that guards on this machine run without a majority to ``status``.
+
+    The stores do not know about quorum overrides, so a status without a majority would omit them.
+    """
     for node in status.nodes:
         socket_path = _guard_socket_path(status.cluster.name, node.name)
         if not socket_path.exists():
@@ -143,6 +158,7 @@ async def merge_local_guard_status(status: api.StatusResponse) -> None:
 
 
 async def _send_to_guard(request: OverrideRequest, socket_path: Path) -> str:
+    """Connect to the guard, start or end the override, and return the message for the user."""
     try:
         async with connect(socket_path) as guard:
             guard_status = await guard.status()
@@ -154,6 +170,7 @@ async def _send_to_guard(request: OverrideRequest, socket_path: Path) -> str:
 
 
 async def _start_override(request: OverrideRequest, guard: GuardClient, config: NodeConfig) -> str:
+    """Start the override with a new epoch, wait until the group is permitted, and return the message for the user."""
     group = _load_cached_group(request, config)
     epoch = max(group.status.assignment.epoch, group.status.assignment.previous_epoch) + 1
     permitted_groups = {g["group"] for g in (await guard.status())["groups"] if g["permitted"]}
@@ -163,7 +180,7 @@ async def _start_override(request: OverrideRequest, guard: GuardClient, config: 
     ):
         await guard.start_override(farm_instance, epoch, _format_cause(request))
     epoch = await guard.start_override(request.group, epoch, _format_cause(request))
-    if request.group in permitted_groups:  # of a farm: the other nodes serve it no more
+    if request.group in permitted_groups:  # A farm: the other nodes no longer serve it.
         return f"{request.node} serves all clients of {request.group} on your word until a majority answers"
     click.echo(f"sworn as epoch {epoch}; it begins when every earlier lease has ended", err=True)
     await _wait_for_guard(request, guard, lambda status: _is_permitted(status, request.group))
@@ -174,6 +191,7 @@ async def _start_override(request: OverrideRequest, guard: GuardClient, config: 
 
 
 async def _end_override(request: OverrideRequest, guard: GuardClient) -> str:
+    """End the overrides of the group and of its farm instances, and return the message for the user."""
     overridden = [group for group in _overridden_groups(await guard.status()) if farm_of(group) == request.group]
     if not overridden:
         return f"{request.node} does not hold {request.group}: without a majority only your word could let it"
@@ -184,6 +202,7 @@ async def _end_override(request: OverrideRequest, guard: GuardClient) -> str:
 
 
 def _load_cached_group(request: OverrideRequest, config: NodeConfig) -> pb.Group:
+    """Return the group from the agent's disk cache. Raise ``Refused`` if it is unknown or cannot run on the node."""
     path = lastknown.cache_path(config)
     cached = lastknown.read(path)
     for obj, _ in cached.changes if cached else ():
@@ -195,6 +214,7 @@ def _load_cached_group(request: OverrideRequest, config: NodeConfig) -> pb.Group
 
 
 def _format_cause(request: OverrideRequest) -> str:
+    """Return the text that the guard records with the override: the user, the node and the reason."""
     user = os.environ.get("SUDO_USER") or "root"
     suffix = f": {request.reason}" if request.reason else ""
     return "".join(c if c.isprintable() else " " for c in f"by {user} on {request.node}{suffix}")[:512]
@@ -205,6 +225,7 @@ def _overridden_groups(status: dict[str, Any]) -> set[str]:
 
 
 def _is_permitted(status: dict[str, Any], group: str) -> bool:
+    """Return whether the guard permits the group to run. Raise ``Refused`` if the override has ended meanwhile."""
     if group not in _overridden_groups(status):
         raise Refused(f"{group}: {_describe_override_end(status, group)}")
     return any(g["group"] == group and g["permitted"] for g in status["groups"])
@@ -218,9 +239,10 @@ def _describe_override_end(status: dict[str, Any], group: str) -> str:
 async def _wait_for_guard(
     request: OverrideRequest, guard: GuardClient, is_done: Callable[[dict[str, Any]], bool]
 ) -> None:
+    """Poll the guard's status until ``is_done`` accepts it. Raise ``TimedOut`` after the request's timeout."""
     last_status: dict[str, Any] = {}
 
-    async def poll() -> None:  # polled: the other end of a socket has no event to wait for
+    async def poll() -> None:  # The guard sends no event for this change.
         nonlocal last_status
         while not is_done(last_status := await guard.status()):  # noqa: ASYNC110
             await asyncio.sleep(POLL_SECONDS)

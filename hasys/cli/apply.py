@@ -1,4 +1,4 @@
-"""``hasys apply`` and ``hasys delete``."""
+"""The ``hasys apply`` and ``hasys delete`` commands."""
 
 from __future__ import annotations
 
@@ -37,10 +37,11 @@ from hasys.v1 import objects_pb2 as pb
 def apply(
     files: Sequence[str], names: Sequence[str], dry_run: bool, prune: bool, wait: bool, timeout: float, output: str
 ) -> None:
-    """Create or change objects: all of the input, or nothing of it.
+    """Create or update objects from manifests.
 
-    Prints "KIND/NAME created|configured|unchanged|pruned" for each. What one group gives up and another takes (an
-    address, a disk) is stored when the node that had it has let go of it.
+    Either the whole input is accepted or none of it. Prints "KIND/NAME created|configured|unchanged|pruned" for each
+    object. If an address or a disk moves from one group to another, the new owner is stored after the previous node has
+    released it.
     """
     if not (files or names):
         raise click.UsageError("say what to apply: -f FILE, or -f - for standard input")
@@ -65,9 +66,10 @@ def delete(
     what: Sequence[str], group: str, names: Sequence[str], wait: bool, dry_run: bool, gone_is_fine: bool,
     timeout: float, output: str,
 ) -> None:  # fmt: skip
-    """Delete KIND NAME... (or KIND/NAME...), or what manifests name.
+    """Delete objects by name or from manifests.
 
-    Deleting a group deletes its resources; they are stopped in order first.
+    Name the objects as KIND NAME... or KIND/NAME..., or pass manifests with -f. Deleting a group also deletes its
+    resources, which are stopped gracefully first.
     """
     if bool(what) == bool(names):
         raise click.UsageError("give KIND NAME..., or -f FILE")
@@ -84,7 +86,7 @@ def delete(
 
 @dataclass(frozen=True, slots=True)
 class ApplyRequest:
-    """An input to apply, and how."""
+    """The manifests and options of one ``hasys apply`` invocation."""
 
     manifests: Manifests
     dry_run: bool
@@ -93,7 +95,10 @@ class ApplyRequest:
     timeout: float
 
     async def run_with_text_output(self, cluster: ClusterClient) -> None:
-        """Says what becomes of each object as it happens; with ``wait`` until all of it runs."""
+        """Apply the manifests and print the result for each object as soon as it is known.
+
+        With ``wait``, return only when all objects are running.
+        """
         desired = self._desired_objects()
         before = await _fetch_current(cluster, desired) if self.dry_run else {}
         async for ref, action in self._apply(cluster, dry_run=self.dry_run):
@@ -107,14 +112,14 @@ class ApplyRequest:
                 click.echo(line, err=True)
 
     async def run_with_json_output(self, cluster: ClusterClient) -> None:
-        """One object at the end, with every manifest as it was and as it is now."""
+        """Apply the manifests, then print one JSON object with the old and new version of every object."""
         actions = {ref: action async for ref, action in self._apply(cluster, dry_run=True)}
         before, desired = await _fetch_current(cluster, actions), self._desired_objects()
         if not self.dry_run:
             actions = {ref: action async for ref, action in self._apply(cluster, dry_run=False)}
         changes = [_change_json(ref, action, before.get(ref), desired.get(ref)) for ref, action in actions.items()]
         warnings = [*find_warnings(self.manifests.objects)]
-        if self.wait and not self.dry_run:  # scripts run again and again, also while an operator has stopped a group
+        if self.wait and not self.dry_run:  # Scripts reapply even while an operator has stopped a group.
             groups = (await cluster.list("Group")).objects
             stopped = {obj.group.metadata.name for obj in groups if obj.group.status.assignment.stopped}
             warnings += [
@@ -128,7 +133,11 @@ class ApplyRequest:
         return {ref_of(obj): obj for obj in self.manifests.objects}
 
     async def _apply(self, cluster: ClusterClient, *, dry_run: bool) -> AsyncIterator[tuple[Ref, str]]:
-        """What becomes of each object: ``created``, ``configured``, ``unchanged``, ``pruned``."""
+        """Send the manifests and yield each object's action: ``created``, ``configured``, ``unchanged`` or ``pruned``.
+
+        If an object must wait until another group releases something, wait for the release and send the manifests
+        again.
+        """
         reported: set[Ref] = set()
         while True:
             try:
@@ -147,12 +156,15 @@ class ApplyRequest:
 
 
 def _group_names(refs: Iterable[Ref]) -> set[str]:
-    """Those that the objects are, or belong to."""
+    """Return the names of the groups that the objects are or belong to."""
     return {ref.name if ref.kind == "Group" else ref.group for ref in refs}
 
 
 async def _wait_for_release(cluster: ClusterClient, blockers: Collection[Ref], timeout: float) -> None:
-    """Wait for what another group gives up. Raises ``TimedOut``: a part of the input is stored."""
+    """Wait until the objects that another group gives up are gone.
+
+    Raises ``TimedOut``, in which case only a part of the input is stored.
+    """
     try:
         await wait_until_gone(cluster, blockers, timeout)
     except TimedOut as error:
@@ -160,18 +172,18 @@ async def _wait_for_release(cluster: ClusterClient, blockers: Collection[Ref], t
 
 
 async def _fetch_current(cluster: ClusterClient, refs: Iterable[Ref]) -> dict[Ref, pb.Object]:
-    """The objects as they are now, for every kind and group of ``refs``."""
+    """Return the stored objects of every kind and group that occurs in ``refs``."""
     responses = [await cluster.list(kind, group) for kind, group in sorted({(ref.kind, ref.group) for ref in refs})]
     return {ref_of(obj): obj for response in responses for obj in response.objects}
 
 
 def _format_faults(error: Invalid, manifests: Manifests) -> str:
-    """Each fault that the server found, with the file and line where it stands."""
+    """Return the validation errors that the server found, each with its file and line."""
     return "\n".join(manifests.format_fault(fault) for fault in error.faults) or str(error)
 
 
 def _change_json(ref: Ref, action: str, before: pb.Object | None, after: pb.Object | None) -> dict[str, object]:
-    """For scripts: an object as it was, and as it is or would be; null where there is none."""
+    """Return the JSON description of a change, with the object before and after it (null if absent)."""
     return {
         "kind": ref.kind,
         "group": ref.group,
@@ -183,7 +195,7 @@ def _change_json(ref: Ref, action: str, before: pb.Object | None, after: pb.Obje
 
 
 def _print_diff(action: str, before: pb.Object | None, after: pb.Object | None) -> None:
-    """What would change in the spec, as a unified diff in manifest spelling."""
+    """Print the pending change of an object as a unified diff of its manifest."""
     if action not in ("created", "configured") or after is None:
         return
     old = to_yaml(before, status=False).splitlines() if before is not None else []
@@ -193,7 +205,7 @@ def _print_diff(action: str, before: pb.Object | None, after: pb.Object | None) 
 
 
 def _as_stored(after: pb.Object, before: pb.Object | None) -> pb.Object:
-    """The wanted object with what the store adds (defaults, identity), so that only intended changes show."""
+    """Return ``after`` with the defaults and metadata that the store adds, so that a diff shows only real changes."""
     stored = copy_object(after)
     fill_defaults(stored)
     if before is not None:
@@ -205,16 +217,16 @@ def _as_stored(after: pb.Object, before: pb.Object | None) -> pb.Object:
 
 @dataclass(frozen=True, slots=True)
 class DeleteRequest:
-    """How objects are deleted."""
+    """The options of one ``hasys delete`` invocation."""
 
     ignore_not_found: bool
     dry_run: bool
     timeout: float
-    """Seconds until no node may have them any more; 0: nobody waits."""
+    """Seconds to wait until no node can have the objects any longer; 0 disables waiting."""
     output: str
 
     async def delete_selection(self, cluster: ClusterClient, selection: Selection) -> None:
-        """What the words of the command line name."""
+        """Delete the objects that are named on the command line."""
         objects, not_found = await selection.fetch_named(cluster)
         if objects or self.output == "json":
             await self.delete_refs(cluster, [ref_of(obj) for obj in objects])
@@ -222,7 +234,7 @@ class DeleteRequest:
             raise_if_not_found(not_found)
 
     async def delete_refs(self, cluster: ClusterClient, refs: Sequence[Ref]) -> None:
-        """Delete them all; what is gone already is said and does not stop the rest."""
+        """Delete the objects. An object that is already gone is reported and does not stop the others."""
         before = (
             await _fetch_current(cluster, refs)
             if self.output == "json" or self.dry_run or self.ignore_not_found
@@ -242,6 +254,7 @@ class DeleteRequest:
 
 
 async def _delete_dry_run(refs: Sequence[Ref], existing: Collection[Ref]) -> AsyncIterator[Ref]:
+    """Yield the objects that would be deleted, then raise ``NotFound`` for those that do not exist."""
     for ref in refs:
         if ref in existing:
             yield ref
@@ -250,9 +263,10 @@ async def _delete_dry_run(refs: Sequence[Ref], existing: Collection[Ref]) -> Asy
 
 
 async def _delete_objects(cluster: ClusterClient, refs: Sequence[Ref], timeout: float) -> AsyncIterator[Ref]:
-    """Each as it is deleted. At the end raises ``NotFound`` for those that were gone already.
+    """Delete the objects and yield each one, then raise ``NotFound`` for those that were already gone.
 
-    A group takes its resources along. Among other resources, what comes after another goes first.
+    Deleting a group deletes its resources. Among the other resources, a dependent resource is deleted before the one
+    that it depends on.
     """
     groups = {ref.name for ref in refs if ref.kind == "Group"}
     cascaded = [ref for ref in refs if KINDS[ref.kind].grouped and ref.group in groups]

@@ -1,5 +1,8 @@
-"""``hasys init`` on a terminal: what the options did not say is asked, one by one, each answer checked at once by the
-same rules. Nothing is written here."""
+"""The interactive prompts of ``hasys init``.
+
+On a terminal, ``hasys init`` prompts for each setting that the options leave open. Every answer is validated
+immediately, by the same rules as the options. This module writes no files.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ _POLICY_SUMMARIES = {
     "arbiter": "a lock on a shared disk decides which node goes on without the other",
     "alone-allowed": "the other node takes over, and both serve while only the link between them is cut",
 }
-"""In one line each; docs/two-nodes.md has the whole."""
+"""A one-line summary of each two-node policy. See docs/two-nodes.md for details."""
 
 _GROUP_TEMPLATE = """\
 # The first group of cluster {cluster}: hasys apply -f {file} --wait
@@ -45,7 +48,7 @@ spec: {{address: {address}{interface}}}
 
 @dataclass(frozen=True, slots=True)
 class InitOptions:
-    """What the options said, and then the answers; None and empty: not yet."""
+    """The settings given as options of ``hasys init``. None or an empty value means that the user is prompted."""
 
     cluster: str | None = None
     members: tuple[Member, ...] = ()
@@ -57,15 +60,15 @@ class InitOptions:
 
 @dataclass(frozen=True, slots=True)
 class FirstGroup:
-    """A group with one address, to begin with."""
+    """A starter group with one virtual IP address, for which ``hasys init`` writes a manifest."""
 
     name: str
     address: str
     interface: str = ""
-    """Empty: each server uses the one of that network."""
+    """The network interface. If empty, each server uses its interface in the address's network."""
 
     def render_manifest(self, plan: ClusterPlan) -> str:
-        """The group on every server, the first named one preferred."""
+        """Return a manifest that lets the group run on the first ten servers, preferring them in the given order."""
         servers = [m.name for m in plan.members if m.runs_groups]
         nodes = [f"{{name: {name}, priority: {100 - 10 * n}}}" for n, name in enumerate(servers[:10])]
         return _GROUP_TEMPLATE.format(
@@ -75,15 +78,18 @@ class FirstGroup:
 
     @property
     def filename(self) -> str:
-        """Its name in the folder of the cluster."""
+        """The name of the manifest file in the cluster directory."""
         return f"{self.name}.yaml"
 
 
 def prompt_for_cluster(
     options: InitOptions, check_directory: Callable[[ClusterPlan, Path], None]
 ) -> tuple[ClusterPlan, Path, FirstGroup | None]:
-    """The cluster that options and answers describe, the folder for it, and its first group, after a yes.
-    ``check_directory`` raises when that folder cannot be used."""
+    """Prompt for the missing settings and return the cluster plan, its directory and the optional first group.
+
+    The user must confirm a summary before this function returns. ``check_directory`` raises an error if the directory
+    cannot be used.
+    """
     if any(m.runs_groups for m in options.members):
         plan_cluster(
             options.cluster or "demo", options.members, options.profile or "default", options.policy, options.arbiter
@@ -118,7 +124,7 @@ def prompt_for_cluster(
 
 
 def _prompt_members(members: tuple[Member, ...]) -> tuple[Member, ...]:
-    """``members``: a witness that was given as an option."""
+    """Prompt for the servers and, if needed, a witness. ``members`` may already hold a witness from the options."""
     count = click.prompt("How many servers run the service", type=click.IntRange(2 if members else 1, 99), default=2)
     for i in range(count):
         members = (*members, _prompt_member(f"n{i + 1}", "Voter", members))
@@ -131,6 +137,7 @@ def _prompt_members(members: tuple[Member, ...]) -> tuple[Member, ...]:
 
 
 def _prompt_member(default_name: str, role: str, others: Sequence[Member]) -> Member:
+    """Prompt for the name and addresses of one member, which must not conflict with ``others``."""
     label = "witness" if role == "Witness" else "server"
 
     def validate_name(text: str) -> str:
@@ -150,7 +157,7 @@ def _prompt_member(default_name: str, role: str, others: Sequence[Member]) -> Me
     def parse_second_address(text: str) -> Member:
         if text == "none":
             return member
-        second_member = parse_address(text)  # a port stands at the first one
+        second_member = parse_address(text)  # The port comes from the first address.
         return validate_addresses(replace(member, addresses=(*member.addresses, *second_member.addresses)))
 
     def validate_addresses(candidate: Member) -> Member:
@@ -163,7 +170,7 @@ def _prompt_member(default_name: str, role: str, others: Sequence[Member]) -> Me
 
 
 def _prompt_policy(members: Sequence[Member]) -> str:
-    """Of two that vote alone."""
+    """Prompt for the two-node policy if the cluster consists of exactly two voting servers; otherwise return ""."""
     if len(members) != 2 or not all(m.is_voter and m.runs_groups for m in members):
         return ""
     for name in POLICIES:
@@ -185,6 +192,7 @@ def _prompt_profile() -> str:
 
 
 def _prompt_first_group(members: Sequence[Member]) -> FirstGroup | None:
+    """Prompt for a first group with a virtual IP address. Return None if the user declines."""
     address_owners = {address: m.name for m in members for address in m.addresses}
 
     def validate_address(text: str) -> str:
@@ -213,8 +221,8 @@ def _prompt_first_group(members: Sequence[Member]) -> FirstGroup | None:
 
 
 def _validate_group(first_group: FirstGroup) -> FirstGroup:
-    """By the rules of manifests. Raises :class:`ConfigRefused` with the first fault."""
-    from hasys.api.schema.kinds import wrap  # large, and not needed to answer the other questions
+    """Validate the group by the manifest rules and return it. Raise :class:`ConfigRefused` for the first error."""
+    from hasys.api.schema.kinds import wrap  # Slow to import; the other prompts do not need it.
     from hasys.api.schema.validation import check_object
     from hasys.v1 import objects_pb2 as pb
 
@@ -229,7 +237,10 @@ def _validate_group(first_group: FirstGroup) -> FirstGroup:
 
 
 def _warn_if_outside_network(virtual_ip: str, members: Sequence[Member]) -> bool:
-    """Has a server no address there? Then it cannot find the interface by itself, and clients may not find the way."""
+    """Return whether a server's first address is outside the virtual IP's network, and print a warning if so.
+
+    Such a server cannot select the interface automatically, and clients may have no route to the address.
+    """
     network = ipaddress.ip_interface(virtual_ip).network
     outside = [m.name for m in members if m.runs_groups and ipaddress.ip_address(m.addresses[0]) not in network]
     if outside:
@@ -251,6 +262,7 @@ def _print_summary(plan: ClusterPlan, out: Path, first_group: FirstGroup | None)
 
 
 def _prompt_until_valid(prompt: str, validate: Callable[[str], _Answer], default: str | None = None) -> _Answer:
+    """Prompt until ``validate`` accepts the answer, and return its result."""
     while True:
         try:
             return validate(click.prompt(prompt, default=default).strip())

@@ -1,4 +1,4 @@
-"""``hasys backup`` and ``hasys restore``."""
+"""The ``hasys backup`` and ``hasys restore`` commands."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ from hasys.v1.api_pb2 import BackupHeader
 @click.argument("file", type=click.Path(path_type=Path))
 @context_option
 def backup(file: Path) -> None:
-    """Write the whole store, as it is now, to FILE. It holds every object, also secrets in manifests: keep it safe."""
+    """Write a snapshot of the cluster's store to FILE.
+
+    The file contains every object, including secrets in manifests. Keep it in a safe place.
+    """
     header, data = asyncio.run(_download_backup())
     from hasys.store.restore import Backup, encode_backup
 
@@ -30,6 +33,7 @@ def backup(file: Path) -> None:
 
 
 async def _download_backup() -> tuple[BackupHeader, bytes]:
+    """Receive a backup from the cluster and verify its size and checksum."""
     header, data, digest = BackupHeader(), bytearray(), b""
     async with session.connect() as client:
         async for chunk in client.backup():
@@ -43,7 +47,7 @@ async def _download_backup() -> tuple[BackupHeader, bytes]:
 
 
 def _write_file(file: Path, content: bytes) -> None:
-    """Whole or not at all, and on disk when this returns."""
+    """Write the file atomically and durably. Raise ``Refused`` on an I/O error."""
     try:
         replace_file(file, content)
     except OSError as e:
@@ -55,13 +59,13 @@ def _write_file(file: Path, content: bytes) -> None:
 @click.option("--config", "path", required=True, type=click.Path(path_type=Path), metavar="NODE.YAML",
               help="Of the member whose empty data folder is filled.")  # fmt: skip
 def restore(files: Sequence[Path], path: Path) -> None:
-    """Begin the store anew from a backup, on one stopped member with an empty data folder.
+    """Restore the cluster's store from a backup.
 
-    Every other member must be stopped, and start again with an empty data folder: it then copies the restored log and
-    votes again. What was written after the backup is lost. Where etcd keeps the state: into its empty name space, and
-    then every member starts.
+    Run this command on one stopped member whose data directory is empty. Every other member must be stopped and then
+    started with an empty data directory; it copies the restored log and votes again. Changes made after the backup are
+    lost. If etcd holds the state, the backup is restored into an empty etcd namespace, and you then start every member.
 
-    Of 'hasys store hold' it takes the files of all members, and goes on with the newest: nothing is lost.
+    After 'hasys store hold', pass the files of all members. The newest one is used, so nothing is lost.
     """
     from hasys.store.held import select_newest
     from hasys.store.restore import decode_backup, list_managers

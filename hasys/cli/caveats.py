@@ -1,4 +1,4 @@
-"""What is allowed in a manifest and yet worth a word when it is applied. Pure."""
+"""Warnings about manifest settings that are valid but deserve attention. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from hasys.api.schema.convert import format_duration, seconds
 from hasys.v1 import objects_pb2 as pb
 
 LONG_STOP_SECONDS = 25 * 60.0
-"""Seconds. systemd forces a shutdown to its end after 30 minutes unless it is asked for more."""
+"""Stop timeouts above this value cause a warning. By default, systemd forces a shutdown to end after 30 minutes."""
 
 
 def find_warnings(objects: Iterable[pb.Object]) -> list[str]:
-    """One line for each."""
+    """Return one line for each warning about the objects."""
     groups = [obj.group for obj in objects if obj.WhichOneof("kind") == "group"]
     return [
         f"note: group {group.metadata.name}: stopTimeout {format_duration(group.spec.failover.stop_timeout)}: when its "

@@ -1,4 +1,4 @@
-"""``hasys cert``: look at certificates, renew them, issue one for another person."""
+"""The ``hasys cert`` commands, which show, renew and issue certificates."""
 
 from __future__ import annotations
 
@@ -46,9 +46,10 @@ def cert() -> None:
 @output_option("table", "json")
 @context_option
 def show(paths: Sequence[Path], output: str) -> None:
-    """Whose they are and when they end; with no argument, those of the current context.
+    """Show the owner and expiry date of certificates.
 
-    Fails when one is expired, so it can stand in a nightly check.
+    Without arguments, shows the certificates of the current context. The command fails if a certificate has expired, so
+    you can use it in a nightly check.
     """
     files = [file for path in paths or [context_path().parent] for file in _find_certificates(path)]
     rows = [_certificate_json(file) for file in files]
@@ -57,7 +58,7 @@ def show(paths: Sequence[Path], output: str) -> None:
     else:
         columns = ("FILE", "ROLE", "NAME", "CLUSTER", "NOT AFTER", "DAYS LEFT", "STATE")
         keys = ("file", "role", "name", "clusterId", "notAfter", "daysLeft", "state")
-        if stdout_console().is_terminal:  # the day is enough
+        if stdout_console().is_terminal:  # On a terminal, the date is precise enough.
             rows = [{**row, "notAfter": row["notAfter"][:10]} for row in rows]
         print_table(columns, [[str(row[key]) for key in keys] for row in rows], optional=("CLUSTER", "ROLE"))
     expired = [row["file"] for row in rows if row["state"] == "expired"]
@@ -69,9 +70,10 @@ def show(paths: Sequence[Path], output: str) -> None:
 @click.argument("folders", nargs=-1, required=True, type=click.Path(path_type=Path), metavar="FOLDER...")
 @_CA_OPTION
 def renew(folders: Sequence[Path], ca: Path) -> None:
-    """Issue the certificate in each FOLDER (of a node or a client) anew, with a new key, for two more years.
+    """Renew the node or client certificate in each FOLDER.
 
-    Running processes show it on their next connections: nothing needs to be restarted.
+    The new certificate has a new key and is valid for two years. Running processes use it for their next connections,
+    so no restart is needed.
     """
     for directory in folders:
         kind = "node" if (directory / "node.crt").exists() else "client"
@@ -79,6 +81,7 @@ def renew(folders: Sequence[Path], ca: Path) -> None:
 
 
 def _renew_certificate(certificate: Path, key: Path, ca_file: Path, ca_dir: Path) -> None:
+    """Replace a certificate, its key and the CA certificate file together, using the CA in ``ca_dir``."""
     authority = CertificateAuthority.load(ca_dir)
     old = read_certificate(certificate)
     if organization(old) != authority.organization:
@@ -93,7 +96,7 @@ def _renew_certificate(certificate: Path, key: Path, ca_file: Path, ca_dir: Path
 
 
 def _reissue(authority: CertificateAuthority, old: x509.Certificate, file: Path) -> IssuedCertificate:
-    """A new one with the rights of the old one."""
+    """Issue a new certificate with the same name and role as ``old``. Raise ``Refused`` for a web manager's."""
     name = common_name(old)
     match organizational_unit(old):
         case "node":
@@ -108,8 +111,10 @@ def _reissue(authority: CertificateAuthority, old: x509.Certificate, file: Path)
 @cert.command(hidden=True)
 @click.option("--config", "path", required=True, type=click.Path(path_type=Path), metavar="FILE")
 def keep(path: Path) -> None:
-    """Renew the certificate of this member if the authority's key is here, and tell the cluster how long it lasts. Run
-    by the member itself when something is due."""
+    """Renew this member's certificate if the CA key is on this machine, and report its expiry date to the cluster.
+
+    The member runs this command itself when a renewal or a warning is due.
+    """
     import asyncio
 
     from hasys.api.client.certificates import report_certificate
@@ -129,7 +134,11 @@ def keep(path: Path) -> None:
 @click.option("--out", required=True, type=click.Path(path_type=Path), metavar="FOLDER", help="A new folder.")
 @context_option
 def issue(name: str, person: bool, ca: Path, out: Path) -> None:
-    """Issue an administrator's certificate for NAME, with client settings like those of the current context."""
+    """Issue a client certificate for NAME.
+
+    The certificate is an administrator's unless you pass --person. Client settings like those of the current context
+    are written next to it.
+    """
     if person:
         _check_user_name(name)
     elif not DNS_LABEL.match(name):
@@ -149,6 +158,7 @@ def issue(name: str, person: bool, ca: Path, out: Path) -> None:
 
 
 def _check_user_name(name: str) -> None:
+    """Raise ``ConfigRefused`` unless ``name`` is a valid user name that fits into a certificate's subject."""
     if fault := formats.check_user_name(name):
         raise ConfigRefused(fault)
     if len(name) > 64 or {*name} & {*"=#/"}:
@@ -156,12 +166,12 @@ def _check_user_name(name: str) -> None:
 
 
 def time_until_expiry(certificate: x509.Certificate) -> datetime.timedelta:
-    """How long a certificate is still valid; negative once it is not."""
+    """Return how long the certificate remains valid. The result is negative after it has expired."""
     return certificate.not_valid_after_utc - datetime.datetime.now(datetime.UTC)
 
 
 def _find_client_settings(ca_dir: Path) -> Path:
-    """Client settings to copy: the ones that init wrote beside the authority, else the current context's."""
+    """Return the client settings to copy: those that ``hasys init`` wrote next to the CA, or the current context."""
     candidate = ca_dir.resolve().parent / "client" / "client.yaml"
     return candidate if candidate.exists() else context_path()
 
@@ -195,6 +205,7 @@ def _certificate_json(file: Path) -> dict[str, Any]:
 
 
 def _is_key_exposed(key: Path) -> bool:
+    """Return whether the key file grants any permission to its group or to other users."""
     return key.exists() and bool(key.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO))
 
 

@@ -1,8 +1,10 @@
-"""A member looks after its own certificate: where the authority's folder lies beside its own, as 'hasys init' leaves
-it, it renews the certificate; else it says for weeks that somebody must.
+"""Automatic renewal of a member's own certificate.
 
-The process that watches asks the clock and a small file. What is to be done is a command of its own, 'hasys cert keep',
-so that no running process holds the library of certificates.
+If the CA directory is next to the member's directory, where ``hasys init`` puts it, the member renews its certificate.
+Otherwise it warns for weeks that an administrator must do so.
+
+The watching process only reads the clock and small files. The work itself runs as a separate command,
+``hasys cert keep``, so that no long-running process has to load the cryptography library.
 """
 
 from __future__ import annotations
@@ -26,35 +28,44 @@ from hasys.validity import Validity, read_validity
 
 SECONDS_PER_DAY = 86_400.0
 WARNING_DAYS = (60, 30, 14, 7, 3, 2, 1, 0)
-"""Days before the end at which it is said again."""
+"""The days before expiry on which the warning is repeated. Each entry begins a new warning stage."""
 CHECK_INTERVAL_SECONDS = 5.0
-"""Seconds between two looks at the clock: it may be set."""
+"""Interval between two checks. The clock is polled because it can be changed at any time."""
 RETRY_SECONDS = 60.0
-"""Seconds after an attempt that failed: no leader, no room on the disk."""
+"""Delay after a failed attempt, for example because there was no leader or the disk was full."""
 
 
 @dataclass(frozen=True, slots=True)
 class ExpiryReport:
-    """What the cluster was told last."""
+    """The certificate expiry that this member last reported to the cluster.
+
+    ``ends`` is the expiry time in Unix seconds. The field names are the JSON keys of the ``certificate.told`` file.
+    """
 
     ends: float
     stage: int
-    """How many of :data:`WARNING_DAYS` had begun."""
+    """The number of stages in :data:`WARNING_DAYS` that had begun."""
 
 
 def effective_validity(config: NodeConfig) -> Validity:
-    """The validity of what the member shows, which ends with its authority. Raises ``ConfigRefused``."""
+    """Return the validity period of the member's certificate, which ends no later than that of the CA.
+
+    Raises ``ConfigRefused`` if a certificate cannot be read.
+    """
     node_period, ca_period = read_validity(config.certificate), read_validity(config.ca)
     return Validity(node_period.not_before, min(node_period.not_after, ca_period.not_after))
 
 
 def warning_stage(expires_at: float, now: float) -> int:
-    """How many of :data:`WARNING_DAYS` have begun."""
+    """Return how many stages in :data:`WARNING_DAYS` have begun at ``now``."""
     return sum(expires_at - now <= days * SECONDS_PER_DAY for days in WARNING_DAYS)
 
 
 def is_action_due(period: Validity, report: ExpiryReport | None, now: float) -> bool:
-    """Is there anything to do or to say? Nothing by a clock that is wrong."""
+    """Return whether a renewal or a report is due.
+
+    Nothing is due while the clock is before the start of the validity period, because such a clock is wrong.
+    """
     if now < period.not_before:
         return False
     if report is None or report.ends != period.not_after:
@@ -63,12 +74,13 @@ def is_action_due(period: Validity, report: ExpiryReport | None, now: float) -> 
 
 
 def find_local_ca(config: NodeConfig) -> Path | None:
-    """The folder with the authority's key, if this machine has it."""
+    """Return the CA directory if this machine has the CA key, and None otherwise."""
     directory = config.path.parent.parent / "ca"
     return directory if (directory / "ca.key").is_file() else None
 
 
 def read_report(config: NodeConfig) -> ExpiryReport | None:
+    """Return the last expiry report, or None if its file is missing or unreadable."""
     try:
         data = json.loads(_report_path(config).read_text("utf-8"))
         return ExpiryReport(float(data["ends"]), int(data["stage"]))
@@ -77,8 +89,8 @@ def read_report(config: NodeConfig) -> ExpiryReport | None:
 
 
 def write_report(config: NodeConfig, report: ExpiryReport) -> None:
-    """Raises ``OSError``."""
-    config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)  # who does not vote may have none yet
+    """Save the expiry report in the data directory. Raises ``OSError``."""
+    config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)  # A non-voter may not have one yet.
     replace_file(_report_path(config), json.dumps(asdict(report)).encode())
 
 
@@ -87,19 +99,20 @@ def renew_and_report(
     renew: Callable[[Path, Path, Path, Path], None],
     send_report: Callable[[datetime.datetime, int, bool], None],
 ) -> None:
-    """Renew the certificate if the authority's key is here, by ``renew`` (certificate, key, file of the authority, its
-    folder), and ``send_report`` the cluster until when it lasts (end, days, whether it was renewed). What they raise leaves it
-    due."""
+    """Renew the certificate if that is due and the CA key is available, then report the expiry date.
+
+    ``renew`` receives the paths of the certificate, the key, the CA certificate and the CA directory. ``send_report``
+    receives the expiry time, the remaining days, and whether the certificate was renewed. If either callback raises an
+    error, the work remains due.
+    """
     now, report, period = time.time(), read_report(config), effective_validity(config)
-    can_extend = read_validity(config.ca).not_after > max(
-        now, period.not_after
-    )  # no certificate outlives its authority
+    can_extend = read_validity(config.ca).not_after > max(now, period.not_after)  # No certificate outlives its CA.
     if warning_stage(period.not_after, now) and can_extend and (ca_dir := find_local_ca(config)) is not None:
         report = ExpiryReport(period.not_after, warning_stage(period.not_after, now))
-        write_report(config, report)  # should nobody be there now to hear of the new one
+        write_report(config, report)  # If reporting fails now, the renewal is reported later.
         renew(config.certificate, config.key, config.ca, ca_dir)
         client_dir = ca_dir.parent / "client"
-        if (client_dir / "client.crt").is_file():  # as old as the member's own
+        if (client_dir / "client.crt").is_file():  # It is as old as the member's certificate.
             renew(client_dir / "client.crt", client_dir / "client.key", client_dir / "ca.crt", ca_dir)
         period = effective_validity(config)
     expires_at = datetime.datetime.fromtimestamp(period.not_after, datetime.UTC)
@@ -120,7 +133,7 @@ def _report_path(config: NodeConfig) -> Path:
 
 
 def start_watcher(config: NodeConfig, command: Sequence[str]) -> None:
-    """Run the command whenever something is due, for as long as this process lives."""
+    """Start a daemon thread that runs ``command`` whenever a renewal or a report is due."""
     threading.Thread(target=_watch_loop, args=(config, command), name="certificate", daemon=True).start()
 
 

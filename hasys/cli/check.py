@@ -1,6 +1,7 @@
-"""``hasys check``: one line and an exit status for Nagios, Icinga, Zabbix and whatever else runs such plugins.
+"""The ``hasys check`` command, a monitoring plugin for Nagios, Icinga, Zabbix and compatible systems.
 
-The form is that of the Monitoring Plugins guidelines: ``SERVICE STATUS - what | figures``, 0 to 3.
+It follows the Monitoring Plugins guidelines: one line of the form ``SERVICE STATUS - summary | performance data``, and
+an exit status from 0 to 3.
 """
 
 from __future__ import annotations
@@ -23,14 +24,14 @@ from hasys.model.timing import format_seconds
 from hasys.v1 import api_pb2 as api
 
 CERTIFICATE_WARNING_PERIOD = timedelta(days=14)
-"""Of a certificate: hasys renews it well before, unless something is wrong."""
+"""A certificate that expires within this period causes a warning. hasys normally renews it much earlier."""
 MAX_REPLICA_LAG_SECONDS = 600
-"""Seconds after which a copy at another site is behind more than a slow line explains."""
+"""The lag from which a remote replica is further behind than a slow WAN link explains."""
 _WARNING_PHASES = (Phase.STARTING, Phase.STOPPING, Phase.DEGRADED)
 
 
 class PluginStatus(IntEnum):
-    """The exit status."""
+    """The status of a monitoring plugin. The value is the exit status, and the name is printed."""
 
     OK = 0
     WARNING = 1
@@ -39,7 +40,10 @@ class PluginStatus(IntEnum):
 
 
 def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[PluginStatus, str]]:
-    """What is not as it should be. Critical: people are served nobody, or nobody would take over."""
+    """Yield the severity and description of each problem in the cluster.
+
+    A problem is critical if a group does not serve its clients or if no failover is possible.
+    """
     if not status.cluster.quorum:
         yield PluginStatus.CRITICAL, "no majority: nothing would fail over"
     for group in status.groups:
@@ -83,14 +87,20 @@ def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[P
 
 
 def _replica_problem(replica: api.CopyView) -> str:
-    """What only the loss of a whole site would show: a copy there that is old, or none."""
+    """Describe a replica that is stale or broken, or return "" if it is neither.
+
+    Without this check, such a replica would be noticed only after the loss of a whole site.
+    """
     if replica.state == "Following" and replica.age.seconds >= MAX_REPLICA_LAG_SECONDS:
         return f"{format_seconds(replica.age.seconds)} old"
     return "of no use" if replica.state == "Broken" else ""
 
 
 def format_result(status: api.StatusResponse, now: datetime) -> tuple[PluginStatus, str]:
-    """The worst first, all on one line: ``|`` begins the figures."""
+    """Return the overall status and the output line, which lists the worst problem first.
+
+    A ``|`` in a message is replaced, because that character starts the performance data.
+    """
     problems = sorted(find_problems(status, now), key=lambda problem: -problem[0])
     level = problems[0][0] if problems else PluginStatus.OK
     groups, nodes = status.groups, status.nodes
@@ -102,7 +112,7 @@ def format_result(status: api.StatusResponse, now: datetime) -> tuple[PluginStat
 
 
 class PluginCommand(click.Command):
-    """The status of wrong usage, 2, would wake somebody up."""
+    """A command that reports usage errors as UNKNOWN, because click's exit status 2 would mean CRITICAL."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:
@@ -116,7 +126,10 @@ class PluginCommand(click.Command):
 @click.option("--timeout", type=DurationParam(), default="10s", show_default=True, help="For the cluster's answer.")
 @context_option
 def check(group: str, timeout: float) -> None:
-    """One line for Nagios, Icinga, Zabbix: exit status 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN."""
+    """Check the cluster as a monitoring plugin.
+
+    Prints one line for Nagios, Icinga or Zabbix. Exit status: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.
+    """
     try:
         status = run_with_client(lambda cluster: cluster.status(group, timeout=timeout))
         if group and not any(view.name == group for view in status.groups):
@@ -124,7 +137,7 @@ def check(group: str, timeout: float) -> None:
         level, text = format_result(status, datetime.now(UTC))
     except Refused as e:
         level, text = _format_error(PluginStatus.UNKNOWN, str(e))
-    except HasysError as e:  # the guidelines keep UNKNOWN for the plugin's own faults: all servers may be dead
+    except HasysError as e:  # All servers may be down; UNKNOWN is only for faults of the plugin.
         level, text = _format_error(PluginStatus.CRITICAL, str(e))
     _print_and_exit(level, text)
 

@@ -1,4 +1,4 @@
-"""Terminals of old Korean systems, which write EUC-KR or CP949 where Python expects UTF-8."""
+"""Support for terminals on older Korean systems, which use EUC-KR or CP949 where Python expects UTF-8."""
 
 from __future__ import annotations
 
@@ -8,13 +8,17 @@ from collections.abc import Mapping
 from typing import Any
 
 KOREAN_ENCODING = "cp949"
-"""All of EUC-KR, and more."""
+"""CP949 is a superset of EUC-KR."""
 _LEGACY_CODESETS = ("euckr", "cp949", "uhc", "ms949", "ksc5601")
 
 
 def configure_stream(stream: object, environment: Mapping[str, str]) -> None:
-    """A character that the terminal cannot show is no reason to fail. Where the locale names an old code page that this
-    machine does not know, Python would write UTF-8: nobody could read it."""
+    """Set the encoding and error handling of a standard stream to suit the terminal.
+
+    Characters that the terminal cannot show are replaced instead of causing an error. If the locale names a legacy code
+    page that is not installed on this machine, Python falls back to UTF-8, which the terminal cannot display. The
+    stream is switched to CP949 in that case.
+    """
     if not isinstance(stream, io.TextIOWrapper):
         return
     encoding = None
@@ -24,14 +28,14 @@ def configure_stream(stream: object, environment: Mapping[str, str]) -> None:
 
 
 def _is_legacy_locale(environment: Mapping[str, str]) -> bool:
-    locale = environment.get("LC_ALL") or environment.get("LANG") or ""  # Python itself may have set LC_CTYPE
+    locale = environment.get("LC_ALL") or environment.get("LANG") or ""  # Python may have set LC_CTYPE itself.
     return locale.partition(".")[2].partition("@")[0].lower().replace("-", "").replace("_", "") in _LEGACY_CODESETS
 
 
 def decode_argument(context: Any, parameter: Any, text: str) -> str:
-    """A text from the command line that is to be stored, as click's callback."""
+    """Return a command-line argument as valid Unicode so that it can be stored. This is a click callback."""
     try:
         text.encode()
-    except UnicodeEncodeError:  # bytes that are no UTF-8
+    except UnicodeEncodeError:  # The bytes were not UTF-8.
         return os.fsencode(text).decode(KOREAN_ENCODING, "replace")
     return text

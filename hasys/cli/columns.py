@@ -1,4 +1,4 @@
-"""What ``hasys get`` shows of each kind: one table of columns per kind. Pure."""
+"""The table columns that ``hasys get`` shows for each kind of object. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ CellFormatter: TypeAlias = Callable[[Any], str]
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """One column: its heading, how to read it from the kind's message, and whether only ``-o wide`` shows it."""
+    """A table column: its heading, the function that formats its cells, and whether only ``-o wide`` shows it."""
 
     heading: str
     format_cell: CellFormatter
@@ -31,7 +31,7 @@ class Column:
 def build_table(
     kind: str, objects: list[Any], *, wide: bool, time_formatter: TimeFormatter = format_time
 ) -> tuple[list[str], list[list[str]]]:
-    """Headings and rows for objects of one kind."""
+    """Return the headings and rows for objects of one kind."""
     now = datetime.now(UTC)
     columns = [c for c in (*COLUMNS[kind], *_AGE) if wide or not c.wide]
 
@@ -45,7 +45,7 @@ def build_table(
 
 
 def format_age(created: Timestamp, now: datetime) -> str:
-    """How long ago, in the two largest units: ``45s``, ``3m10s``, ``5h2m``, ``12d``."""
+    """Return the time since ``created`` in at most two units, such as ``45s``, ``3m10s``, ``5h2m`` or ``12d``."""
     total = max(0, int(now.timestamp()) - created.seconds)
     if not created.seconds:
         return ""
@@ -68,6 +68,7 @@ def _format_command(spec: pb.ApplicationSpec) -> str:
 
 
 def _format_argv(command: Sequence[str]) -> str:
+    """Join a command line and truncate it to 48 characters."""
     text = " ".join(command)
     return text if len(text) <= 48 else text[:47] + "…"
 
@@ -90,7 +91,7 @@ def _format_selector(spec: pb.AccessSpec) -> str:
 
 
 def _active_results(monitor: pb.Monitor) -> list[tuple[str, mpb.MonitorResult]]:
-    """The nodes that look, with what they saw last."""
+    """Return the nodes on which the monitor is not idle, each with its latest result."""
     return [(node, result) for node, result in sorted(monitor.status.nodes.items()) if result.state != "Idle"]
 
 
@@ -111,7 +112,10 @@ _AGE = (Column("AGE", lambda pair: format_age(pair[0].metadata.created, pair[1])
 
 
 def _replica_states(status: pb.ResourceStatus) -> Iterator[tuple[str, str]]:
-    """Of a replicated directory: as the node has them that writes, else as each says of its own."""
+    """Yield the node and state of each replica of a replicated directory.
+
+    The primary's view of a replica takes precedence over the state that the replica reports itself.
+    """
     primary_view = {
         node: o for c in status.copies.values() if c.state == "Writing" for node, o in c.directory.others.items()
     }
@@ -125,7 +129,7 @@ def _replica_states(status: pb.ResourceStatus) -> Iterator[tuple[str, str]]:
 
 
 def _format_backend_count(balancer: pb.LoadBalancer) -> str:
-    """Those that get clients, of all; all of them while it does not run."""
+    """Return the number of backends as ``serving/total``, or only the total while the load balancer is not running."""
     backends = balancer.status.servers
     return (
         f"{sum(not problem for problem in backends.values())}/{len(backends)}"

@@ -1,4 +1,4 @@
-"""``hasys run NODE -- COMMAND``."""
+"""The ``hasys run NODE -- COMMAND`` command."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 
 TIMEOUT_MARGIN_SECONDS = 35.0
-"""Seconds beyond the command's own time until the answer must be here."""
+"""How much longer than the remote command's own timeout the client waits for the result."""
 
 
 @click.command("run", context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
@@ -25,11 +25,13 @@ TIMEOUT_MARGIN_SECONDS = 35.0
 @click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Kept in the history.")
 @context_option
 def run_command(node: str, command: tuple[str, ...], timeout: str, user: str, reason: str) -> None:
-    """Run COMMAND on NODE and print the end of what it prints. Administrators only.
+    """Run COMMAND on NODE (administrators only).
 
-    Options come before NODE; everything after it is the command, without a shell: hasys run n1 -- systemctl restart
-    nginx. Who ran what, with exit status and the last 4 KiB of its output, stays in the history. Exit status 1: the
-    command failed.
+    Prints the end of the command's output. Options must come before NODE. Everything after NODE is the command, which
+    runs without a shell, as in: hasys run n1 -- systemctl restart nginx.
+
+    The history records the user, the command, its exit status and the last 4 KiB of its output. Exit status 1 means
+    that the command failed.
     """
     try:
         limit = parse_duration(timeout)

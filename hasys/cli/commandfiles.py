@@ -1,7 +1,8 @@
-"""``hasys command-files``: a file that appears in a directory is a command, with the names that HA_SYS gives them.
+"""The ``hasys command-files`` command, which runs an operation when a file appears in a directory.
 
-For operators who have a shell on a node but no certificate, and for scripts written for HA_SYS. Who may write into the
-directory may move groups: it must not be writable by everybody.
+The file names are those of HA_SYS. The feature serves operators who have a shell on a node but no certificate, and
+scripts written for HA_SYS. Any user who can write to the directory can move groups, so the directory must not be
+world-writable.
 """
 
 from __future__ import annotations
@@ -27,11 +28,11 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 POLL_SECONDS = 1.0
-"""Seconds between two looks."""
+"""Interval between two scans of the directory."""
 MAX_FILE_BYTES = 4096
-"""Bytes that are read of a command file."""
+"""Only this many bytes of a command file are read."""
 OPERATION_TIMEOUT_SECONDS = 90.0
-"""Seconds for the end of one operation."""
+"""Time to wait for one operation to finish."""
 
 ClientTask: TypeAlias = Callable[[ClusterClient], Coroutine[Any, Any, None]]
 _OperationType = pb.OperationSpec.Type
@@ -39,11 +40,15 @@ _OperationType = pb.OperationSpec.Type
 
 @dataclass(frozen=True, slots=True)
 class FileCommand:
-    """What a file asks for: of every group for which this node is (not) Active, unless the file names groups."""
+    """The operation that a command file requests.
+
+    It applies to the groups that the file names. If the file names none, it applies to every group in which this node
+    does not yet have the requested role.
+    """
 
     type: pb.OperationSpec.Type.ValueType
     make_active: bool | None
-    """True: this node is to be Active; False: to step back; None: Active and Standby change places."""
+    """True makes this node Active, False makes it Standby, and None swaps Active and Standby."""
     force: bool = False
 
 
@@ -54,7 +59,7 @@ COMMANDS = {
     "HA_STRONG_FAILOVER_BACKUP.DAT": FileCommand(_OperationType.Failover, False, force=True),
     "HA_STRONG_FAILOVER_ONLINE.DAT": FileCommand(_OperationType.Failover, True, force=True),
 }
-"""File name -> command: a planned move; the resolution of a partition; a forced failover, without conditions."""
+"""The command for each file name: a switchover, the resolution of a partition, or an unconditional failover."""
 
 
 @click.command("command-files")
@@ -63,13 +68,14 @@ COMMANDS = {
 @click.option("--once", is_flag=True, help="Look once, do what is there, end.")
 @context_option
 def command_files(directory: str, node: str, once: bool) -> None:
-    """Watch DIR for command files and carry them out, with the certificate of the client settings.
+    """Watch DIR for command files and execute them.
 
-    HA_MANUAL_FAILOVER.DAT moves in order; HA_FORCE_FAILOVER_BACKUP.DAT and HA_FORCE_FAILOVER_ONLINE.DAT resolve a
-    partition; HA_STRONG_FAILOVER_BACKUP.DAT and HA_STRONG_FAILOVER_ONLINE.DAT force this node to step back or to serve.
+    The operations use the certificate of the client settings. HA_MANUAL_FAILOVER.DAT requests a switchover.
+    HA_FORCE_FAILOVER_BACKUP.DAT and HA_FORCE_FAILOVER_ONLINE.DAT resolve a partition. HA_STRONG_FAILOVER_BACKUP.DAT and
+    HA_STRONG_FAILOVER_ONLINE.DAT force this node to become Standby or Active.
 
-    A file may name groups, one per line; an empty one means every group that this node can run. It is removed before
-    it is carried out, so it counts once; how it ended stands in NAME.result beside it.
+    A file may name groups, one per line. An empty file means every group that this node can run. The file is removed
+    before it is executed, so it takes effect only once. The result is written to NAME.result in the same directory.
     """
     path = Path(directory)
     check_directory(path)
@@ -84,7 +90,7 @@ def command_files(directory: str, node: str, once: bool) -> None:
 
 
 def check_directory(directory: Path) -> None:
-    """Raises ``Refused`` for a directory in which anybody could give commands."""
+    """Raise ``Refused`` unless ``directory`` is an existing directory that is not world-writable."""
     try:
         info = directory.lstat()
     except OSError as e:
@@ -96,7 +102,7 @@ def check_directory(directory: Path) -> None:
 
 
 def consume_command_files(directory: Path) -> list[tuple[str, tuple[str, ...]]]:
-    """The commands that are there, with the groups that they name; their files are gone."""
+    """Read and remove the command files, and return the name of each with the groups that it lists."""
     commands = []
     for name in COMMANDS:
         path = directory / name
@@ -114,7 +120,10 @@ def consume_command_files(directory: Path) -> list[tuple[str, tuple[str, ...]]]:
 
 
 def _decode_content(name: str, data: bytes) -> str:
-    """What cannot be read stays visible, as a group that nobody knows: an empty text would mean every group."""
+    """Decode a command file without dropping any of its content.
+
+    Undecodable content becomes the name of an unknown group. Returning an empty text would select every group.
+    """
     try:
         return decode(name, data)
     except Refused:
@@ -122,7 +131,10 @@ def _decode_content(name: str, data: bytes) -> str:
 
 
 def execute_command(name: str, groups: Sequence[str], node: str, run_task: Callable[[ClientTask], None]) -> list[str]:
-    """Do it; one line for each group. Nothing is raised: a watcher goes on."""
+    """Run the operations of one command file and return a result line for each group.
+
+    Errors become result lines as well, so that the watcher keeps running.
+    """
     lines: list[str] = []
 
     async def run_operations(cluster: ClusterClient) -> None:
@@ -135,7 +147,7 @@ def execute_command(name: str, groups: Sequence[str], node: str, run_task: Calla
                 operation = await run_operation(cluster, spec, OPERATION_TIMEOUT_SECONDS)
                 state = "done" if operation.status.state == "Succeeded" else "failed"
                 lines.append(f"{describe_operation(spec)} {state}: {operation.status.message}")
-            except Unknown as e:  # it may go on: the text says which operation to look for
+            except Unknown as e:  # It may still be running; the message names the operation.
                 lines.append(f"{describe_operation(spec)} unknown: {e}")
             except HasysError as e:
                 lines.append(f"{describe_operation(spec)} failed: {e}")
@@ -148,14 +160,17 @@ def execute_command(name: str, groups: Sequence[str], node: str, run_task: Calla
 
 
 def build_operations(name: str, groups: Sequence[str], node: str, status: api.StatusResponse) -> list[pb.OperationSpec]:
-    """What the file means now. Groups that it names are taken as they are: the store refuses what is wrong."""
+    """Return the operations that a command file stands for in the current cluster state.
+
+    Groups that the file names are not validated here, because the store rejects invalid operations.
+    """
     command, specs = COMMANDS[name], []
     views = {view.name: view for view in status.groups}
     for group in groups or [view.name for view in status.groups if node in view.nodes and view.mode == "Mirror"]:
         active = views[group].active if group in views else ""
         make_active = active != node if command.make_active is None else command.make_active
         if not groups and (active == node) == make_active:
-            continue  # it is so already
+            continue  # The node already has this role.
         spec = pb.OperationSpec(type=command.type, group=group, force=command.force, reason=f"command file {name}")
         if command.type == _OperationType.Resolve:
             spec.node, spec.role = node, "active" if make_active else "standby"
@@ -169,5 +184,5 @@ def build_operations(name: str, groups: Sequence[str], node: str, status: api.St
 
 
 def write_result(directory: Path, name: str, lines: Sequence[str]) -> None:
-    """Beside where the command was; replaced by the next one."""
+    """Write the result to ``NAME.result`` in the command directory, replacing the previous result."""
     replace_file(directory / f"{name}.result", "".join(f"{line}\n" for line in lines).encode(), 0o644)

@@ -1,4 +1,8 @@
-"""Which cluster a command speaks to: ``--context`` before or after it, else the environment, else home."""
+"""Selection of the client settings (the context) that determine which cluster a command talks to.
+
+The sources are, in order: ``--context`` before or after the command name, ``HASYS_CONTEXT``, the user's configuration
+directory, and, for root, the one cluster that this machine belongs to.
+"""
 
 from __future__ import annotations
 
@@ -13,18 +17,18 @@ from hasys.model.errors import ConfigRefused
 
 _META_KEY = "hasys.cli.context"
 CLUSTERS_DIR = Path("/etc/hasys")
-"""Below it each cluster has its home on this machine: ``/etc/hasys/CLUSTER``."""
+"""Each cluster of this machine has its cluster directory below this one, as ``/etc/hasys/CLUSTER``."""
 _Command = TypeVar("_Command", bound=Callable[..., Any])
 
 
 def remember_context(ctx: click.Context, parameter: click.Parameter, value: str | None) -> None:
-    """Callback of ``--context``: the one given last (nearest to the command's own arguments) counts."""
+    """Store the value of ``--context``. This is a click callback, and the last occurrence of the option wins."""
     if value:
         ctx.find_root().meta[_META_KEY] = value
 
 
 def context_option(command: _Command) -> _Command:
-    """Accept ``--context FILE`` after the command as well."""
+    """Add ``--context FILE`` to a command, so that the option is also accepted after the command name."""
     return click.option(
         "--context",
         metavar="FILE",
@@ -36,13 +40,16 @@ def context_option(command: _Command) -> _Command:
 
 
 def context_path() -> Path:
-    """The client settings to use. The file need not exist; reading it says so with the mend."""
+    """Return the path of the client settings. The file need not exist; reading it then fails with a helpful error."""
     explicit, user_path = _explicit_context_path(), _user_context_path()
     return explicit or (user_path if user_path.exists() else _machine_context_path() or user_path)
 
 
 def require_context_path() -> Path:
-    """The same, to speak to the cluster. Raises ``ConfigRefused`` when none were named and there are none at home."""
+    """Return the path of the client settings for connecting to a cluster.
+
+    Raises ``ConfigRefused`` with advice if the user named no settings and there are none in the default locations.
+    """
     path = context_path()
     if _explicit_context_path() is None and not path.exists():
         suggestion = _guess_context_path()
@@ -59,7 +66,9 @@ def require_context_path() -> Path:
 
 
 def current_cluster_dir() -> Path:
-    """The home of the cluster that is spoken to: the folder with ``client/``, the members' folders and ``ca/``."""
+    """Return the cluster directory of the current context, which holds ``client/``, ``ca/`` and the member
+    directories.
+    """
     settings = require_context_path().expanduser().resolve()
     return settings.parent if settings.is_dir() else settings.parent.parent
 
@@ -74,13 +83,13 @@ def _user_context_path() -> Path:
 
 
 def _machine_context_path() -> Path | None:
-    """For root alone: the settings of the one cluster that this machine belongs to."""
+    """Return the client settings of this machine's cluster if the user is root and there is exactly one cluster."""
     paths = list(CLUSTERS_DIR.glob("*/client/client.yaml")) if os.geteuid() == 0 else []
     return paths[0] if len(paths) == 1 else None
 
 
 def _guess_context_path() -> Path | None:
-    """The client.yaml that 'hasys init' wrote, if it is where people put it."""
+    """Return a client.yaml written by ``hasys init`` if there is one in a customary location."""
     roots = (Path.cwd(), CLUSTERS_DIR)
     paths = [file for root in roots for depth in ("", "*/") for file in sorted(root.glob(f"{depth}client/client.yaml"))]
     return paths[0] if paths else None

@@ -19,7 +19,7 @@ _DRBD_ADDRESS = re.compile(r"^\s*address\s[^;#]*:(\d+)\s*;", re.MULTILINE)
 
 
 def replication_ports(config: NodeConfig) -> list[str]:
-    """Return the ports, as ``5432/tcp``, for the configuration that the agent saw last."""
+    """Return the ports, in the form ``5432/tcp``, of the configuration that the agent last cached."""
     cached = lastknown.read(lastknown.cache_path(config))
     objects = [obj for obj, _ in cached.changes] if cached is not None else []
     return [f"{port}/tcp" for port in sorted(set(resource_ports(objects, config.name, DRBD_CONFIG_DIR)))]
@@ -35,7 +35,7 @@ def resource_ports(objects: Iterable[pb.Object], node: str, drbd_directory: Path
     }
     for obj in all_objects:
         if obj.HasField("postgresql") and obj.postgresql.metadata.group in groups:
-            with suppress(HasysError):  # not installed here, which the group's status reports
+            with suppress(HasysError):  # Not installed here; the group's status reports that.
                 yield cluster.find_cluster(obj.postgresql.spec.cluster).port
         elif obj.HasField("replicated_volume") and obj.replicated_volume.metadata.group in groups:
             settings = read_value(drbd_directory / f"{obj.replicated_volume.spec.drbd_resource}.res")

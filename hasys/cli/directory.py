@@ -1,4 +1,4 @@
-"""``hasys directory``: replicated directories, how their copies are and whether they are the same."""
+"""The ``hasys directory`` commands, which show and verify the replicas of replicated directories."""
 
 from __future__ import annotations
 
@@ -19,11 +19,14 @@ from hasys.v1 import objects_pb2 as pb
 
 COLUMNS = ("DIRECTORY", "NODE", "COPY", "SINCE", "LEFT", "RATE", "TIME LEFT", "WHY")
 TIMEOUT_MARGIN_SECONDS = 10.0
-"""Seconds beyond a comparison's own limit."""
+"""How much longer than the comparison's own timeout the client waits for the result."""
 
 
 class DirectoryNameParam(click.ParamType[str]):
-    """``GROUP/NAME``, or the name alone where one group has it; completed from the cluster."""
+    """The name of a replicated directory: ``GROUP/NAME``, or ``NAME`` if that is unique.
+
+    Completion queries the cluster.
+    """
 
     name = "directory"
 
@@ -37,7 +40,9 @@ class DirectoryNameParam(click.ParamType[str]):
 
 @click.group("directory")
 def directory() -> None:
-    """Directories that are the same on every server of their group.
+    """Inspect and verify replicated directories.
+
+    A replicated directory has the same content on every server of its group.
 
     \b
     hasys new directory /var/lib/mysql --unit mariadb.service --address 192.0.2.170/24
@@ -50,7 +55,11 @@ def directory() -> None:
 @output_option("table", "json")
 @context_option
 def status(name: str, output: str) -> None:
-    """Who has everything, since when; what is left to be sent. Without NAME: all directories."""
+    """Show the state of each replica.
+
+    Lists which replicas are in sync, since when, and how much data remains to be sent. Without NAME, all replicated
+    directories are shown.
+    """
 
     async def fetch_directories(cluster: ClusterClient) -> Sequence[tuple[str, api.ResourceView]]:
         return [(group.name, resource_view) for group, resource_view in _find_directories(await cluster.status(), name)]
@@ -82,9 +91,10 @@ def status(name: str, output: str) -> None:
 )
 @context_option
 def compare(name: str, timeout: float) -> None:
-    """Read everything on all servers and compare, while the directory is in use.
+    """Verify that all replicas have the same content.
 
-    A copy that differs leaves the set and is mended; the command then ends with exit status 1.
+    Reads all data on every server while the directory stays in use. A replica that differs is dropped from the in-sync
+    set and repaired, and the command exits with status 1.
     """
 
     async def run_comparison(cluster: ClusterClient) -> pb.Operation:
@@ -110,7 +120,10 @@ def compare(name: str, timeout: float) -> None:
 
 
 def _find_directories(status: api.StatusResponse, name: str) -> Sequence[tuple[api.GroupView, api.ResourceView]]:
-    """Those that are meant; of a name exactly one. Raises :class:`NotFound`, :class:`Refused`."""
+    """Return the replicated directories that match ``name``, or all of them if ``name`` is empty.
+
+    Raises :class:`NotFound` if a name matches none, and :class:`Refused` if it matches several.
+    """
     group_name, _, directory_name = name.rpartition("/")
     matches = [
         (group, resource_view)
@@ -145,6 +158,6 @@ def _replica_rows(
 
 
 def _format_reason(replica: api.CopyView) -> str:
-    """And how old the files are at another site."""
+    """Return the reason for a replica's state, preceded by the age of its data if it is a remote replica."""
     age = f"as the files were {format_duration(replica.age)} ago" if replica.age.seconds else ""
     return "; ".join(filter(None, (age, replica.why))) or "-"

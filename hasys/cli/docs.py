@@ -1,4 +1,4 @@
-"""``hasys docs``: the documents that belong to this version, as every installation has them."""
+"""The ``hasys docs`` command, which prints the manual that is installed with this version."""
 
 from __future__ import annotations
 
@@ -17,7 +17,9 @@ _SUFFIXES = (".md", ".yaml", ".json")
 
 
 def list_pages() -> list[str]:
-    """What can be printed: ``two-nodes``, ``reference/events``, ``examples/web.yaml``."""
+    """Return the names of all pages and examples, such as ``two-nodes``, ``reference/events`` or
+    ``examples/web.yaml``.
+    """
     return [
         prefix + path.relative_to(directory).as_posix().removesuffix(".md")
         for prefix, directory in _DIRECTORIES.items()
@@ -27,7 +29,11 @@ def list_pages() -> list[str]:
 
 
 def _resolve_page(name: str) -> str | None:
-    """The page of that name; a folder's table of contents; or the one page of that name in any folder."""
+    """Return the page that ``name`` refers to, or None.
+
+    The candidates are, in order: the page of that name, the table of contents of the directory of that name, and the
+    only page with that name in any directory.
+    """
     pages = list_pages()
     suffix_matches = [page for page in pages if page.endswith(f"/{name}")]
     return next(
@@ -44,7 +50,9 @@ def _complete_page(ctx: click.Context, parameter: click.Parameter, incomplete: s
 @click.argument("page", default="README", shell_complete=_complete_page)
 @click.option("--list", "listed", is_flag=True, help="Print the name of every page and example.")
 def docs(page: str, listed: bool) -> None:
-    """Print a page of the manual, or an example; without PAGE the table of contents.
+    """Print a page of the manual or an example.
+
+    Without PAGE, prints the table of contents.
 
     \b
     hasys docs two-nodes

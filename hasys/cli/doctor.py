@@ -1,4 +1,4 @@
-"""``hasys doctor``: checks this machine and a node's settings; each finding says how to mend it."""
+"""The ``hasys doctor`` command, which checks this machine and a node's configuration and suggests fixes."""
 
 from __future__ import annotations
 
@@ -42,9 +42,10 @@ _STATE_LABELS = {GOOD: ("ok", "green"), WARN: ("look", "yellow"), BAD: ("BAD", "
 )
 @output_option("table", "json")
 def doctor(path: Path | None, output: str) -> None:
-    """Check this machine (and the node of FILE), say how to mend what is found. Changes nothing.
+    """Check this machine for problems and suggest fixes.
 
-    Fails when something would keep hasys from working; "look" is advice.
+    With --config, the configuration of that node is checked as well. The command changes nothing. It fails if a problem
+    would keep hasys from working; findings marked "look" are warnings.
     """
     findings = list(run_checks(path or _local_config_path()))
     if output == "json":
@@ -68,16 +69,16 @@ def _state_label(finding: Finding) -> Text:
 
 
 def _local_config_path() -> Path | None:
-    """The settings of the one member that this machine is."""
+    """Return the path of node.yaml if this machine is exactly one member, and None otherwise."""
     try:
         members = load_local_members(context.CLUSTERS_DIR.glob("*/*/node.yaml"))
-    except ConfigRefused:  # told of the file that is named
+    except ConfigRefused:  # Reported when the user names the file.
         return None
     return members[0].path if len(members) == 1 else None
 
 
 def run_checks(path: Path | None) -> Iterable[Finding]:
-    """Every finding, those about the machine first."""
+    """Run all checks and yield their findings, those about the machine first."""
     yield machine.check_root()
     yield machine.check_python()
     yield machine.check_libraries()
@@ -103,6 +104,7 @@ def run_checks(path: Path | None) -> Iterable[Finding]:
 
 
 def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
+    """Yield the findings of the checks that need the node's configuration."""
     yield machine.check_certificate("node certificate", config.certificate)
     yield machine.check_certificate("authority", config.ca)
     if config.etcd is not None:
@@ -134,7 +136,11 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
 
 
 def has_directory_replica(config: NodeConfig) -> bool:
-    """Is there a copy of directories, or should there be one? What keeps the first one away is to be found too."""
+    """Return whether this node has, or is supposed to have, a replica of a replicated directory.
+
+    The second case matters because the doctor must also find problems that prevent the first replica from being
+    created.
+    """
     return any((directory / "directories").exists() for directory in (config.data_dir, config.run_dir))
 
 
@@ -155,7 +161,7 @@ def _check_free_space(directory: Path) -> Finding:
 
 
 def _nearest_writable_dir(directory: Path) -> Path:
-    """The folder, or the nearest one above it that is there already."""
+    """Return ``directory`` or its nearest existing ancestor, or ``/tmp`` if that is not writable."""
     while not directory.exists() and directory != directory.parent:
         directory = directory.parent
-    return directory if os.access(directory, os.W_OK) else Path("/tmp")  # noqa: S108  measured elsewhere rather than not at all
+    return directory if os.access(directory, os.W_OK) else Path("/tmp")  # noqa: S108  # Better than no measurement.

@@ -1,8 +1,11 @@
-"""The door: hands a member's folder to whoever knows its token. A process of its own, where ``hasys init``
-ran; it ends when everybody came, or after an hour. It holds no authority's key.
+"""The join server, which hands a member's directory to the client that proves it knows the join token.
 
-Order of one visit: greeting and nonces, the newcomer's proof, ours, the folder, the newcomer's word that it is on its
-disk. Only then does the folder go here. :mod:`hasys.joining.proof` says why nobody in between learns anything.
+The server is a separate process on the machine on which ``hasys init`` ran. It exits when all invited members have
+joined, or after an hour. It does not hold the CA key.
+
+A connection has these steps: greeting and nonces, the client's proof, the server's proof, the files, and the client's
+confirmation that the files are on its disk. Only then does the server delete its own copy. :mod:`hasys.joining.proof`
+explains why a man in the middle learns nothing.
 """
 
 from __future__ import annotations
@@ -36,23 +39,23 @@ from hasys.joining.proof import (
 from hasys.model.errors import HasysError
 
 HANDSHAKE_TIMEOUT_SECONDS = 5.0
-"""Seconds for TLS; who says nothing is cut."""
+"""Time limit for the TLS handshake. A client that stays silent is disconnected."""
 CONNECTION_TIMEOUT_SECONDS = 60.0
-"""Seconds for all of a visit: the newcomer writes the folder to its disk meanwhile."""
+"""Time limit for a whole connection, during which the client also writes the files to its disk."""
 MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS = 64, 8
-"""Visits at once, and of one address."""
+"""Limits on concurrent connections, in total and from one address."""
 MAX_FAILURES_PER_ADDRESS = 10
-"""Wrong tokens from one address before it is not let in any more; a new invitation forgives."""
+"""An address is blocked after this many invalid tokens. A new invitation resets the counts."""
 MAX_FAILURES = 1000
-"""Wrong tokens from everywhere, after which the door closes."""
+"""The server exits after this many invalid tokens from all addresses together."""
 POLL_SECONDS = 1.0
-"""Seconds between two looks whether anybody is still expected."""
+"""Interval between two checks whether any client is still expected."""
 LINGER_SECONDS = 60.0
-"""Seconds that it stays after the last visit: an answer may have been lost."""
+"""Time for which the server keeps running after the last connection, in case its response was lost."""
 
 
 class JoinServer:
-    """Serves the invitations of one home."""
+    """Serves the invitations of one cluster directory."""
 
     def __init__(self, cluster_dir: Path) -> None:
         self._cluster_dir = cluster_dir
@@ -63,7 +66,7 @@ class JoinServer:
         self._last_activity = time.monotonic()
 
     async def listen(self, listener: socket.socket) -> None:
-        """Let newcomers in, for ever."""
+        """Accept connections on ``listener`` until the task is canceled."""
         loop = asyncio.get_running_loop()
         while True:
             connection, peer = await loop.sock_accept(listener)
@@ -75,13 +78,14 @@ class JoinServer:
             task.add_done_callback(self._connections.pop)
 
     def is_needed(self) -> bool:
-        """Is there anybody who may still come, or may not have heard the last word?"""
+        """Return whether a client may still connect, either to join or because it missed the final confirmation."""
         if self._failures.total() >= MAX_FAILURES:
             return False
         is_lingering = bool(self._connections) or time.monotonic() < self._last_activity + LINGER_SECONDS
         return is_lingering or any(invitation.is_usable() for invitation in self._reload_invitations().all)
 
     def _can_accept(self, address: str) -> bool:
+        """Return whether a new connection from ``address`` is within the connection and failure limits."""
         self._reload_invitations()
         from_address = sum(other == address for other in self._connections.values())
         return (
@@ -91,6 +95,7 @@ class JoinServer:
         )
 
     def _reload_invitations(self) -> InvitationList:
+        """Read the invitations from disk, and reset the failure counts if they have changed."""
         current = doorlist.read(self._cluster_dir)
         if len(current.all) != len(self._last_invitations.all) or current.all[-1:] != self._last_invitations.all[-1:]:
             self._failures.clear()
@@ -116,7 +121,7 @@ class JoinServer:
         try:
             async with asyncio.timeout(CONNECTION_TIMEOUT_SECONDS):
                 await self._run_protocol(reader, writer, address)
-        except (OSError, JoinProtocolError, HasysError) as e:  # TimeoutError is an OSError
+        except (OSError, JoinProtocolError, HasysError) as e:  # This includes TimeoutError.
             _log(f"{address}: {str(e) or 'took too long'}")
         finally:
             writer.close()
@@ -124,6 +129,7 @@ class JoinServer:
                 await writer.wait_closed()
 
     async def _run_protocol(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, address: str) -> None:
+        """Authenticate the client by its token, then send its files or the reason for a refusal."""
         client_nonce = join_protocol.parse_nonce((await receive_message(reader)).get("nonce"))
         server_nonce = secrets.token_bytes(join_protocol.NONCE_BYTES)
         await send_message(writer, {"hasys": join_protocol.VERSION, "nonce": server_nonce.hex()})
@@ -141,7 +147,7 @@ class JoinServer:
         }
         client_id = str(request.get("newcomer"))[:64]
         try:
-            if invitation.taken_by == client_id:  # it did not hear our last word
+            if invitation.taken_by == client_id:  # The client missed the final confirmation.
                 await send_message(writer, {**response, "done": True})
             elif not invitation.is_usable():
                 await send_message(writer, {**response, "refused": "used" if invitation.taken_by else "old"})
@@ -150,12 +156,12 @@ class JoinServer:
                 await self._transfer_files(reader, writer, invitation, client_id)
         except (ConnectionError, TimeoutError):
             raise
-        except (HasysError, OSError) as e:  # of this machine: its disk, its files
+        except (HasysError, OSError) as e:  # A problem with the disk or the files of this machine.
             await send_message(writer, {**response, "refused": "trouble", "why": str(e)[:500]})
             raise
 
     def _find_invitation(self, client_proof: object, nonces: tuple[bytes, bytes]) -> Invitation | None:
-        """The invitation whose secret the newcomer has proven."""
+        """Return the invitation whose secret the client has proven to know, or None."""
         for invitation in reversed(self._reload_invitations().all):
             if join_protocol.is_valid_proof(
                 client_proof, join_protocol.compute_proof(invitation.secret, CLIENT_SIDE, self._fingerprint, nonces)
@@ -164,7 +170,7 @@ class JoinServer:
         return None
 
     def _build_introduction(self, member: str) -> dict[str, Any]:
-        """What the newcomer checks before it asks for secrets."""
+        """Return the facts that the client verifies before it requests the secrets."""
         if member.endswith(MANAGER_SUFFIX):
             settings = read_yaml(read_text(self._cluster_dir / member / "client" / "client.yaml"))
             return {
@@ -181,6 +187,7 @@ class JoinServer:
     async def _transfer_files(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, invitation: Invitation, client_id: str
     ) -> None:
+        """Send the files and, once the client has saved them, mark the invitation as used and delete them here."""
         if "give" not in await receive_message(reader):
             return
         await send_message(writer, {"files": _read_member_files(self._cluster_dir, invitation.member)})
@@ -189,7 +196,7 @@ class JoinServer:
         with doorlist.locked(self._cluster_dir):
             current = doorlist.read(self._cluster_dir)
             if not any(entry.secret == invitation.secret and entry.is_usable() for entry in current.all):
-                await send_message(writer, {"refused": "used"})  # by another one that came with the same token
+                await send_message(writer, {"refused": "used"})  # Another client used the same token first.
                 return
             doorlist.write(self._cluster_dir, current.with_used(invitation.secret, client_id))
             remove_member_dir(self._cluster_dir, invitation.member)
@@ -199,7 +206,7 @@ class JoinServer:
 
 
 def _member_files(cluster_dir: Path, member: str) -> dict[str, Path]:
-    """Where the newcomer puts it, in its own home: where it lies here."""
+    """Return the local files of a member, keyed by their path relative to the client's cluster directory."""
     files = {f"{member}/{file.name}": file for file in (cluster_dir / member).iterdir() if file.is_file()}
     client_dir = cluster_dir / member / "client"
     if client_dir.is_dir():
@@ -212,7 +219,10 @@ def _read_member_files(cluster_dir: Path, member: str) -> dict[str, str]:
 
 
 def remove_member_dir(cluster_dir: Path, member: str) -> None:
-    """The prepared folder of a member that has it. What did not come from us stays. Raises ``OSError``."""
+    """Remove the prepared directory of a member that has received it.
+
+    Anything that was not part of the transfer is left in place. Raises ``OSError``.
+    """
     if (cluster_dir / member).is_dir():
         for file in _member_files(cluster_dir, member).values():
             file.unlink(missing_ok=True)
@@ -222,7 +232,9 @@ def remove_member_dir(cluster_dir: Path, member: str) -> None:
 
 
 def _create_tls_context() -> tuple[ssl.SSLContext, bytes]:
-    """For this door alone, and on no disk."""
+    """Return a TLS context with a throwaway certificate that never touches a disk, and the certificate's
+    fingerprint.
+    """
     from cryptography.hazmat.primitives.serialization import Encoding
 
     from hasys.cli.pki import CertificateAuthority
@@ -237,10 +249,13 @@ def _create_tls_context() -> tuple[ssl.SSLContext, bytes]:
 
 
 def _close_inherited_fds(keep: set[int]) -> None:
-    """Of every descriptor that the command had open by chance: somebody may wait for the end of a pipe."""
+    """Close all file descriptors except ``keep``.
+
+    The launching command may have leaked the write end of a pipe, whose reader would otherwise wait for this process.
+    """
     for fd in os.listdir("/proc/self/fd"):
         if int(fd) not in keep:
-            with suppress(OSError):  # that of the listing itself
+            with suppress(OSError):  # The descriptor of the listing itself is already closed.
                 os.close(int(fd))
 
 
@@ -249,12 +264,15 @@ def _log(line: str) -> None:
 
 
 async def serve(cluster_dir: Path, lock_fd: int, listeners: list[socket.socket]) -> None:
-    """Until nobody is expected. ``lock_fd``: what tells others that this door is open."""
+    """Serve until no client is expected any longer.
+
+    ``lock_fd`` holds the lock that tells other processes that a join server is running.
+    """
     server = JoinServer(cluster_dir)
     accept_tasks = [asyncio.create_task(server.listen(listener)) for listener in listeners]
     while True:
         await asyncio.sleep(POLL_SECONDS)
-        with doorlist.locked(cluster_dir):  # who invites now finds this door open, or the port free
+        with doorlist.locked(cluster_dir):  # A concurrent invitation finds either a running server or a free port.
             if server.is_needed():
                 continue
             for task in accept_tasks:
@@ -267,7 +285,10 @@ async def serve(cluster_dir: Path, lock_fd: int, listeners: list[socket.socket])
 
 
 def main(argv: list[str]) -> None:
-    """``HOME LOCK SOCKET...``: the numbers are descriptors that :mod:`hasys.cli.dooropen` opened."""
+    """Run the join server with the arguments ``CLUSTER_DIR LOCK_FD SOCKET_FD...``.
+
+    The descriptors are opened by :mod:`hasys.cli.dooropen` and inherited from it.
+    """
     cluster_dir, lock_fd, *socket_fds = argv
     _close_inherited_fds({0, 1, 2, int(lock_fd), *map(int, socket_fds)})
     listeners = [socket.socket(fileno=int(fd)) for fd in socket_fds]
@@ -276,7 +297,7 @@ def main(argv: list[str]) -> None:
     os.chdir("/")
     try:
         asyncio.run(serve(Path(cluster_dir), int(lock_fd), listeners))
-    except (HasysError, OSError) as e:  # above all: the home is gone
+    except (HasysError, OSError) as e:  # Typically, the cluster directory was removed.
         _log(f"the door closes: {e}")
 
 

@@ -1,7 +1,7 @@
-"""Who is invited to join: ``invitations.json`` in the home of the cluster, on the machine that hands the folders out.
+"""The list of join invitations, stored as ``invitations.json`` in the cluster directory of the inviting machine.
 
-The file is what counts: ``hasys invite`` writes it, the door reads it for each newcomer. A hidden file beside it tells
-by its lock whether a door is open.
+The file is the source of truth: ``hasys invite`` writes it, and the join server reads it for each client. A lock on a
+hidden file next to it shows whether a join server is running.
 """
 
 from __future__ import annotations
@@ -21,49 +21,49 @@ from hasys.model.errors import ConfigRefused
 from hasys.procfs import boot_id
 
 MANAGER_SUFFIX = ".manager"
-"""Ends the name of a folder that is for a web manager: no member's name has a dot."""
+"""The suffix of a directory that is prepared for a web manager. It is unambiguous because member names have no dot."""
 TOKEN_LIFETIME_SECONDS = 3600.0
-"""Seconds that a token is good for."""
+"""Time for which a join token is valid."""
 _MAX_INVITATIONS = 200
-"""Invitations that are remembered, so that an old token is told from a wrong one."""
+"""The number of invitations that are retained, so that an expired token can be distinguished from an invalid one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Invitation:
-    """One token."""
+    """The state of one join token. The field names are JSON keys in ``invitations.json``."""
 
     member: str
     secret: str
     ends: float
-    """Seconds since this machine started, which no setting of the clock moves."""
+    """The expiry time in seconds since boot, which changes of the wall clock do not affect."""
     boot: str
-    """The start that this counts from: after another one the token is old."""
+    """The ID of the boot that ``ends`` refers to. A reboot expires the token."""
     taken_by: str = ""
-    """The number that the newcomer gave itself when it had the folder on its disk. Empty: not used yet."""
+    """The random ID of the client that saved the files on its disk, or "" if the token is unused."""
 
     def is_expired(self) -> bool:
         return self.boot != boot_id() or uptime() >= self.ends
 
     def is_usable(self) -> bool:
-        """May somebody still come with it?"""
+        """Return whether the token is unused and has not expired."""
         return not self.taken_by and not self.is_expired()
 
 
 @dataclass(frozen=True, slots=True)
 class InvitationList:
-    """All of them, the newest last, and the port to come to."""
+    """All invitations, oldest first, and the port of the join server. The field names are JSON keys."""
 
     port: int = JOIN_PORT
     all: tuple[Invitation, ...] = ()
 
     def with_invitation(self, member: str, secret: str) -> InvitationList:
-        """One more; what the member had before is old from now on."""
+        """Return a list with a new invitation for ``member``, in which the member's earlier invitations are expired."""
         earlier = tuple(replace(entry, ends=0.0) if entry.member == member else entry for entry in self.all)
         new = Invitation(member, secret, uptime() + TOKEN_LIFETIME_SECONDS, boot_id())
         return replace(self, all=(*earlier, new)[-_MAX_INVITATIONS:])
 
     def with_used(self, secret: str, client_id: str) -> InvitationList:
-        """The folder is on the newcomer's disk."""
+        """Return a list in which the invitation with ``secret`` is marked as used by the client ``client_id``."""
         return replace(
             self,
             all=tuple(replace(entry, taken_by=client_id) if entry.secret == secret else entry for entry in self.all),
@@ -71,17 +71,17 @@ class InvitationList:
 
 
 def uptime() -> float:
-    """Seconds since this machine started, asleep or awake."""
+    """Return the seconds since boot, including time spent in suspend."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def invitations_path(cluster_dir: Path) -> Path:
-    """Where they are kept. No member can have this name."""
+    """Return the path of the invitations file. Its name cannot collide with that of a member directory."""
     return cluster_dir / "invitations.json"
 
 
 def read(cluster_dir: Path) -> InvitationList:
-    """Raises :class:`ConfigRefused` for a damaged file."""
+    """Read the invitations. A missing file means that there are none; a damaged file raises :class:`ConfigRefused`."""
     file = invitations_path(cluster_dir)
     try:
         data = json.loads(file.read_text("utf-8"))
@@ -93,13 +93,13 @@ def read(cluster_dir: Path) -> InvitationList:
 
 
 def write(cluster_dir: Path, invitations: InvitationList) -> None:
-    """Durable when this returns. Raises ``OSError``."""
+    """Write the invitations atomically and durably. Raises ``OSError``."""
     replace_file(invitations_path(cluster_dir), json.dumps(asdict(invitations), indent=1).encode() + b"\n")
 
 
 @contextmanager
 def locked(cluster_dir: Path) -> Iterator[None]:
-    """Nobody else changes the invitations meanwhile. Raises ``OSError``."""
+    """Hold an exclusive lock against concurrent changes of the invitations. Raises ``OSError``."""
     fd = os.open(cluster_dir, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX)
@@ -109,7 +109,10 @@ def locked(cluster_dir: Path) -> Iterator[None]:
 
 
 def acquire_server_lock(cluster_dir: Path) -> int | None:
-    """Become the one who keeps the door, for as long as the descriptor is open somewhere. None: there is one."""
+    """Take the join server's lock and return its descriptor, or None if a join server is already running.
+
+    The lock is held for as long as any process has the descriptor open.
+    """
     fd = os.open(cluster_dir / ".door", os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

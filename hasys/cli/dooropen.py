@@ -1,4 +1,4 @@
-"""A token for each member whose folder lies here, and the door where they come with it."""
+"""Issue join tokens for prepared member directories, and start the join server that accepts them."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ JOIN_PORT_OPTION = click.option(
 
 
 def print_tokens(tokens: Iterable[tuple[str, JoinToken]]) -> None:
-    """One line for each machine, fit for 80 columns."""
+    """Print the ``hasys join`` command for each machine, on one line that fits into 80 columns."""
     tokens = list(tokens)
     width = max((len(name) for name, _ in tokens), default=0) + 1
     echo("Type there, as root, within an hour:")
@@ -43,7 +43,10 @@ def print_tokens(tokens: Iterable[tuple[str, JoinToken]]) -> None:
 
 
 def invite_members(cluster_dir: Path, names: Sequence[str], port: int | None = None) -> list[tuple[str, JoinToken]]:
-    """A new token for each of these members; a door is open when this returns. Raises ``HasysError``, ``OSError``."""
+    """Return a new join token for each named member, and ensure that a join server is running.
+
+    Raises ``HasysError`` or ``OSError``.
+    """
     local_config = load_local_member(cluster_dir)
     for name in names:
         _prepare_member_dir(cluster_dir, name)
@@ -70,7 +73,9 @@ def invite_members(cluster_dir: Path, names: Sequence[str], port: int | None = N
 
 
 def load_local_member(cluster_dir: Path) -> NodeConfig:
-    """The member of this home that this machine is. Raises :class:`Refused`."""
+    """Return the configuration of the member in ``cluster_dir`` that runs on this machine, or raise
+    :class:`Refused`.
+    """
     for config in load_local_members(cluster_dir.glob("*/node.yaml")):
         return config
     raise Refused(
@@ -79,7 +84,11 @@ def load_local_member(cluster_dir: Path) -> NodeConfig:
 
 
 def _prepare_member_dir(cluster_dir: Path, name: str) -> None:
-    """A server that votes gets a certificate of its own for its administrators; the others read with their node's."""
+    """Check that a member's directory exists, and add an administrator's certificate if the member needs one.
+
+    A server that keeps the log and runs groups gets its own certificate for its administrators. The other members use
+    their node certificate, which allows only reading.
+    """
     if name.endswith(doorlist.MANAGER_SUFFIX):
         return
     if not (cluster_dir / name / "node.yaml").is_file():
@@ -97,7 +106,7 @@ def _prepare_member_dir(cluster_dir: Path, name: str) -> None:
 
 
 def _open_listeners(config: NodeConfig, port: int) -> list[socket.socket]:
-    """At every address of this member that is up."""
+    """Return a listening socket for each address of this member that is present on the machine."""
     listeners = []
     for address in filter_local_addresses(config.me.addresses):
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
@@ -113,7 +122,7 @@ def _open_listeners(config: NodeConfig, port: int) -> list[socket.socket]:
 
 
 def _spawn_join_server(cluster_dir: Path, lock_fd: int, listeners: Sequence[socket.socket]) -> int:
-    """The door's process, which outlives this one; its pid."""
+    """Start the join server as a process that outlives this one, and return its pid."""
     inherited_fds = [lock_fd, *(listener.fileno() for listener in listeners)]
     for fd in inherited_fds:
         os.set_inheritable(fd, True)

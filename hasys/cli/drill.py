@@ -1,4 +1,4 @@
-"""``hasys drill``: does a group come up where it does not run?"""
+"""The ``hasys drill`` command, which tests whether a group would start on another node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from hasys.v1 import objects_pb2 as pb
 
 COLUMNS = ("STEP", "KIND", "RESULT", "AFTER", "WHY")
 TIMEOUT_MARGIN_SECONDS = 60.0
-"""Seconds beyond a drill's own limit, for taking everything away."""
+"""Time beyond the drill's own limit that is allowed for cleaning up."""
 
 
 @click.command()
@@ -30,10 +30,11 @@ TIMEOUT_MARGIN_SECONDS = 60.0
 @output_option("table", "json")
 @context_option
 def drill(groups: tuple[str, ...], node: str, limit: float, reason: str, output: str) -> None:
-    """Try whether GROUP would come up on another node, now, while it serves where it is.
+    """Test whether GROUP would start on another node.
 
-    Its steps run there behind walls, with a clone of its data, and its monitors judge. Nothing of it is seen outside,
-    and all of it is thrown away. What GROUP needs is started first. Exit status 1: something did not come up.
+    The group keeps serving on its current node. Its steps run on the other node in a sandbox, with a clone of its data,
+    and its monitors judge the result. Nothing in the sandbox is visible from outside, and all of it is discarded
+    afterwards. The groups that GROUP depends on are started first. Exit status 1 means that something did not start.
     """
     report = run_with_client(lambda cluster: _run_drill(cluster, groups, node, limit, reason))
     if output == "json":
@@ -54,6 +55,7 @@ def drill(groups: tuple[str, ...], node: str, limit: float, reason: str, output:
 async def _run_drill(
     cluster: ClusterClient, groups: Sequence[str], node: str, limit: float, reason: str
 ) -> pb.DrillReport:
+    """Run the drill and return its report. Raise ``Refused`` if the drill did not start or did not finish."""
     from hasys.cli.operate import run_operation
 
     group = (await cluster.get("Group", groups[0])).group
@@ -67,13 +69,13 @@ async def _run_drill(
     names, cause = " and ".join(groups), operation.status.run.outcome or operation.status.message
     if not operation.status.run.exited:
         raise Refused(f"the drill of {names} proves nothing: {cause}")
-    if report == group.status.drill:  # it never began
+    if report == group.status.drill:  # The report is unchanged, so the drill never started.
         raise Refused(f"no drill of {names}: {cause}")
     return report
 
 
 def _default_drill_node(group: pb.Group) -> str:
-    """Where it could be tried. Raises ``Refused``."""
+    """Return the group's only other node. Raise ``Refused`` if there is none or there are several."""
     others = [candidate.name for candidate in group.spec.nodes if candidate.name != group.status.assignment.node]
     if len(others) != 1:
         raise Refused(

@@ -1,4 +1,4 @@
-"""How a drill is told, in ``hasys status`` and after ``hasys drill``."""
+"""Formatting of drill reports for ``hasys status`` and ``hasys drill``."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ DRILL_OVERDUE_MESSAGE = "the last drill is too old: 'hasys drill' says why"
 
 
 def format_drill_summary(report: pb.DrillReport, time_formatter: TimeFormatter) -> str:
-    """What it proved, and how long ago."""
+    """Return one line that states the result of a drill and when it ran."""
     began = time_formatter(report.began) if report.HasField("began") else "-"
     if report.trouble:
         return f"drill on {report.node} failed at {began}: {report.trouble}"
@@ -21,7 +21,7 @@ def format_drill_summary(report: pb.DrillReport, time_formatter: TimeFormatter) 
 
 
 def drill_json(report: pb.DrillReport) -> dict[str, Any]:
-    """For scripts."""
+    """Return the JSON representation of a drill report."""
     return {
         "proven": not report.trouble,
         "trouble": report.trouble,

@@ -1,8 +1,8 @@
-"""How the supervisor hears that its children are ready and alive, and keeps open what they leave to their successors: a
-socket per role, that of ``sd_notify(3)``.
+"""The supervisor's side of the ``sd_notify(3)`` protocol, with one socket for each role.
 
-What it hears it passes on to whoever started it: ready when every child is, alive while the vital one is. An adopted
-child goes on to speak to the same path.
+Through this socket a child reports that it is ready and alive, and deposits file descriptors that must stay open for
+its successor. The supervisor forwards the state to its own service manager: it is ready when every child is ready, and
+alive while the vital child is alive. An adopted child keeps sending to the same path.
 """
 
 from __future__ import annotations
@@ -17,33 +17,36 @@ from pathlib import Path
 from hasys.notify import ALIVE, READY
 
 WATCHDOG_SECONDS = 6.0
-"""Seconds without a sign of life after which a child does not count as alive; signs come three times as often."""
+"""A child counts as alive for this long after its last keep-alive. It sends three keep-alives in this time."""
 _MAX_STORED_FDS = 4
-"""Descriptors in one message."""
+"""The maximum number of file descriptors in one message."""
 
 
 class NotifyListener:
-    """What one role said last."""
+    """The notification socket of one role, and the state that the role's process last reported."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self.ready = False
         self.stored_fds: dict[str, int] = {}
-        """Descriptors that the next process of this role is given, by name; lowest first, so that there none of them
-        takes the number of one that is still to be placed."""
+        """The descriptors that the next process of this role inherits, by name.
+
+        They are sorted in ascending order, so that placing one in the child never overwrites another that is still to
+        be placed.
+        """
         self._last_seen = 0.0
         self._socket: socket.socket | None = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
         self._socket.setblocking(False)
         path.unlink(missing_ok=True)
         try:
             self._socket.bind(str(path))
-        except OSError:  # a path that is too long for a socket: nothing is heard, the process itself must do
+        except OSError:  # The path is too long; a running process then counts as ready and alive.
             self._socket.close()
             self._socket = None
 
     @property
     def environment(self) -> Mapping[str, str]:
-        """For the child that is started next."""
+        """The environment for the next child, with the variables of the notification protocol."""
         if self._socket is None:
             return os.environ
         variables = {k: v for k, v in os.environ.items() if k != "LISTEN_PID"}
@@ -55,7 +58,7 @@ class NotifyListener:
         return variables | {"LISTEN_FDS": str(len(self.stored_fds)), "LISTEN_FDNAMES": ":".join(self.stored_fds)}
 
     def receive(self, now: float, *, is_running: bool) -> None:
-        """Take in what was said."""
+        """Process all pending notifications. Without a socket, ``is_running`` alone determines the state."""
         if self._socket is None:
             self.ready, self._last_seen = is_running, now if is_running else self._last_seen
             return
@@ -69,7 +72,11 @@ class NotifyListener:
                 self._update_fd_store(lines, [fd for _, _, content in ancillary for fd in array.array("i", content)])
 
     def _update_fd_store(self, lines: list[str], fds: list[int]) -> None:
-        """The last one of a name counts: it may be the same again, from a child that does not know what we have."""
+        """Store or remove a descriptor as a notification requests.
+
+        A new descriptor replaces the earlier one of the same name. It may be a duplicate, because a child does not know
+        which descriptors are already stored.
+        """
         name = next((line.removeprefix("FDNAME=") for line in lines if line.startswith("FDNAME=")), "stored")
         if fds or "FDSTOREREMOVE=1" in lines:
             for obsolete in (*fds[1:], self.stored_fds.pop(name, -1)):
@@ -79,16 +86,16 @@ class NotifyListener:
             self.stored_fds = dict(sorted({**self.stored_fds, name: fds[0]}.items(), key=lambda item: item[1]))
 
     def is_alive(self, now: float) -> bool:
-        """Was it heard lately?"""
+        """Return whether the child is ready and has sent a keep-alive recently."""
         return self.ready and now - self._last_seen < WATCHDOG_SECONDS
 
     def on_exit(self) -> None:
-        """The process is gone; the next one speaks for itself."""
-        self.receive(self._last_seen, is_running=False)  # what it left may still be on its way
+        """Reset the state after the process has exited, so that its successor must report readiness itself."""
+        self.receive(self._last_seen, is_running=False)  # Its last descriptors may still be queued.
         self.ready = False
 
     def close(self) -> None:
-        """Nobody is heard any more, and nothing is kept."""
+        """Close the socket and all stored descriptors."""
         for fd in self.stored_fds.values():
             os.close(fd)
         self.stored_fds = {}

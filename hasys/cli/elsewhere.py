@@ -1,4 +1,4 @@
-"""What those type who come from kubectl, pcs, crm or systemctl."""
+"""Suggestions for users who type a command of kubectl, pcs, crm or systemctl that hasys does not have."""
 
 from __future__ import annotations
 
@@ -25,4 +25,4 @@ COMMAND_SUGGESTIONS = {
         ("stonith", "fence"), "use 'hasys get fencings'; 'hasys fence-confirm NODE' swears that one is off"
     ),
 }
-"""Their word -> what does it here."""
+"""Maps a command name of another tool to advice on the hasys equivalent."""

@@ -1,4 +1,4 @@
-"""``hasys doctor``: does every server of etcd answer this member, and soon enough?"""
+"""The checks of ``hasys doctor`` for the reachability, latency and version of the etcd servers."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from hasys.store.etcd.v3 import rpc_pb2 as pb
 
 TIMEOUT_SECONDS = 2.0
 SLOW_READ_SECONDS = 0.1
-"""Seconds for a read: an etcd that is slower has a disk or a network that will cost it its leader."""
+"""A slower read indicates a disk or a network that will make etcd lose its leader."""
 
 
 def check_etcd_latency(settings: EtcdConfig) -> Finding:
-    """All of them, at once."""
+    """Query all etcd servers concurrently, and report those that fail or are slow."""
     results = asyncio.run(_measure_latencies(settings))
     errors = [result for result in results.values() if isinstance(result, str)]
     slowest = max((result for result in results.values() if isinstance(result, float)), default=0.0)
@@ -32,7 +32,7 @@ def check_etcd_latency(settings: EtcdConfig) -> Finding:
 
 
 def check_etcd_versions(settings: EtcdConfig) -> Finding | None:
-    """Warn of servers that stop the groups when etcd is full. Returns None if no server tells its version."""
+    """Warn about servers whose version stops the groups when etcd is full. Return None if none reports its version."""
     versions = asyncio.run(_fetch_versions(settings))
     if affected := [version for version in versions if refuses_reads_when_full(version)]:
         advice = "upgrade to 3.4.20, 3.5.7 or later; older releases refuse reads when full, which stops all groups"
@@ -57,7 +57,7 @@ async def _fetch_versions(settings: EtcdConfig) -> list[str]:
 
 
 async def _measure_latencies(settings: EtcdConfig) -> dict[str, float | str]:
-    """By server: seconds, or what is wrong."""
+    """Return the read latency in seconds, or an error message, for each server."""
     etcd, key = create_client(settings), settings.space.encode()
 
     async def measure(server: str) -> float | str:
@@ -69,7 +69,7 @@ async def _measure_latencies(settings: EtcdConfig) -> dict[str, float | str]:
         return time.monotonic() - started
 
     try:
-        await asyncio.gather(*map(measure, etcd.endpoints))  # the first call connects
+        await asyncio.gather(*map(measure, etcd.endpoints))  # The first round only opens the connections.
         return dict(zip(etcd.endpoints, await asyncio.gather(*map(measure, etcd.endpoints)), strict=True))
     finally:
         await etcd.close()

@@ -1,4 +1,4 @@
-"""The etcd that keeps a cluster's state, as ``hasys init`` is told of it and every member's folder names it."""
+"""The connection settings for an external etcd, as ``hasys init`` receives them and member directories store them."""
 
 from __future__ import annotations
 
@@ -19,23 +19,26 @@ from hasys.files import PUBLIC_MODE, write_new
 from hasys.model.errors import ConfigRefused, Refused
 
 FILE_NAMES = {"ca": "etcd-ca.crt", "certificate": "etcd-client.crt", "key": "etcd-client.key"}
-"""Beside node.yaml, so that 'hasys join' takes them along."""
+"""The file name for each field of node.yaml. The files lie next to node.yaml, so that ``hasys join`` transfers them."""
 ETCD_PROFILE = "wan"
-"""etcd elects its leader within one to two seconds, and takes no writes meanwhile: shorter leases would end."""
+"""The timing profile of a cluster that uses etcd.
+
+An etcd election takes one to two seconds, during which etcd accepts no writes. Shorter leases would expire.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class EtcdAccess:
-    """Where etcd is, and the files of a client, each with its content."""
+    """The etcd endpoints and the content of the TLS files that a client needs."""
 
     servers: tuple[str, ...]
     files: dict[str, str]
-    """By the name of the field in node.yaml."""
+    """The content of each file, keyed by the name of its field in node.yaml."""
     key_prefix: str = ""
-    """What its keys begin with; empty: /hasys/, and the cluster's id."""
+    """The prefix of the cluster's keys. If empty, it is ``/hasys/`` followed by the cluster ID."""
 
     def write(self, directory: Path) -> dict[str, Any]:
-        """Put the files into a member's folder; returns what its node.yaml says."""
+        """Write the TLS files into a member directory, and return the ``etcd`` section for its node.yaml."""
         for field, text in self.files.items():
             write_new(directory / FILE_NAMES[field], text, 0o600 if field == "key" else PUBLIC_MODE)
         return {"servers": list(self.servers), **FILE_NAMES, **({"space": self.key_prefix} if self.key_prefix else {})}
@@ -44,7 +47,7 @@ class EtcdAccess:
 def access_from_options(
     servers: Sequence[str], ca: Path | None, certificate: Path | None, key: Path | None
 ) -> EtcdAccess:
-    """What the options of ``hasys init`` say, checked without asking anybody. Raises :class:`ConfigRefused`."""
+    """Validate the etcd options of ``hasys init`` without contacting etcd. Raises :class:`ConfigRefused`."""
     endpoints = tuple(part.strip().removeprefix("https://").rstrip("/") for text in servers for part in text.split(","))
     if not endpoints:
         raise ConfigRefused("--store etcd needs --etcd HOST:PORT, once for each of its servers")
@@ -64,13 +67,13 @@ def access_from_options(
 
 
 def access_from_config(etcd: EtcdConfig) -> EtcdAccess:
-    """The same for another member. Raises :class:`ConfigRefused`."""
+    """Return an existing member's etcd settings for use by a new member. Raises :class:`ConfigRefused`."""
     files = dict(zip(FILE_NAMES, map(_read_pem, (etcd.ca, etcd.certificate, etcd.key)), strict=True))
     return EtcdAccess(etcd.servers, files, etcd.space)
 
 
 def _check_tls_files(ca: Path, certificate: Path, key: Path) -> None:
-    """Raises :class:`ConfigRefused` for files that etcd would not take."""
+    """Raise :class:`ConfigRefused` if etcd would not accept these files."""
     read_certificate(ca)
     client_certificate = read_certificate(certificate)
     try:
@@ -93,7 +96,7 @@ def _allows_client_auth(certificate: x509.Certificate) -> bool:
     try:
         purposes = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     except x509.ExtensionNotFound:
-        return True  # it is for everything
+        return True  # Without the extension, every usage is allowed.
     return ExtendedKeyUsageOID.CLIENT_AUTH in purposes
 
 
@@ -107,7 +110,7 @@ def _read_pem(file: Path) -> str:
 
 
 def check_etcd_compatibility(profile: str | None, policy: str, sites: Sequence[str]) -> None:
-    """What a cluster that keeps its state in etcd cannot have. Raises :class:`Refused`."""
+    """Raise :class:`Refused` for options that a cluster with its state in etcd does not support."""
     if profile not in (None, ETCD_PROFILE):
         raise Refused(
             f"--profile {profile}: an election of etcd outlasts its leases; with --store etcd it is {ETCD_PROFILE}"

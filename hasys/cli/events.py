@@ -1,4 +1,4 @@
-"""``hasys events`` and ``hasys history``."""
+"""The ``hasys events`` and ``hasys history`` commands."""
 
 from __future__ import annotations
 
@@ -47,10 +47,10 @@ _HISTORY_REASONS = frozenset({
     "GroupFailed", "GroupBlocked", "GroupStopped", "Fenced", "ObjectCreated", "ObjectChanged", "ObjectDeleted",
     "MoreChanged",
 })  # fmt: skip
-"""Reasons of hasys/model/events.py that belong to the history: who had a group, when, why; who changed what."""
+"""The event reasons (see hasys/model/events.py) that ``hasys history`` shows: group moves and object changes."""
 
 _MAX_EVENTS = 5000
-"""As many as a cluster keeps."""
+"""The number of events that a cluster retains."""
 
 
 @click.command()
@@ -87,12 +87,12 @@ def events(
     output: str,
     **filters: Any,
 ) -> None:
-    """What happened and why, oldest first: all of it, or what is about a group, a node or a resource.
+    """List events, oldest first.
 
-    With -o json -f: one object per line.
+    Shows all events, or only those about one group, node or resource. With -o json -f, prints one object per line.
     """
     filters = {name: value for name, value in filters.items() if value}
-    if "Warning" in filters.get("types", ()):  # a search for problems must not hide the worst ones
+    if "Warning" in filters.get("types", ()):  # A search for problems must include the worst ones.
         filters["types"] = sorted({*filters["types"], "Critical"})
     filters |= {name: to_timestamp(time) for name, time in (("since", since), ("until", until)) if time is not None}
     event_filter = api.EventFilter(**filters)
@@ -122,9 +122,10 @@ def events(
 )
 @context_option
 def history(name: str, group: str, limit: int, exact: bool, output: str, svg: Path | None) -> None:
-    """Who asked for what and how it ended, and every change of a group's node with its cause.
+    """Show operations and group moves.
 
-    With GROUP also the timeline of each change: noticed, decided, free, each step, first answer.
+    Lists each operation with its user and result, and each move of a group with its cause. With GROUP, also shows the
+    timeline of each move: detection, decision, release, each start step and the first response.
     """
     group = argument_or_option(name, group)
     if svg is not None and not group:
@@ -134,12 +135,12 @@ def history(name: str, group: str, limit: int, exact: bool, output: str, svg: Pa
 
 @dataclass(frozen=True)
 class _EventQuery:
-    """What the events are to be about: everything, a group, or what ``selection`` selects."""
+    """The events to show: all events, those of a group, or those about the objects in ``selection``."""
 
     group: str = ""
     selection: Selection | None = None
     event_filter: api.EventFilter = field(default_factory=api.EventFilter)
-    """What servers look at too; here once more, for a leader of an older version."""
+    """The filter that is sent to the server. It is also applied here, because an older leader ignores it."""
 
     @cached_property
     def _predicate(self) -> Callable[[pb.Object], bool]:
@@ -149,7 +150,10 @@ class _EventQuery:
         return (self.selection is None or self.selection.matches_event(event)) and self._predicate(wrap(event))
 
     async def fetch_initial(self, cluster: ClusterClient, limit: int) -> tuple[list[pb.Event], int]:
-        """The newest events, oldest first, and the version that they are of. Raises ``NotFound`` for what never was."""
+        """Return the matching events, oldest first, and the resource version at which they were read.
+
+        Raises ``NotFound`` if the query names an object that does not exist and has no events.
+        """
         needs_all = self.selection is not None or bool(self.event_filter.ListFields())
         response = await cluster.list("Event", self.group, limit=0 if needs_all else limit, events=self.event_filter)
         matching = [o.event for o in response.objects if self.matches(o.event)]
@@ -191,7 +195,7 @@ async def _show_events(
 
 
 async def _is_node_name(cluster: ClusterClient, name: str) -> bool:
-    """A node that no group is called like."""
+    """Return whether ``name`` is the name of a node and not also the name of a group."""
     nodes, groups = [
         {metadata(obj).name for obj in (await cluster.list(kind)).objects} for kind in ("Node", "Group")
     ]  # fmt: skip
@@ -199,7 +203,10 @@ async def _is_node_name(cluster: ClusterClient, name: str) -> bool:
 
 
 async def _require_known_group(cluster: ClusterClient, group: str, records: Sequence[object]) -> None:
-    """Nothing about a group that does not exist is a slip of the pen; a deleted one still has its past."""
+    """Raise ``NotFound`` if the group does not exist and has no records, which indicates a typo.
+
+    A deleted group still has its records and is accepted.
+    """
     if group and not records:
         groups = [o.group.metadata.name for o in (await cluster.list("Group")).objects]
         if group not in groups:
@@ -214,7 +221,7 @@ def _print_new_event(event: pb.Event, output: str, printer: RowPrinter, time_for
 
 
 def event_json(event: pb.Event) -> dict[str, Any]:
-    """One event for scripts."""
+    """Return the JSON representation of an event."""
     return {
         "name": event.metadata.name,
         "time": format_time(event.time),

@@ -1,4 +1,4 @@
-"""Exit statuses. They are part of the contract: scripts depend on them."""
+"""The exit statuses of the command line. They are a public interface on which scripts depend."""
 
 from __future__ import annotations
 
@@ -6,19 +6,22 @@ from hasys.model.errors import HasysError, Unknown, Unreached
 
 DONE = 0
 REFUSED = 1
-"""Refused or failed; one line on stderr says why."""
+"""The request was refused or failed. One line on stderr gives the reason."""
 USAGE = 2
-"""Wrong usage of the command line."""
+"""The command line is invalid."""
 UNREACHABLE = 3
-"""No server answered; nothing changed. (One that answers "there is no majority" has refused.)"""
+"""No server answered, and nothing changed. A server that reports a missing majority counts as ``REFUSED``."""
 TIMED_OUT = 4
-"""The deadline passed, or the answer was lost: it may be done, or be under way; the line says what is known."""
+"""The deadline passed or the response was lost, so the request may be complete or still in progress.
+
+The error message states what is known.
+"""
 INTERRUPTED = 130
-"""Ctrl-C, as shells count it."""
+"""The user pressed Ctrl-C. The value follows the shell convention for SIGINT."""
 
 
 def exit_code_for(error: HasysError) -> int:
-    """The exit status that tells a script what it may do next."""
+    """Return the exit status for an error, from which a script can tell whether anything may have changed."""
     if isinstance(error, Unknown):
         return TIMED_OUT
     if isinstance(error, Unreached):

@@ -1,4 +1,4 @@
-"""What few commands need is installed only when asked for: ``hasys[telemetry]``, ``hasys[top]``, ``hasys[manager]``."""
+"""Clear errors for missing optional dependencies: ``hasys[telemetry]``, ``hasys[top]`` and ``hasys[manager]``."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ MODULES_BY_EXTRA = {
     "top": ("textual",),
     "manager": ("starlette", "uvicorn", "websockets", "sqlalchemy", "alembic", "argon2", "apprise", "xlsxwriter"),
 }
-"""By the name of an extra, as in pyproject.toml: what is imported of it."""
+"""The top-level modules that each extra in pyproject.toml provides."""
 
 
 @contextmanager
 def requires_extra(extra: str) -> Iterator[None]:
-    """Around an import: where its library is missing, raises ``Refused`` with the command that installs it."""
+    """Wrap an import, and raise ``Refused`` with the installation command if a library of ``extra`` is missing."""
     try:
         yield
     except ModuleNotFoundError as error:

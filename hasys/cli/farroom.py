@@ -1,4 +1,4 @@
-"""For ``hasys doctor`` on a node at another site: is there room for what changed while the line was cut?"""
+"""The check of ``hasys doctor`` that a remote replica has enough free space to catch up after a WAN outage."""
 
 from __future__ import annotations
 
@@ -12,12 +12,15 @@ from hasys.reconciler import lastknown
 from hasys.v1 import objects_pb2 as pb
 
 MIN_BATCH_FRACTION = 0.1
-"""Part of what lies on the disk that a round may bring, at least."""
+"""The disk must have space for a batch of at least this fraction of its used space."""
 
 
 def check_batch_space(config: NodeConfig) -> Iterator[Finding]:
-    """Of each replicated directory whose writer sends whole states here, as the agent knew it last. A round may fill
-    half of what is free: the other half is for what it changes."""
+    """Yield a finding for each replicated directory of which this node has an asynchronous replica.
+
+    The directories come from the agent's disk cache. A batch may fill half of the free space, because applying it needs
+    the other half.
+    """
     cached = lastknown.read(lastknown.cache_path(config))
     directories = [obj.replicated_directory for obj, _ in cached.changes] if cached is not None else []
     for path in sorted(directory.spec.path for directory in directories if _is_remote_replica(directory, config.name)):

@@ -1,5 +1,8 @@
-"""Does a firewall of this machine keep the other members out? firewalld (Red Hat and its kin) lets in what it was told
-to and nothing else; ufw (Ubuntu) the same once it is on. Both are asked, and nothing is changed."""
+"""Check whether a firewall on this machine blocks the other members.
+
+firewalld (Red Hat and its derivatives) admits only the ports that it was configured for, and so does ufw (Ubuntu) once
+it is enabled. This module queries both and changes nothing.
+"""
 
 from __future__ import annotations
 
@@ -10,13 +13,16 @@ from hasys.config import Member
 from hasys.joining.token import JOIN_PORT
 
 _TIMEOUT_SECONDS = 10.0
-"""Seconds for an answer of the firewall's own program."""
+"""Time limit for one firewall command."""
 
 
 def check_firewall(member: Member, *extra_ports: str) -> Finding | None:
-    """What is found, with the line to type; None: neither runs here. ``extra_ports``: ports that this node needs too."""
+    """Return a finding with the command that opens the node's ports, or None if neither firewall is active.
+
+    ``extra_ports`` are further ports that this node needs, in the form ``5432/tcp``.
+    """
     ports = [f"{member.api_port}/tcp", f"{member.raft_port}/tcp", f"{member.lease_port}/udp"]
-    ports += [f"{member.lease_port}/tcp"] if member.runs_groups else []  # replicated directories
+    ports += [f"{member.lease_port}/tcp"] if member.runs_groups else []  # For replicated directories.
     ports = list(dict.fromkeys([*ports, *extra_ports]))
     if _command_output("firewall-cmd", "--state") == "running":
         closed = [port for port in ports if _command_output("firewall-cmd", f"--query-port={port}") != "yes"]
@@ -32,7 +38,11 @@ def check_firewall(member: Member, *extra_ports: str) -> Finding | None:
 
 
 def _rule_allows(rule: str, port: str) -> bool:
-    """``7411``, ``7411/tcp``, ``7410:7412/tcp``, or ``Anywhere``: all ports, for some addresses."""
+    """Return whether a ufw rule admits ``port``.
+
+    A rule has the form ``7411``, ``7411/tcp``, ``7410:7412/tcp``, or ``Anywhere``, which opens all ports to some
+    addresses.
+    """
     numbers, _, protocol = rule.partition("/")
     first, _, last = numbers.partition(":")
     number, _, port_protocol = port.partition("/")
@@ -48,7 +58,7 @@ def _make_finding(name: str, closed: list[str], fix: str) -> Finding:
 
 
 def _command_output(*command: str) -> str:
-    """Empty where there is no such program, or it does not answer."""
+    """Return the output of a command, or "" if the program is missing or times out."""
     try:
         result = subprocess.run(command, capture_output=True, text=True, timeout=_TIMEOUT_SECONDS, check=False)
     except (OSError, subprocess.TimeoutExpired):

@@ -1,4 +1,4 @@
-"""The folders of a cluster as ``hasys init`` writes them: one per member, the administrator's, the authority's."""
+"""Write the directories of a new cluster: one for each member, one for the administrator and one for the CA."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def _directory_names(plan: ClusterPlan) -> list[str]:
 
 
 def check_not_written(plan: ClusterPlan, out: Path) -> None:
-    """Raises :class:`ConfigRefused` when one of the cluster's folders is there."""
+    """Raise :class:`ConfigRefused` if one of the cluster's directories already exists below ``out``."""
     for name in _directory_names(plan):
         if (out / name).exists():
             raise ConfigRefused(
@@ -47,7 +47,10 @@ def check_not_written(plan: ClusterPlan, out: Path) -> None:
 
 
 def write_cluster(plan: ClusterPlan, out: Path) -> None:
-    """Write all folders of the cluster below ``out``, or none. Raises :class:`ConfigRefused` when one is there."""
+    """Write all directories of the cluster below ``out``, or none.
+
+    Raise :class:`ConfigRefused` if one already exists.
+    """
     check_not_written(plan, out)
     names = _directory_names(plan)
     out.mkdir(parents=True, exist_ok=True)
@@ -80,7 +83,7 @@ def _write_admin_dir(directory: Path, authority: CertificateAuthority, plan: Clu
 def write_client_dir(
     directory: Path, authority: CertificateAuthority, issued: IssuedCertificate, cluster: str, endpoints: Sequence[str]
 ) -> None:
-    """client.yaml with the certificate that it names."""
+    """Create a directory with client.yaml and the certificates and key that the file refers to."""
     directory.mkdir(mode=0o755)
     write_new(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
     write_new(directory / "client.crt", issued.certificate_pem, PUBLIC_MODE)
@@ -98,6 +101,7 @@ def write_client_dir(
 def write_member_dir(
     directory: Path, member: Member, authority: CertificateAuthority, plan: ClusterPlan, lease_secret: bytes
 ) -> None:
+    """Create a member's directory with its node.yaml, a new certificate and its lease secrets."""
     directory.mkdir(mode=0o755)
     issued = authority.issue_node(member.name, member.addresses)
     write_new(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
@@ -126,7 +130,10 @@ def write_member_dir(
 
 
 def _listed_members(member: Member, plan: ClusterPlan) -> list[Member]:
-    """Of a large cluster only those through whom it finds the others."""
+    """Return the members to list in a member's node.yaml.
+
+    In a large cluster, these are only the member itself and those that keep the log, through which it finds the others.
+    """
     return [m for m in plan.members if len(plan.members) <= SMALL_CLUSTER_MEMBERS or m.has_store or m == member]
 
 
@@ -148,6 +155,6 @@ def _render_yaml(heading: str, content: Mapping[str, object]) -> str:
 
 
 def start_command(member: Member, out: Path = Path()) -> str:
-    """What starts the member whose folder is below ``out``, where systemd does not."""
+    """Return the command that starts a member without systemd, given that its directory is below ``out``."""
     verb = "witness" if member.role == "Witness" else "node"
     return f"hasys {verb} run --config {out / member.name / 'node.yaml'}"

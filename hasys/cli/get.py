@@ -1,4 +1,4 @@
-"""``hasys get`` and ``hasys describe``."""
+"""The ``hasys get`` and ``hasys describe`` commands."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from hasys.v1 import objects_pb2 as pb
 
 _MAX_DESCRIBED_EVENTS = 20
 _TRANSLATED_FIELDS = ("reason", "message", "cause")
-"""Fields of a state that hold a text of hasys's own."""
+"""The status fields that hold a message from hasys itself."""
 _OPTIONAL_COLUMNS = {"Event": (*EVENT_OPTIONAL_COLUMNS, "AGE")}
 
 
@@ -81,7 +81,10 @@ def get(
 @exact_option
 @context_option
 def describe(what: Sequence[str], group: str, exact: bool) -> None:
-    """Objects with their defaults, their state and the latest events about them."""
+    """Show objects in detail.
+
+    Prints each object with its defaults, its status and its latest events.
+    """
     run_with_client(
         lambda cluster: _describe_selection(
             cluster, Selection(parse_targets(what), group), make_time_formatter(exact=exact)
@@ -105,13 +108,16 @@ async def _list_and_watch(cluster: ClusterClient, selection: Selection, watch: b
         for change in response.changes:
             if not change.HasField("object"):
                 continue
-            deleted = change.type == api.WatchResponse.DELETED  # perhaps for want of a label
+            deleted = change.type == api.WatchResponse.DELETED  # Or it no longer matches the labels.
             if (deleted or selection.matches(change.object)) and _record_if_new(change, versions):
                 _print_change(change, output, printers)
 
 
 def _record_if_new(change: api.Change, versions: dict[Ref, int]) -> bool:
-    """A watch begins with what there is: that was printed already."""
+    """Record a change in ``versions``, and return whether it has not been printed yet.
+
+    A watch first replays the existing objects, which the initial listing has already shown.
+    """
     ref, version = ref_of(change.object), metadata(change.object).resource_version
     if change.type == api.WatchResponse.DELETED:
         return versions.pop(ref, None) is not None
@@ -158,7 +164,7 @@ def _print_tables(all_objects: list[pb.Object], selection: Selection, *, wide: b
 
 
 def _make_row_printers(objects: list[pb.Object], output: str) -> dict[str, RowPrinter]:
-    """For each kind that has a table already, the lines that a watch adds to it."""
+    """Return a printer for each kind whose table is already shown, so that a watch can append aligned rows."""
     kinds = {ref_of(obj).kind for obj in objects}
     tables = {
         kind: _table_for_kind(kind, [unwrap(obj) for obj in objects if ref_of(obj).kind == kind], wide=output == "wide")
@@ -219,7 +225,7 @@ async def _describe_object(cluster: ClusterClient, obj: pb.Object, time_formatte
 
 
 def _translated_copy(obj: pb.Object) -> pb.Object:
-    """With what hasys says of its state in the reader's language."""
+    """Return a copy of the object whose status messages are translated into the user's language."""
     result = copy_object(obj)
     if isinstance(status := getattr(unwrap(result), "status", None), Message):
         _translate_fields(status)
@@ -235,7 +241,7 @@ def _translate_fields(message: Message) -> None:
 
 
 async def _describe_processes(cluster: ClusterClient, node: str) -> None:
-    """hasys's own on this node; a witness, and a node that is not there, tell none."""
+    """Print hasys's own processes on a node. A witness and an unreachable node report none."""
     status = await cluster.status()
     processes = next((view.figures.own for view in status.nodes if view.name == node), ())
     if processes:

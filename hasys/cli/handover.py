@@ -1,4 +1,4 @@
-"""What a node does before it stops: gives its groups to others, as one operation of its own, within a bound."""
+"""Move a node's groups to other nodes before it shuts down, with a single drain operation that has a time limit."""
 
 from __future__ import annotations
 
@@ -18,18 +18,21 @@ from hasys.model.errors import HasysError, Unavailable
 from hasys.v1 import objects_pb2 as pb
 
 DRAIN_REASON = "shutdown"
-"""Such a drain ends by itself when the node is back."""
+"""A drain with this reason ends automatically when the node is back."""
 
 _CONNECT_TIMEOUT_SECONDS = 5.0
-"""Seconds to find a server that knows which groups are here."""
+"""Time limit for finding a server that knows which groups run on this node."""
 _TIMEOUT_MARGIN_SECONDS = 10.0
-"""Seconds on top of the longest stop time: the start on the other side, and a lost datagram."""
+"""Added to the longest stop timeout to allow for the start on the other node and for a lost datagram."""
 _POLL_SECONDS = 1.0
-"""Seconds between two checks whether the cluster still has a majority."""
+"""Interval between two checks whether the cluster still has a majority."""
 
 
 def hand_over(config: NodeConfig) -> None:
-    """Drain this node, within the longest stop time of the groups it runs. Says what came of it; never raises."""
+    """Drain this node within the longest stop timeout of its groups, then run its common stop command.
+
+    The results are printed to stderr. A failure is not raised, so that the shutdown continues.
+    """
     try:
         click.echo(f"hand-over: {asyncio.run(_drain_node(config))}", err=True)
     except HasysError as error:
@@ -39,7 +42,7 @@ def hand_over(config: NodeConfig) -> None:
 
 
 def _run_common_stop(stop_command: NodeCommand) -> str:
-    """How the node's own last command ended, in words."""
+    """Run the node's common stop command and return a description of the result."""
     try:
         result = subprocess.run(
             stop_command.command, stdin=subprocess.DEVNULL, timeout=stop_command.timeout, check=False
@@ -52,6 +55,7 @@ def _run_common_stop(stop_command: NodeCommand) -> str:
 
 
 async def _drain_node(config: NodeConfig) -> str:
+    """Drain the node and return a description of the result."""
     async with _create_client(config) as cluster:
         try:
             async with asyncio.timeout(_CONNECT_TIMEOUT_SECONDS):
@@ -70,10 +74,12 @@ async def _drain_node(config: NodeConfig) -> str:
 async def _drain_while_useful(
     cluster: ClusterClient, config: NodeConfig, spec: pb.OperationSpec, timeout: float
 ) -> pb.Operation:
-    """Run the drain to its end. Raises ``Unavailable`` once it can neither end nor has anything left to stop.
+    """Run the drain to completion.
 
-    When all nodes shut down together, the others leave first and take the majority with them. No leader then records
-    the end of the operation.
+    Raise ``Unavailable`` once it can no longer complete and has nothing left to stop.
+
+    When all nodes shut down together, the others may leave first and take the majority with them. No leader then
+    records the end of the operation.
     """
     drain = asyncio.create_task(run_operation(cluster, spec, timeout))
     abandon = asyncio.create_task(_wait_until_idle_without_majority(cluster, config))
@@ -90,6 +96,7 @@ async def _drain_while_useful(
 
 
 async def _wait_until_idle_without_majority(cluster: ClusterClient, config: NodeConfig) -> None:
+    """Return when the majority has been gone for a while and the guard no longer lets any group run."""
     clock = asyncio.get_running_loop().time
     last_majority = clock()
     while True:
@@ -108,8 +115,10 @@ async def _has_majority(cluster: ClusterClient) -> bool:
 
 
 async def _may_run_groups(config: NodeConfig) -> bool:
-    """Tell whether the guard still lets a group run here. In a two-node cluster a lease outlives the majority, and an
-    orderly stop that has begun must get its full time."""
+    """Return whether the guard still lets a group run on this node.
+
+    In a two-node cluster a lease outlives the majority, and a graceful stop that has begun must get its full time.
+    """
     try:
         async with guard.connect(config.guard_socket, timeout=_POLL_SECONDS) as client:
             status = await client.status()
@@ -132,7 +141,7 @@ def _create_client(config: NodeConfig) -> ClusterClient:
 
 
 async def _local_groups(cluster: ClusterClient, node: str) -> tuple[list[str], float]:
-    """Groups that this node holds or is giving up, and the longest of their stop times in seconds."""
+    """Return the groups that this node holds or is releasing, and their longest stop time in seconds."""
     response = await cluster.list("Group")
     groups = [o.group for o in response.objects]
     local = [g for g in groups if node in (g.status.assignment.node, g.status.assignment.previous_node)]
@@ -143,5 +152,5 @@ async def _local_groups(cluster: ClusterClient, node: str) -> tuple[list[str], f
 
 
 def _connection_drain_seconds(group: pb.Group) -> float:
-    """Seconds that the clients of a farm have who are connected here."""
+    """Return how long the clients of a farm instance may stay connected to this node, or 0 for any other group."""
     return seconds_of(group.spec.farm, "drain") if group.metadata.owner else 0.0

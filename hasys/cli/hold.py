@@ -1,4 +1,4 @@
-"""``hasys store hold``: a member's store stands still while the store of the whole cluster moves elsewhere."""
+"""The ``hasys store hold`` command, which keeps a member's store stopped while the cluster state is migrated."""
 
 from __future__ import annotations
 
@@ -20,17 +20,19 @@ from hasys.store.raft.journal import JOURNAL_FILE
 from hasys.store.restore import encode_backup
 
 KILL_AFTER_SECONDS, GIVE_UP_SECONDS = 5.0, 15.0
-"""Seconds after which a store that was asked to end is killed, and after which this gives up."""
+"""Time after which a store that was asked to stop is killed, and time after which the command fails."""
 POLL_SECONDS = 0.02
 
 
 def hold_store(config: NodeConfig, file: Path, stop_event: threading.Event) -> None:
-    """Take the place of the member's store, write its last state, and keep the place until ``stop_event``. Raises
-    ``HasysError``; then the store runs again."""
+    """Stop the member's store, write its final state to ``file``, and hold its role lock until ``stop_event`` is set.
+
+    Raises ``HasysError``, after which the store is started again.
+    """
     if not config.me.has_store:
         raise Refused(f"{config.name} has no store")
     _seize_role_lock(RoleLock(config.run_dir, "store"))
-    if config.etcd is None or (config.data_dir / JOURNAL_FILE).exists():  # the state has not moved there yet
+    if config.etcd is None or (config.data_dir / JOURNAL_FILE).exists():  # The state has not moved to etcd yet.
         backup = read_local_state(config)
     else:
         from hasys.store.etcd.begin import read_last_state
@@ -47,7 +49,7 @@ def hold_store(config: NodeConfig, file: Path, stop_event: threading.Event) -> N
 
 
 def _seize_role_lock(lock: RoleLock) -> None:
-    """Whoever supervises the store then takes us for it, and starts no other."""
+    """Stop the store and take its role lock, so that the supervisor adopts this process instead of starting a store."""
     started = time.monotonic()
     signaled_pid = 0
     while True:

@@ -1,8 +1,11 @@
-"""Is this the machine that a node's folder is for? A copy of it elsewhere would be the same member twice.
+"""Verify that this machine is the one that a member directory belongs to.
 
-A node reaches others only from its own addresses, so one of them must be on this machine. Addresses also come late
-(DHCP, a link that is down at boot), so a process waits for the first one instead of ending. Whoever saw one since the
-boot does not ask again: what runs here is ours, and a lost network is no reason to leave it alone.
+A copy of the directory on another machine would run the same member twice. A node connects to others only from its
+configured addresses, so at least one of them must be on this machine. Addresses can appear late (DHCP, a link that is
+down at boot), so a process waits for the first one instead of exiting.
+
+Once an address has been seen, the check is skipped until the next boot. The node is then responsible for whatever runs
+here, and must keep managing it even if the network is lost.
 """
 
 from __future__ import annotations
@@ -22,25 +25,34 @@ from hasys.netlink import RouteNetlink
 from hasys.procfs import boot_id
 
 POLL_SECONDS = 0.5
-"""Seconds between two looks at the addresses of this machine."""
+"""Interval between two checks of this machine's addresses."""
 _MARKER_FILE = "at-home"
-"""File of the run directory, which no copy of the folder brings along: the boot in which an address was seen."""
+"""The file that records the boot in which an address was seen.
+
+It is in the run directory, so that a copy of the member directory does not include it.
+"""
 
 
 def filter_local_addresses(addresses: Iterable[str]) -> list[str]:
-    """Those that are on an interface of this machine, ready or not. Asking the kernel to bind one proves nothing: with
-    ``ip_nonlocal_bind`` it binds them all."""
+    """Return those of ``addresses`` that are on an interface of this machine, whether or not they are ready.
+
+    The addresses are read through netlink. A successful bind proves nothing, because ``ip_nonlocal_bind`` allows
+    binding any address.
+    """
     parsed = {address: ipaddress.ip_address(address.partition("%")[0]) for address in addresses}
     try:
         with contextlib.closing(RouteNetlink()) as route:
             local = {ipaddress.ip_address(entry.address) for entry in route.addresses()}
-    except OSError:  # a container that may not ask: who can bind it has it
+    except OSError:  # A container may forbid netlink; fall back to binding.
         return [address for address in parsed if _can_bind(address)]
     return [address for address, value in parsed.items() if value in local or value.is_loopback]
 
 
 def load_local_members(files: Iterable[Path]) -> list[NodeConfig]:
-    """Of these node.yaml, the ones whose member has an address of this machine. Raises ``ConfigRefused``."""
+    """Load the node.yaml files and return the members that have an address on this machine.
+
+    Raises ``ConfigRefused``.
+    """
     return [config for file in sorted(files) if filter_local_addresses((config := load(file)).me.addresses)]
 
 
@@ -59,7 +71,10 @@ def wait_for_own_address(
     find_local: Callable[[Iterable[str]], list[str]] = filter_local_addresses,
     sleep: Callable[[float], None] = time.sleep,
 ) -> None:
-    """Return when this machine has, or had since its boot, an address of the node. Says once why it waits."""
+    """Wait until this machine has one of the node's addresses, unless it has already had one since boot.
+
+    The reason for waiting is logged once.
+    """
     marker, boot = config.run_dir / _MARKER_FILE, boot_id()
     if marker.exists() and marker.read_text().strip() == boot:
         return
@@ -69,12 +84,12 @@ def wait_for_own_address(
             log(describe_wrong_machine(config))
             logged = True
         sleep(POLL_SECONDS)
-    with contextlib.suppress(OSError):  # then the next process looks again
+    with contextlib.suppress(OSError):  # Without the marker, the next process checks again.
         replace_file(marker, boot.encode())
 
 
 def describe_wrong_machine(config: NodeConfig) -> str:
-    """Why a node does not start here, and what to do in each case."""
+    """Return a message that explains why the node does not start on this machine and what the user can do."""
     return (
         f"{config.name} does not start: this machine has none of its addresses ({', '.join(config.me.addresses)}). "
         f"If {config.path.parent} is a copy of another machine's folder, remove it here: two machines must not be "

@@ -1,4 +1,4 @@
-"""``hasys import``: manifests from the settings of other products."""
+"""The ``hasys import`` commands, which translate the configuration of other products into manifests."""
 
 from __future__ import annotations
 
@@ -36,17 +36,21 @@ def _common_options(command: _Command) -> _Command:
 
 @click.group("import")
 def import_() -> None:
-    """Manifests from the settings of another product.
+    """Translate another product's configuration into manifests.
 
-    They are printed, nothing is applied. What could not be translated is a comment on top, and on stderr. Then:
-    hasys apply --dry-run -f FILE.
+    The manifests are printed and not applied. Settings that could not be translated are listed in a comment at the top
+    and on stderr. Check the result with 'hasys apply --dry-run -f FILE'.
     """
 
 
 @import_.command("keepalived")
 @_common_options
 def keepalived_(file: str, nodes: Sequence[str]) -> None:
-    """FILE is a keepalived.conf, of the first node named: its vrrp instances become groups with their addresses."""
+    """Import a keepalived.conf.
+
+    FILE must be the configuration of the first node that you name. Its VRRP instances become groups with their
+    addresses.
+    """
     name, text = _read_input(file)
     result = keepalived.translate(text, nodes, _read_script)
     if not result.objects:
@@ -67,7 +71,10 @@ def keepalived_(file: str, nodes: Sequence[str]) -> None:
 def hasys_v5_(
     file: str, nodes: Sequence[str], group: str, cluster: str, device: str, mount_point: str
 ) -> None:  # fmt: skip
-    """FILE is HA_SYS's hasys_variable_opt.sh. It is read, never executed."""
+    """Import the settings of HA_SYS.
+
+    FILE is its hasys_variable_opt.sh. The file is parsed and never executed.
+    """
     name, text = _read_input(file)
     if not hasys_v5.is_settings_file(text):
         raise Refused(f"{name} sets no variable of HA_SYS, so nothing was imported; name its hasys_variable_opt.sh")
@@ -76,7 +83,7 @@ def hasys_v5_(
 
 
 def _read_input(file: str) -> tuple[str, str]:
-    """Name and text. Raises ``Refused``."""
+    """Return the name and text of the input. Raise ``Refused`` unless it is one readable file within the size limit."""
     inputs = read_manifest_files([file])
     name, text = inputs[0]
     if len(inputs) > 1 or len(text) > MAX_INPUT_CHARS:
@@ -102,7 +109,11 @@ def _report_untranslated(untranslated: Sequence[str]) -> None:
 
 
 def _print_manifest(result: ImportResult, source: str) -> None:
-    """Raises ``Refused`` when what was made is no manifest: a fault of ours or of a name given on the command line."""
+    """Print the manifest, and the importer's warnings on stderr.
+
+    Raises ``Refused`` if the result is not a valid manifest, which indicates a bug in the importer or an invalid name
+    on the command line.
+    """
     manifest = result.render_manifest(source)
     load([("what was made", manifest)])
     _report_untranslated(result.skipped)

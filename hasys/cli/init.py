@@ -1,4 +1,7 @@
-"""``hasys init``: certificate authority, keys, and one folder per member, written completely or not at all."""
+"""The ``hasys init`` command, which creates the CA, the keys and one directory for each member.
+
+Either all of them are written or none.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ _POLICY_NOTICES = {
     ARBITER: "a lock on a shared disk decides who goes on; hasys doctor checks the disk on each node",
     ALONE_ALLOWED: "a lost node is taken over, and BOTH serve while only the link between them is cut",
 }
-"""In one line, what an operator must know of each policy."""
+"""What an operator must know about each two-node policy, in one line."""
 
 
 @click.command()
@@ -91,12 +94,12 @@ def init(
     start: bool | None,
     door_port: int | None,
 ) -> None:
-    """Create a cluster: keys and settings for every member.
+    """Create a cluster, with keys and settings for every member.
 
-    Typed on one of the members, it starts the service there and prints for each other one the line to type on it,
-    'hasys join TOKEN'. On a terminal it asks for what is needed and not given, step by step.
+    When run on one of the members, this command starts the service there and prints a 'hasys join TOKEN' command for
+    each of the other members. On a terminal, it prompts for required settings that were not given as options.
 
-    With --out it writes DIR/NODE/ for every node and the witness, DIR/client/ and DIR/ca/, and nothing else.
+    With --out, it only writes DIR/NODE/ for every node and the witness, DIR/client/ and DIR/ca/.
 
     \b
     hasys init --cluster shop --node n1=192.0.2.11 --node n2=192.0.2.12 \\
@@ -147,13 +150,16 @@ def init(
 
 
 def _find_local_member(plan: ClusterPlan) -> Member | None:
-    """Which of the members this machine is."""
+    """Return the member that has an address on this machine, or None unless there is exactly one."""
     matches = [m for m in plan.members if filter_local_addresses(m.addresses)]
     return matches[0] if len(matches) == 1 else None
 
 
 def _require_local_member(plan: ClusterPlan) -> None:
-    """A folder of /etc is for a member's own machine. Raises :class:`Refused`, above all for a wrong address."""
+    """Raise :class:`Refused` unless this machine is a member, because only members keep a directory in /etc/hasys.
+
+    The usual cause is a mistyped address.
+    """
     if not any(filter_local_addresses(m.addresses) for m in plan.members):
         raise Refused(
             "this machine has none of these addresses: type it on a member, or write the folders to --out DIR"
@@ -161,7 +167,7 @@ def _require_local_member(plan: ClusterPlan) -> None:
 
 
 def _check_ports_free(local_member: Member, join_port: int) -> None:
-    """Before anything is written. Raises :class:`Refused` when this machine cannot serve at its ports."""
+    """Raise :class:`Refused` if a port that this machine needs is in use. Call this before anything is written."""
     address = local_member.addresses[0]
     for port in (local_member.api_port, local_member.raft_port):
         if is_port_in_use(address, port):
@@ -171,7 +177,7 @@ def _check_ports_free(local_member: Member, join_port: int) -> None:
 
 
 def _start_and_invite(plan: ClusterPlan, out: Path, local_member: Member, join_port: int | None) -> None:
-    """The service of this machine, and the door for the others."""
+    """Start the service on this machine, and invite the other members."""
     others = [m.name for m in plan.members if m is not local_member]
     try:
         if systemd.is_running():

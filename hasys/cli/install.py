@@ -1,5 +1,8 @@
-"""``hasys install``: systemd units of a node or witness. A dry run prints them, ``--apply`` writes them, ``--start``
-ends in a running service, ``--remove`` takes it off the machine."""
+"""The ``hasys install`` command, which manages the systemd units of a node or witness.
+
+By default the units are only printed. ``--apply`` writes them, ``--start`` also starts the service, and ``--remove``
+stops the service and removes the units.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ from hasys.model.errors import Refused
 UNIT_DIR = Path("/etc/systemd/system")
 
 HAND_OVER_TIMEOUT_SECONDS = 3700.0
-"""Seconds that a stopping node waits for its groups to go: the longest stop time, and what comes with it."""
+"""How long a stopping node waits for its groups to move: the longest possible stop timeout plus a margin."""
 _COMMAND_FILES_ROLE = "command-files"
 _ROLE_DESCRIPTIONS = {
     "store": "store: consensus, API, controllers",
@@ -47,7 +50,10 @@ _ROLE_DESCRIPTIONS = {
 @click.option("--unit-dir", type=click.Path(path_type=Path), default=UNIT_DIR, show_default=True, metavar="DIR")
 @context_option
 def install(path: Path, write: bool, start: bool, remove: bool, directory: Path | None, unit_dir: Path) -> None:
-    """systemd units for the node of FILE. Without --apply, --start or --remove nothing is changed: they are printed."""
+    """Install or remove the systemd units of a node.
+
+    FILE is the node's node.yaml. Without --apply, --start or --remove, the units are printed and nothing is changed.
+    """
     if remove:
         if write or start or directory:
             raise click.UsageError("--remove stands alone: leave --apply, --start and --command-files out")
@@ -66,8 +72,11 @@ def install(path: Path, write: bool, start: bool, remove: bool, directory: Path 
 def install_service(
     path: Path, *, start: bool, command_dir: Path | None = None, unit_dir: Path | None = None, brief: bool = False
 ) -> None:
-    """Write the units of the node of node.yaml; with ``start`` it runs when this returns. ``command_dir``: of command
-    files; ``brief``: name no single unit. Raises ``Refused`` with the mend."""
+    """Write the units for the node.yaml at ``path``. With ``start``, the node is running when this function returns.
+
+    ``command_dir`` adds a unit that watches that directory for command files. ``brief`` suppresses the line that is
+    printed for each unit. Raises ``Refused`` with advice on how to fix the problem.
+    """
     unit_dir = unit_dir or UNIT_DIR
     config = load(path)
     units = render_units(config, _render_command_files_unit(config, command_dir) if command_dir else "")
@@ -93,8 +102,10 @@ def install_service(
 
 
 def remove_service(config: NodeConfig, unit_dir: Path | None = None) -> None:
-    """Stop the node, which hands its groups over, and remove its units. None there: nothing to do. Raises ``Refused``,
-    ``TimedOut``; then the units stay."""
+    """Stop the node, which hands over its groups, and remove its units. Do nothing if there are no units.
+
+    Raises ``Refused`` or ``TimedOut``, in which case the units remain.
+    """
     unit_dir = unit_dir or UNIT_DIR
     role_units = [unit for unit in _role_unit_names(config) if (unit_dir / unit).exists()]
     installed = [unit for unit in (node_unit_name(config), *role_units) if (unit_dir / unit).exists()]
@@ -119,23 +130,26 @@ def remove_service(config: NodeConfig, unit_dir: Path | None = None) -> None:
 
 
 def remove_drop_ins(config: NodeConfig) -> None:
-    """Remove what 'systemctl edit' made for the units of a node that is gone for good."""
+    """Remove the overrides that ``systemctl edit`` created for the units of a node that has left permanently."""
     for unit in (node_unit_name(config), *_role_unit_names(config)):
         shutil.rmtree(UNIT_DIR / f"{unit}.d", ignore_errors=True)
 
 
 def _role_unit_names(config: NodeConfig) -> list[str]:
-    """Every unit that a node can have beside the one that stands for all."""
+    """Return the names of all units that a node can have, except the main unit."""
     return [_role_unit_name(config, role) for role in (*_ROLE_DESCRIPTIONS, _COMMAND_FILES_ROLE)]
 
 
 def node_unit_name(config: NodeConfig) -> str:
-    """The unit that stands for the whole node: start it, stop it."""
+    """Return the name of the main unit, which starts and stops the whole node."""
     return f"hasys-{config.instance}.service"
 
 
 def render_units(config: NodeConfig, command_files_unit: str = "") -> dict[str, str]:
-    """File name and content of every unit of this member; ``command_files_unit``: the content of one more."""
+    """Return the content of each unit of this member, keyed by file name.
+
+    ``command_files_unit`` is the content of the optional unit for command files.
+    """
     roles = member_roles(config)
     units = {_role_unit_name(config, role): _render_role_unit(config, role) for role in roles}
     if command_files_unit:
@@ -186,8 +200,11 @@ Wants=network-pre.target
 After=local-fs.target nftables.service
 After=systemd-modules-load.service systemd-sysctl.service systemd-tmpfiles-setup.service
 """
-"""By default a service comes after sysinit.target. On cloud images the network comes *before* that (cloud-init), and
-systemd would break the circle by leaving something out: the network, D-Bus or the guard."""
+"""The ordering that starts the guard before the network.
+
+By default a service starts after sysinit.target. On cloud images the network starts *before* that target (cloud-init),
+and systemd would break the resulting cycle by skipping the network, D-Bus or the guard.
+"""
 
 _STOPPED_AFTER_NODE = (
     "network-online.target", "networking.service", "NetworkManager.service", "systemd-networkd.service",
@@ -196,33 +213,44 @@ _STOPPED_AFTER_NODE = (
     "virt-guest-shutdown.target", "sssd.service", "nslcd.service", "drbd-graceful-shutdown.service",
     "drbd-graceful-disconnect.service", "drbd-graceful-down.service",
 )  # fmt: skip
-"""What the groups of a node may need until they have gone, their stop commands and users too: at a shutdown systemd
-stops it after the node's unit. libvirt-guests would even save a virtual machine, to wake it up over newer data later.
-Not Docker: a group may stop it itself, and that would wait for this order."""
+"""Units that systemd must stop only after the node's main unit during a shutdown.
+
+Groups may need these units until they have moved, also for their stop commands and user lookups. libvirt-guests would
+even save a virtual machine and later resume it on top of newer data. Docker is not listed, because a group may stop
+Docker itself, and that stop would wait for this ordering.
+"""
 
 _RESOURCE_SETTINGS = {
     "store": "OOMScoreAdjust=-500\nLimitNOFILE=65536\nLimitMEMLOCK=infinity\nCPUWeight=1000\n",
     "guard": "OOMScoreAdjust=-1000\nLimitMEMLOCK=infinity\nLimitRTPRIO=99\n"
-    "FileDescriptorStoreMax=2\nEnvironment=FDSTORE=2\n",  # the watchdog stays open while it is away: hasys.notify
+    "FileDescriptorStoreMax=2\nEnvironment=FDSTORE=2\n",  # Keeps the watchdog open during a restart.
     "agent": "OOMScoreAdjust=-500\nDelegate=yes\n",
     "telemetry": "OOMScoreAdjust=500\nMemoryMax=300M\nNice=10\n",
     "health": "OOMScoreAdjust=-500\nMemoryMax=300M\n",
 }
-"""The guard is the last one to go when memory is short; only the agent's process is stopped, never what it runs."""
+"""Resource settings for the unit of each role.
+
+The guard is the last process to be killed when memory is short. Its descriptor store is explained in
+:mod:`hasys.notify`. Stopping the agent's unit stops only the agent process, never the programs that it runs.
+"""
 
 _RESTART_SETTINGS = {
     "guard": "RestartSec=0\nExecStopPost=/bin/sh -c 'case $$EXIT_STATUS in 0|KILL) ;; *) sleep 0.2 ;; esac'",
 }
-"""How a role is started again where not after a short pause. systemd lets any such pause last up to 250 ms longer (the
-accuracy of its timers, sd_event_add_time(3)); with that a guard that was killed would be back too late for its lease of
-the profile ``fast``. It pauses only after it has ended with an error, which would come again."""
+"""Restart settings for the roles that are not restarted after the default short delay.
+
+systemd may extend any restart delay by up to 250 ms (its timer accuracy, see sd_event_add_time(3)). A killed guard
+would then return too late to keep its lease under the ``fast`` profile. The guard therefore pauses only after it has
+exited with an error, which is likely to recur.
+"""
 
 
 def _watchdog_seconds(config: NodeConfig, role: str) -> float:
-    """Seconds without a sign of life after which systemd kills a process that hangs, and starts it again.
+    """Return the time without a keep-alive after which systemd kills and restarts a hung process.
 
-    The agent must be back before the guard loses patience with it. When the guard hangs, the kernel has muted the
-    addresses long before; a new one fences what is left. A store may wait for a slow disk.
+    The agent must be back before the guard's grace period for it expires. If the guard hangs, the kernel has blocked
+    the addresses long before this timeout, and the new guard fences whatever is left. A store may be waiting for a slow
+    disk.
     """
     agent_timeout = config.seed_timing().agent_grace / 2
     return {"agent": agent_timeout, "guard": 10.0, "store": 30.0, "telemetry": 30.0, "health": 10.0}[role]
@@ -277,4 +305,5 @@ WantedBy=multi-user.target
 
 
 def _quote_for_unit(command: list[str]) -> str:
+    """Return a command line for ``ExecStart=`` or ``ExecStop=``, with ``%`` escaped for systemd."""
     return shlex.join(command).replace("%", "%%")

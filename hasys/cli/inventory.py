@@ -1,4 +1,4 @@
-"""``hasys node inventory``: what a machine has."""
+"""The output of ``hasys node inventory``, which lists the hardware, services and users of a machine."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _JSON_LIST_FIELDS: Mapping[str, tuple[str, ...]] = {
 
 
 def print_inventory(node: str, paths: Sequence[str], output: str) -> None:
-    """Print it. With paths: what is there, and nothing else."""
+    """Fetch and print a node's inventory. If ``paths`` are given, the table shows only what exists at those paths."""
     inventory = run_with_client(lambda cluster: cluster.inventory(node, paths))
     if output == "json":
         print_json(inventory_json(inventory))
@@ -47,7 +47,7 @@ def print_inventory(node: str, paths: Sequence[str], output: str) -> None:
 
 
 def inventory_json(inventory: api.InventoryResponse) -> dict[str, Any]:
-    """For scripts: docs/reference/json.md."""
+    """Return the JSON representation of an inventory, as documented in docs/reference/json.md."""
     return {
         "node": inventory.node,
         "time": format_time(inventory.time),
@@ -114,7 +114,7 @@ def _build_tables(inventory: api.InventoryResponse) -> list[tuple[tuple[str, ...
 
 
 def format_size(size: int) -> str:
-    """``931.5 GiB``."""
+    """Return a size in binary units, such as ``931.5 GiB``, or ``-`` for zero."""
     amount, units = float(size), ["B", "KiB", "MiB", "GiB", "TiB"]
     while amount >= 1024 and len(units) > 1:
         amount, units = amount / 1024, units[1:]

@@ -1,4 +1,4 @@
-"""``hasys join TOKEN``: this machine becomes the member that the token is for."""
+"""The ``hasys join`` command, which makes this machine the member that a join token was issued for."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ from hasys.joining.token import JoinToken, parse_token
 from hasys.model.errors import Refused
 
 MAX_CLOCK_SKEW_SECONDS, WARN_CLOCK_SKEW_SECONDS = 3600.0, 30.0
-"""Seconds between this clock and the other machine's: from the first on it is refused, from the second on told."""
+"""The clock difference to the inviting machine above which joining is refused, and above which it warns."""
 MARKER_FILE = "joined"
-"""File of a member's folder: which attempt brought it, and whether the other side knows that it is here."""
+"""The file in a member directory that stores its :class:`JoinMarker`."""
 _STAGING_PREFIX = ".join-"
 
 
@@ -43,11 +43,11 @@ _STAGING_PREFIX = ".join-"
 @click.option("--home", type=click.Path(path_type=Path), metavar="DIR",
               help="Folder for keys and data. Default: /etc/hasys/CLUSTER.")  # fmt: skip
 def join(token: str | None, home: Path | None) -> None:
-    """Make this machine a member of a cluster: the one that TOKEN is for.
+    """Join this machine to a cluster.
 
-    'hasys init', 'hasys invite' and 'hasys member add' print the line to type here. Fetches keys and settings, installs
-    the service and starts it. Interrupted, the same line goes on. Without TOKEN it asks, and no list of processes shows
-    the secret.
+    'hasys init', 'hasys invite' and 'hasys member add' print the command to run here. It fetches the keys and settings
+    of the member that TOKEN was issued for, installs the service and starts it. If it is interrupted, run it again to
+    resume. If you omit TOKEN, the command prompts for it, which keeps it out of the process list.
     """
     parsed_token = parse_token(token or click.prompt("Token"))
     if home is None and os.geteuid() != 0:
@@ -57,7 +57,7 @@ def join(token: str | None, home: Path | None) -> None:
 
 
 class JoinAttempt:
-    """One machine with one token."""
+    """Fetches and stores the member directory for one join token. An interrupted attempt can be resumed."""
 
     def __init__(self, token: JoinToken, cluster_dir: Path | None) -> None:
         self._token, self._cluster_dir = token, cluster_dir
@@ -66,8 +66,11 @@ class JoinAttempt:
         self._member_dir: Path | None = None
 
     def run(self) -> NodeConfig:
-        """The member's folder is here, whole, and nowhere else. Raises ``HasysError``; then nothing is here, or what
-        the same line goes on with."""
+        """Fetch the member directory and return its configuration.
+
+        On success, the directory is complete on this machine and has been removed from the inviting machine. Raises
+        ``HasysError``, after which this machine has either nothing or a state from which the same command resumes.
+        """
         base = self._cluster_dir.parent if self._cluster_dir else context.CLUSTERS_DIR
         base.mkdir(mode=0o755, parents=True, exist_ok=True)
         with exclusive_lock(base, "another 'hasys join' is under way on this machine: wait for it, or end it"):
@@ -91,7 +94,7 @@ class JoinAttempt:
             return load(self._member_dir)
 
     def _check_machine(self, introduction: JoinOffer) -> None:
-        """Is this the right machine, in a state to be the member? Raises :class:`Refused`."""
+        """Raise :class:`Refused` unless this is the right machine and it is ready to become the member."""
         if introduction.manager:
             raise Refused("this token lets a web manager in: paste it there, or type 'hasys manager join TOKEN'")
         if not filter_local_addresses(introduction.addresses):
@@ -126,7 +129,7 @@ class JoinAttempt:
         return self._cluster_dir or context.CLUSTERS_DIR / introduction.cluster
 
     def _save_files(self, introduction: JoinOffer, files: dict[str, str]) -> None:
-        """On disk when this returns, or nothing of it is here."""
+        """Store the received files durably, or store nothing."""
         cluster_dir = self._cluster_dir_for(introduction)
         cluster_dir.mkdir(mode=0o755, exist_ok=True)
         for leftover in cluster_dir.glob(f"{_STAGING_PREFIX}*"):
@@ -134,7 +137,7 @@ class JoinAttempt:
         staging_dir = Path(tempfile.mkdtemp(prefix=_STAGING_PREFIX, dir=cluster_dir))
         try:
             self._write_staging(staging_dir, introduction, files)
-            for name in ("client", introduction.member):  # the member's last: where it is, all is
+            for name in ("client", introduction.member):  # The member directory comes last and marks completion.
                 shutil.rmtree(cluster_dir / name, ignore_errors=True)
                 (staging_dir / name).rename(cluster_dir / name)
             sync_directory(cluster_dir)
@@ -145,7 +148,7 @@ class JoinAttempt:
             ) from None
         finally:
             shutil.rmtree(staging_dir, ignore_errors=True)
-            with suppress(OSError):  # unless something is in it
+            with suppress(OSError):  # Only if it is empty.
                 cluster_dir.rmdir()
         self._member_dir = cluster_dir / introduction.member
 
@@ -162,7 +165,7 @@ class JoinAttempt:
             sync_directory(staging_dir / name)
 
     def _discard_files(self) -> None:
-        """Another machine has the folder: what is here is worth nothing."""
+        """Remove the unconfirmed local files, because another machine has received the member directory."""
         if self._member_dir is not None:
             cluster_dir = self._member_dir.parent
             for directory in (self._member_dir, cluster_dir / "client"):
@@ -173,7 +176,7 @@ class JoinAttempt:
 
 
 def _render_read_only_settings(config: NodeConfig) -> str:
-    """Client settings with the member's own certificate, which may read and change nothing."""
+    """Return a client.yaml that uses the member's node certificate, which allows reading but no changes."""
     member_dir = f"../{config.name}"
     settings = {
         "cluster": config.cluster,
@@ -187,16 +190,16 @@ def _render_read_only_settings(config: NodeConfig) -> str:
 
 @dataclass(frozen=True, slots=True)
 class JoinMarker:
-    """Which attempt brought a folder."""
+    """Records which join attempt created a directory, and whether the join server has confirmed the transfer."""
 
     token_id: str
-    """Names the token without telling it."""
+    """A hash that identifies the token without revealing it."""
     client_id: str
     confirmed: bool
-    """The door knows that the folder is here, and has removed its own."""
+    """The join server knows that the directory is here, and has removed its own copy."""
 
     def write(self, directory: Path) -> None:
-        """Durable when this returns. Raises ``OSError``."""
+        """Write the marker into ``directory`` durably. Raises ``OSError``."""
         replace_file(
             directory / MARKER_FILE,
             f"{self.token_id} {self.client_id} {'known' if self.confirmed else 'unknown'}\n".encode(),
@@ -204,7 +207,7 @@ class JoinMarker:
 
     @classmethod
     def read(cls, directory: Path) -> JoinMarker | None:
-        """None: no attempt brought it."""
+        """Return the marker in ``directory``, or None if no join attempt created the directory."""
         try:
             token_id, client_id, state = (directory / MARKER_FILE).read_text("ascii").split()
         except (OSError, ValueError):
@@ -213,7 +216,7 @@ class JoinMarker:
 
 
 def _is_replaceable(directory: Path) -> bool:
-    """Left by an attempt that did not end: nothing ever ran with it."""
+    """Return whether the directory is left over from an unfinished attempt, so that no process has ever used it."""
     marker = JoinMarker.read(directory)
     return marker is not None and not marker.confirmed
 
@@ -231,7 +234,7 @@ def _format_utc(unix_time: float) -> str:
 
 
 def _start_member(config: NodeConfig) -> None:
-    """From a folder to a running member."""
+    """Install and start the member's service, or print how to start it if systemd is not running."""
     directory = config.path.parent
     echo(f"this machine is {config.name} of cluster {config.cluster}; its keys are in {directory} and nowhere else")
     if not systemd.is_running():

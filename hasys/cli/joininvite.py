@@ -1,4 +1,4 @@
-"""``hasys invite``: another token for a member that has not joined, or whose machine was lost."""
+"""The ``hasys invite`` command, which issues a new join token for a member that has not joined or lost its machine."""
 
 from __future__ import annotations
 
@@ -20,10 +20,12 @@ from hasys.cli.output import output_option, print_json
 @output_option("text", "json")
 @context_option
 def invite(names: Sequence[str], door_port: int | None, output: str) -> None:
-    """A new token for the member NAME: prints the line to type there. Earlier tokens of NAME end.
+    """Issue a new join token for the member NAME.
 
-    For one that has not joined within the hour; and for one whose machine lost its disk: it comes back under its name,
-    with new keys.
+    Prints the command to run on that machine. Earlier tokens for NAME become invalid.
+
+    Use this command if a member has not joined within an hour, or if its machine has lost its disk. The member then
+    returns under the same name with new keys.
     """
     cluster_dir = current_cluster_dir()
     for name in names:

@@ -1,4 +1,4 @@
-"""Whether the cluster serves now, in one line, as the member sees it that has just come."""
+"""A one-line summary of the cluster's state, as seen by a member that has just joined."""
 
 from __future__ import annotations
 
@@ -11,13 +11,16 @@ from hasys.model.errors import HasysError
 from hasys.v1 import api_pb2 as api
 
 TIMEOUT_SECONDS = 15.0
-"""Seconds that a member which was just started has to find the others."""
+"""How long a newly started member may take to find the others."""
 _POLL_SECONDS = 0.5
 _CONNECT_TIMEOUT_SECONDS = 2.0
 
 
 def wait_for_cluster(config: NodeConfig) -> str:
-    """Waits for a leader and for every member, as long as they can be expected."""
+    """Wait for a leader and for all members, and return a line that describes the cluster's state.
+
+    The wait ends early if a voter that the first election needs is unreachable.
+    """
     return asyncio.run(_poll_cluster(config))
 
 
@@ -47,19 +50,19 @@ async def _poll_cluster(config: NodeConfig) -> str:
 
 
 def _describe_unready_members(status: api.StatusResponse) -> str:
-    """Members that are not ready, and why."""
+    """Describe the members that are not ready, or return "" if all are."""
     unready = [node for node in status.nodes if node.state not in ("Ready", "Drained")]
     return "; ".join(f"{node.name} is {node.state}" + (node.message and f" ({node.message})") for node in unready)
 
 
 def _describe_unreachable_voters(config: NodeConfig) -> str:
-    """Members that a first election needs and that cannot be reached; empty when all are there."""
+    """Describe the unreachable voters, or return "" if there are none. The first election needs every voter."""
     problems = [probe_raft_port(member) for member in config.voters if member.name != config.name]
     return "; ".join(filter(None, problems))
 
 
 def probe_raft_port(member: Member) -> str:
-    """Why the consensus of a voter takes no connection; empty: it does."""
+    """Connect to a voter's Raft port, and return the reason for a failure or "" on success."""
     address = member.addresses[0]
     try:
         socket.create_connection((address, member.raft_port), timeout=_CONNECT_TIMEOUT_SECONDS).close()

@@ -1,4 +1,4 @@
-"""What the command line says, in the language of who reads it. What scripts read is never translated."""
+"""Translation of command-line output into the user's language. Output for scripts is never translated."""
 
 from __future__ import annotations
 
@@ -12,25 +12,28 @@ import click
 from hasys.korean import korean_catalog
 
 _LOCALE_VARIABLES = ("LC_ALL", "LC_MESSAGES", "LANG")
-"""The first one that is set says the language."""
+"""The first of these variables that is set determines the language."""
 
 
 def translate(text: str, *, err: bool = False) -> str:
-    """The text for who reads standard output, or standard error."""
+    """Return ``text`` in the language that is selected for standard output, or for standard error if ``err`` is set."""
     return (
         korean_catalog().translate(text) if is_korean_selected(sys.stderr if err else sys.stdout, os.environ) else text
     )
 
 
 def echo(text: str, *, err: bool = False) -> None:
-    """Print a line for people."""
+    """Translate and print a line that is meant for users."""
     click.echo(translate(text, err=err), err=err)
 
 
 def prompt_input(prompt: str) -> str:
-    """The answer to a question of click's: the one place where all of them pass. ``Write it [Y/n]: ``."""
+    """Show a translated click prompt, such as ``Write it [Y/n]: ``, and return the user's input.
+
+    This function replaces click's own input function, so every visible prompt passes through it.
+    """
     text, suffix = prompt.removesuffix(": "), ": "
-    for opener in (" [", " ("):  # what click adds: the answer that is taken, the choices
+    for opener in (" [", " ("):  # click appends the default value and the choices.
         if opener in text and translate(text) == text:
             text, _, added = text.rpartition(opener)
             suffix = f"{opener}{added}{suffix}"
@@ -38,7 +41,11 @@ def prompt_input(prompt: str) -> str:
 
 
 def is_korean_selected(stream: IO[Any], environment: Mapping[str, str]) -> bool:
-    """``HASYS_LANG`` decides; else the locale, for a terminal alone. Never where Hangul cannot be written."""
+    """Return whether output to ``stream`` should be in Korean.
+
+    ``HASYS_LANG`` takes precedence. Otherwise the locale decides, but only for a terminal. Korean is never selected if
+    the stream's encoding cannot represent Hangul.
+    """
     explicit = environment.get("HASYS_LANG")
     language = explicit or next((value for name in _LOCALE_VARIABLES if (value := environment.get(name))), "")
     if not language.lower().startswith("ko") or not (explicit or stream.isatty()):

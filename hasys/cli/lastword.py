@@ -1,4 +1,4 @@
-"""What a node said before it was lost is not what is: ``get`` and ``describe`` show it as unknown."""
+"""Show the states that a lost node last reported as ``Unknown`` in ``hasys get`` and ``hasys describe``."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _INACTIVE_STATES = ("", "Stopped", "Unknown", "Idle")
 async def mask_stale_states(
     cluster: ClusterClient, objects: Sequence[pb.Object], *, stale: bool = False
 ) -> list[pb.Object]:
-    """The same objects; the states that lost nodes reported last are ``Unknown``."""
+    """Return the objects with every state that a lost node reported replaced by ``Unknown``."""
     if not any(True for obj in objects for _ in _reported_states(obj)):
         return list(objects)
     nodes = (await cluster.list("Node", stale=stale)).objects
@@ -32,7 +32,7 @@ async def mask_stale_states(
 
 
 def _reported_states(obj: pb.Object) -> Iterator[tuple[str, Any]]:
-    """Each state that a node told, and which node."""
+    """Yield the node and status message of each active state in the object."""
     status: Any = getattr(unwrap(obj), "status", None)
     reports = [(status.node, status)] if hasattr(status, "node") else []
     reports += status.copies.items() if obj.HasField("postgresql") else []

@@ -1,4 +1,4 @@
-"""A click group that imports a command's module when the command is used, so that ``hasys version`` starts quickly."""
+"""A click group that imports a command's module only on use, so that ``hasys version`` starts quickly."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from hasys.model.errors import HasysError
 
 @dataclass(frozen=True, slots=True)
 class LazyCommand:
-    """Where a command lives, and the line that ``--help`` shows for it without importing it."""
+    """The location of a command, and the summary that ``--help`` shows without importing it."""
 
     module: str
     attribute: str
@@ -26,16 +26,17 @@ class LazyCommand:
     section: str
 
     def load(self) -> click.Command:
+        """Import the module and return the command."""
         command = getattr(importlib.import_module(self.module), self.attribute)
         assert isinstance(command, click.Command)
         return command
 
 
 class KubectlFlagsCommand(click.Command):
-    """Takes flags also as kubectl users write them: ``--wait=false``, ``--dry-run=server``."""
+    """A command that also accepts flags in kubectl's syntax, such as ``--wait=false`` or ``--dry-run=server``."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """As others do, after such words were brought into our form."""
+        """Rewrite kubectl-style flags, then parse the arguments as usual."""
         flags = {
             name
             for param in self.params
@@ -46,7 +47,7 @@ class KubectlFlagsCommand(click.Command):
 
 
 def _normalize_flag(arg: str, flags: Container[str]) -> str:
-    """The flag that ``--flag=value`` stands for; empty: none."""
+    """Return the plain flag that ``--flag=value`` stands for, or "" to drop it. Return other arguments unchanged."""
     name, equals, value = arg.partition("=")
     if not equals or name not in flags:
         return arg
@@ -56,12 +57,12 @@ def _normalize_flag(arg: str, flags: Container[str]) -> str:
 
 
 class LazyGroup(click.Group):
-    """The root of the commands: lazy, sorted into sections, and the one place where errors become exit statuses."""
+    """The root command group. It loads commands lazily, lists them in sections, and maps errors to exit statuses."""
 
     def __init__(
         self, *args: Any, table: Mapping[str, LazyCommand], suggestions: Mapping[str, str] | None = None, **kwargs: Any
     ) -> None:
-        """``suggestions``: words that other programs have for it, and what to type here."""
+        """Create the group. ``suggestions`` maps command names of other tools to advice on the hasys equivalent."""
         super().__init__(*args, **kwargs)
         self.table, self.suggestions = table, suggestions or {}
 
@@ -73,7 +74,7 @@ class LazyGroup(click.Group):
         return entry.load() if entry else None
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[click.shell_completion.CompletionItem]:
-        """Commands by the table, which costs no import, then options."""
+        """Complete command names from the table, which needs no imports, and then options."""
         from click.shell_completion import CompletionItem
 
         matches = [(name, entry.summary) for name, entry in self.table.items() if name.startswith(incomplete)]
@@ -109,7 +110,7 @@ class LazyGroup(click.Group):
         standalone_mode: bool = True,
         **extra: Any,
     ) -> Any:
-        """Run a command and end the process with the status that the contract gives to its outcome."""
+        """Run a command and exit with the documented status for its outcome."""
         try:
             result = super().main(args, prog_name, complete_var, standalone_mode=False, **extra)
         except HasysError as error:
@@ -139,7 +140,7 @@ class LazyGroup(click.Group):
 
 
 def exit_with_error(error: HasysError | OSError) -> NoReturn:
-    """Print the error, and end the process with the exit status that belongs to it."""
+    """Print the error and exit with the status that corresponds to it."""
     if isinstance(error, HasysError):
         _exit(exits.exit_code_for(error), str(error))
     _exit(exits.REFUSED, _format_os_error(error))
@@ -152,7 +153,7 @@ def _exit(status: int, message: str = "") -> NoReturn:
 
 
 def _wrap_for_terminal(message: str) -> str:
-    """On a terminal no word is cut at its edge; elsewhere a line stays a line."""
+    """Wrap a message at word boundaries if stderr is a terminal. Otherwise, leave its lines intact."""
     if not sys.stderr.isatty():
         return message
     from rich.console import Console
@@ -168,7 +169,7 @@ def _format_os_error(error: OSError) -> str:
 
 
 def _suggest_command(name: str, commands: Mapping[str, LazyCommand]) -> str:
-    import difflib  # only on a mistake
+    import difflib  # Only needed after a typo.
 
     matches = difflib.get_close_matches(name, commands, n=1)
     return f"; did you mean {matches[0]!r}?" if matches else ""

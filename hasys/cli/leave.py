@@ -1,4 +1,4 @@
-"""``hasys leave``: this machine gives its groups away, is a member no more, and keeps nothing of it."""
+"""The ``hasys leave`` command, which moves this machine's groups away, ends its membership and deletes its data."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ if TYPE_CHECKING:
 
 DRAIN_REASON = "leave"
 DRAIN_TIMEOUT_SECONDS = 600.0
-"""Seconds for the groups to go elsewhere."""
+"""Time limit for the groups to move to other nodes."""
 RELEASE_TIMEOUT_SECONDS = 60.0
-"""Seconds until nothing of a group that went is here any more."""
+"""Time limit for this node to release everything of the groups that have moved."""
 _POLL_SECONDS = 0.2
 
 
@@ -39,11 +39,13 @@ _POLL_SECONDS = 0.2
               help="node.yaml. Default: the one of this machine in /etc/hasys.")  # fmt: skip
 @click.option("--yes", is_flag=True, help="Do not ask.")
 def leave(path: Path | None, yes: bool) -> None:
-    """Take this machine out of its cluster.
+    """Remove this machine from its cluster.
 
-    Its groups move to other servers in order and name it no more; then it is no member, its service is stopped and
-    removed, and so are its keys and data. Refused when the others would have no majority, or nowhere to run the groups.
-    Interrupted, the same command goes on.
+    Its groups move gracefully to other servers, and it is removed from their node lists. Its membership then ends, its
+    service is stopped and removed, and its keys and data are deleted.
+
+    The command is refused if the remaining members would have no majority or no node for a group. If it is interrupted,
+    run it again to resume.
     """
     config = load_local_config(path)
     if entries := Quarantine(config.quarantine_index).entries():
@@ -65,6 +67,7 @@ def leave(path: Path | None, yes: bool) -> None:
 
 
 async def _remove_from_cluster(config: NodeConfig) -> None:
+    """Drain this node and remove its membership. If either step fails, undrain the node again."""
     from hasys.api.client import Client, load_context
 
     name, settings = config.name, config.path.parent.parent / "client" / "client.yaml"
@@ -77,7 +80,7 @@ async def _remove_from_cluster(config: NodeConfig) -> None:
     async with Client(client_context) as client:
         members = (await client.members()).members
         if all(view.name != name for view in members):
-            return  # an earlier attempt came so far
+            return  # An earlier attempt already removed the member.
         groups = [o.group for o in (await client.list("Group")).objects]
         check_can_leave(name, members, groups, (await client.status()).cluster.policy)
         try:
@@ -93,7 +96,7 @@ async def _remove_from_cluster(config: NodeConfig) -> None:
 
 
 def check_can_leave(name: str, members: Iterable[api.MemberView], groups: Iterable[pb.Group], policy: str) -> None:
-    """Before anything moves, what would speak against the removal at its end. Raises :class:`Refused`."""
+    """Raise :class:`Refused` if the member could not be removed in the end. Call this before any group is moved."""
     others = [view for view in members if view.name != name]
     if policy:
         raise Refused(f"two nodes with policy {policy} stay two: to end the cluster, 'hasys install --remove' on each")
@@ -110,7 +113,7 @@ def check_can_leave(name: str, members: Iterable[api.MemberView], groups: Iterab
 
 
 async def _evacuate(client: Client, name: str) -> None:
-    """Nothing of a group is on the node, and none names it."""
+    """Move all groups off the node, wait until it has released them, and remove it from their node lists."""
     spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=name, reason=DRAIN_REASON)
     operation = await run_operation(client, spec, DRAIN_TIMEOUT_SECONDS)
     if operation.status.state == "Failed":
@@ -128,7 +131,7 @@ async def _evacuate(client: Client, name: str) -> None:
             group.spec.nodes.extend(remaining)
             group.ClearField("status")
             changed.append(wrap(group))
-        with suppress(Conflict):  # somebody else changed it meanwhile: read again
+        with suppress(Conflict):  # Changed concurrently; read the groups again.
             await client.apply(changed)
             echo(f"{', '.join(g.metadata.name for g in listing)}: {name} is taken out of spec.nodes")
 
@@ -138,11 +141,15 @@ async def _list_groups(client: Client) -> list[pb.Group]:
 
 
 def _may_hold(assignment: pb.Assignment, name: str) -> bool:
+    """Return whether the node is assigned the group or has not yet been proven to have released it."""
     return name in (assignment.node, assignment.previous_node, *(holder.node for holder in assignment.earlier))
 
 
 def _remove_member_files(config: NodeConfig) -> None:
-    """The member's folder and client settings; the authority stays, it may be the only one."""
+    """Remove the member directory and, unless the CA is on this machine, the client settings.
+
+    The CA is never removed, because this machine may have its only copy.
+    """
     member_dir = config.path.parent
     cluster_dir = member_dir.parent
     shutil.rmtree(member_dir)

@@ -1,4 +1,4 @@
-"""Finds the configuration of the node that a command runs on."""
+"""Find the configuration of the node that a command runs on."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from hasys.model.errors import Refused
 
 
 def load_local_config(path: Path | None = None) -> NodeConfig:
-    """Load ``path``, else the node whose agent started this command, else the one member that this machine is.
+    """Load ``path``, or else the node whose agent started this command, or else the only member on this machine.
 
-    Raises :class:`Refused` if the machine is no member, or several.
+    Raises :class:`Refused` if this machine hosts no member or several.
     """
     if explicit := path or os.environ.get(CONFIG_VARIABLE):
         return load(Path(explicit))

@@ -1,4 +1,4 @@
-"""``hasys logs``: what hasys's own processes write on a node."""
+"""The ``hasys logs`` command, which prints the log of hasys's own processes on a node."""
 
 from __future__ import annotations
 
@@ -19,12 +19,13 @@ from hasys.model.farms import node_of
 @click.option("-n", "--lines", type=click.IntRange(1, 100_000), default=100, show_default=True, help="The newest N.")
 @context_option
 def logs(node: str, follow: bool, lines: int) -> None:
-    """The log of hasys's own processes on NODE. What happened to a service is told by 'hasys events'.
+    """Print the log of hasys's own processes on NODE.
 
-    What a resource prints: 'hasys describe KIND NAME'.
+    To see what happened to a service, use 'hasys events'. To see the output of a resource, use 'hasys describe KIND
+    NAME'.
     """
 
-    node = node_of(node) or node  # of a farm's part there
+    node = node_of(node) or node  # The name of a farm instance selects its node.
 
     async def stream_logs(cluster: ClusterClient) -> None:
         received = False

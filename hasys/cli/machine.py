@@ -1,4 +1,4 @@
-"""The checks of ``hasys doctor``: each looks at one thing and says how to mend it. None changes anything."""
+"""The host checks of ``hasys doctor``. Each one examines a single aspect, suggests a fix, and changes nothing."""
 
 from __future__ import annotations
 
@@ -33,25 +33,27 @@ from hasys.validity import days_left, is_clock_behind, read_validity, wrong_cloc
 GOOD, WARN, BAD = "ok", "look", "bad"
 
 _EGRESS_HOOK_VERSION = (5, 16)
-"""First Linux version whose netdev tables have an egress hook; a distribution may have it in an older one."""
+"""The first Linux version with an egress hook for netdev tables. Distributions may have backported it."""
 _CGROUP_KILL_VERSION = (5, 14)
-"""First Linux version with cgroup.kill."""
+"""The first Linux version with ``cgroup.kill``."""
 _TIMEX_BYTES = 512
-"""Room for ``struct timex`` (208 bytes on 64-bit Linux); all zero it only asks."""
+"""Buffer size for ``struct timex`` (208 bytes on 64-bit Linux). With a zeroed struct, adjtimex(2) only reads."""
 _TIME_ERROR = 5
-"""Answer of adjtimex(2): the clock is not synchronised."""
+"""The result of adjtimex(2) that means that the clock is not synchronized."""
 _WATCHDOG_CLASS_DIR = Path("/sys/class/watchdog")
 _PROC_DIR = Path("/proc")
 _NONLOCAL_BIND = Path("/proc/sys/net/ipv4/ip_nonlocal_bind")
 _LISTENER_PROGRAMS = ("haproxy", "nginx", "envoy", "squid", "traefik", "varnishd", "named", "unbound", "pgbouncer")
-"""Programs that often run on every node and listen at the virtual address."""
+"""Programs that often run on every node and listen on the virtual address."""
 _EXPIRY_WARNING_DAYS = 60
 _FSYNC_SAMPLES = 20
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """The outcome of one check."""
+    """The result of one check: its state (``GOOD``, ``WARN`` or ``BAD``), its name, what it found, and a suggested
+    fix.
+    """
 
     state: str
     check: str
@@ -60,14 +62,14 @@ class Finding:
 
 
 def check_root() -> Finding:
-    """Nodes need root: addresses, cgroups, nftables."""
+    """Check that the user is root, which a node needs for addresses, cgroups and nftables."""
     if os.geteuid() == 0:
         return Finding(GOOD, "root", "yes")
     return Finding(BAD, "root", f"user {os.geteuid()}", "run nodes as root (a witness and clients do not need it)")
 
 
 def check_python() -> Finding:
-    """An older one does not get this far."""
+    """Check that hasys was tested with this Python version. A version that is too old fails before this check."""
     detail, tested = f"{platform.python_version()} ({sys.executable})", surroundings.tested_pythons()
     if not tested or f"{sys.version_info.major}.{sys.version_info.minor}" in tested:
         return Finding(GOOD, "python", detail)
@@ -76,7 +78,11 @@ def check_python() -> Finding:
 
 
 def check_libraries() -> Finding:
-    """pip says so once, when it installs something else; a copied folder never does."""
+    """Check that every library has a tested version.
+
+    pip warns about an unsupported version only once, during installation, and nothing warns if the directory was
+    copied.
+    """
     untested = [library for library in surroundings.list_libraries() if not library.is_tested]
     if not untested:
         return Finding(GOOD, "libraries", "each in a version that was tested")
@@ -86,8 +92,11 @@ def check_libraries() -> Finding:
 
 
 def check_watchdog(settings: WatchdogConfig) -> Finding:
-    """Opening the device would arm it: this looks at what the kernel shows. Whether the guard has armed it is told by
-    ``hasys status``."""
+    """Check that the configured watchdog device exists and is usable.
+
+    Opening the device would arm it, so this check only reads what the kernel exposes. ``hasys status`` shows whether
+    the guard has armed it.
+    """
     exists = settings.device.is_char_device()
     name = "watchdog0" if settings.device.name == "watchdog" else settings.device.name
     identity = read_value(_WATCHDOG_CLASS_DIR / name / "identity") or "a watchdog"
@@ -111,7 +120,8 @@ def check_watchdog(settings: WatchdogConfig) -> Finding:
         fix = "an orderly stop of the node would end in a reset: load the driver with nowayout=0"
         return Finding(WARN, "watchdog", f"{identity} at {settings.device} cannot be stopped", fix)
     holders = _device_holders(settings.device) if (_WATCHDOG_CLASS_DIR / name).exists() else []
-    if holders and not any(holder.startswith(("hasys", "python")) for holder in holders):  # our guard, and who keeps it
+    # Not the guard or its supervisor.
+    if holders and not any(holder.startswith(("hasys", "python")) for holder in holders):
         fix = "only one program can have it: stop that one (systemd: RuntimeWatchdogSec= in system.conf)"
         detail = f"{', '.join(holders)} has {settings.device}"
         return Finding(BAD if settings.mode == "required" else WARN, "watchdog", detail, fix)
@@ -119,7 +129,7 @@ def check_watchdog(settings: WatchdogConfig) -> Finding:
 
 
 def _device_holders(device: Path) -> list[str]:
-    """Programs that have it open, as ``NAME (process 1)``."""
+    """Return the processes that have the watchdog device open, each in the form ``NAME (process 1)``."""
     device_numbers = {d.stat().st_rdev for d in (device, Path("/dev/watchdog0")) if d.is_char_device()}
     holders = set()
     for fd_path in Path("/proc").glob("[0-9]*/fd/*"):
@@ -131,7 +141,7 @@ def _device_holders(device: Path) -> list[str]:
 
 
 def check_kernel() -> Finding:
-    """Both hooks of the netdev family, and cgroup.kill."""
+    """Check that the kernel is recent enough for both netdev hooks and for ``cgroup.kill``."""
     release = platform.release()
     version = tuple(int(part) for part in re.findall(r"\d+", release)[:2])
     if version >= _EGRESS_HOOK_VERSION:
@@ -143,8 +153,11 @@ def check_kernel() -> Finding:
 
 
 def check_nftables() -> Finding:
-    """The kernel holds the lease of an address by rules of the netdev family: tried here as the guard tries them, in a
-    table of their own. Without them it takes no address at all."""
+    """Check that the kernel accepts the netdev rules that enforce the lease of an address.
+
+    The rules are loaded into a separate table, in the same way as the guard tests them. Without these rules, the guard
+    accepts no address at all.
+    """
     if os.geteuid() != 0:
         return Finding(WARN, "nftables", "not tried", "run the doctor as root to try the rules of virtual IPs")
     try:
@@ -162,10 +175,10 @@ def check_nftables() -> Finding:
 
 
 def check_cgroups() -> Finding:
-    """Processes are stopped by cgroup, also stopped and forking ones."""
-    mount_point = cgroup.mount_point()  # the one that guard and agent use, should there be several
+    """Check that cgroup v2 is usable. hasys kills processes by cgroup, which also catches stopped and forking ones."""
+    mount_point = cgroup.mount_point()  # If there are several, the one that guard and agent use.
     if mount_point is None:
-        # Mounting a hierarchy by hand would not help: a systemd on cgroup v1 puts no unit into it.
+        # Mounting a hierarchy by hand would not help, because a systemd on cgroup v1 puts no unit into it.
         fix = "boot with the kernel option systemd.unified_cgroup_hierarchy=1"
         return Finding(BAD, "cgroup v2", "not mounted", fix)
     if systemd.RUNTIME_DIR.is_dir() and not (mount_point / "init.scope").is_dir():
@@ -177,13 +190,17 @@ def check_cgroups() -> Finding:
 
 
 def find_blocking_problems() -> list[str]:
-    """What keeps this machine from running groups, in a line each; a witness needs none of it."""
+    """Return one line for each problem that keeps this machine from running groups. None of them affects a witness."""
     findings = (check_kernel(), check_nftables(), check_cgroups())
     return [f"{finding.check}: {finding.detail}: {finding.fix}" for finding in findings if finding.state == BAD]
 
 
 def check_clock() -> Finding:
-    """Safety uses monotonic clocks alone; the wall clock matters for certificates, planned moves and the history."""
+    """Check that the wall clock is synchronized.
+
+    Safety depends only on monotonic clocks. The wall clock matters for certificates, scheduled switchovers and the
+    history.
+    """
     state = ctypes.CDLL(None, use_errno=True).adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES))
     if state not in (-1, _TIME_ERROR):
         return Finding(GOOD, "wall clock", "synchronised")
@@ -192,7 +209,7 @@ def check_clock() -> Finding:
 
 
 def check_nonlocal_bind() -> Finding:
-    """Who runs on every node cannot listen at a virtual address where that is not, unless the kernel allows it."""
+    """Warn if a program that runs on every node may be unable to bind a virtual address that another node holds."""
     check = "ip_nonlocal_bind"
     if read_value(_NONLOCAL_BIND) == "1":
         return Finding(GOOD, check, "on: programs may listen at an address that another node has")
@@ -207,7 +224,9 @@ def check_nonlocal_bind() -> Finding:
 
 
 def check_network_managers() -> Iterable[Finding]:
-    """Managers of interfaces that may take a virtual IP away behind hasys."""
+    """Yield a finding for each running network manager, which may remove a virtual IP address without hasys's
+    knowledge.
+    """
     if _is_program_running("systemd-networkd"):
         settings = "\n".join(_read_config_files("/etc/systemd/networkd.conf", "/etc/systemd/networkd.conf.d"))
         if re.search(r"(?mi)^\s*ManageForeignRoutes\s*=\s*(no|false|0)", settings):
@@ -224,7 +243,7 @@ def check_network_managers() -> Iterable[Finding]:
 
 
 def check_certificate(check: str, path: Path) -> Finding:
-    """Readable, and valid for a while."""
+    """Check that a certificate is readable, valid, and not about to expire."""
     try:
         period = read_validity(path)
     except ConfigRefused as error:
@@ -247,7 +266,10 @@ def check_certificate(check: str, path: Path) -> Finding:
 
 
 def check_fuse(*, needed: bool) -> Finding:
-    """What replicated directories are mounted by. ``needed``: this node has some."""
+    """Check access to FUSE, through which replicated directories are mounted.
+
+    ``needed`` means that this node has some.
+    """
     if os.access("/dev/fuse", os.R_OK | os.W_OK):
         return Finding(GOOD, "FUSE", "/dev/fuse is there: directories can be replicated")
     detail = "/dev/fuse cannot be opened: no directory can be replicated"
@@ -257,7 +279,7 @@ def check_fuse(*, needed: bool) -> Finding:
 
 
 def check_addresses(config: NodeConfig) -> Finding:
-    """This machine has the addresses that node.yaml gives it."""
+    """Check that this machine has all addresses that node.yaml lists for it."""
     local = filter_local_addresses(config.me.addresses)
     missing = [address for address in config.me.addresses if address not in local]
     if not missing:
@@ -269,7 +291,7 @@ def check_addresses(config: NodeConfig) -> Finding:
 
 
 def check_ports(config: NodeConfig) -> Finding:
-    """The API and consensus ports are free, or this node uses them itself."""
+    """Check that the API and Raft ports are free or are used by this node itself."""
     from hasys.processes import RoleLock
 
     if RoleLock(config.run_dir, "store").is_held():
@@ -287,7 +309,7 @@ def check_ports(config: NodeConfig) -> Finding:
 
 
 def check_fsync_latency(directory: Path, limit: float) -> Finding:
-    """How long the disk takes to make a small write durable; every acknowledged change waits for that."""
+    """Check that a small durable write takes at most ``limit`` seconds. Every acknowledged change waits for one."""
     latencies = []
     with tempfile.TemporaryFile(dir=directory) as file:
         for _ in range(_FSYNC_SAMPLES):
@@ -304,8 +326,11 @@ def check_fsync_latency(directory: Path, limit: float) -> Finding:
 
 
 def check_arbiter_disk(slot: ArbiterSlot, lock_lifetime: float) -> Finding:
-    """The disk that decides between two nodes: it can be read, it is ours or empty, and it answers in time. Whether the
-    other node sees the same one, only both together know: their guards look for each other's block."""
+    """Check that the arbiter disk is readable, is empty or belongs to this cluster, and responds quickly enough.
+
+    One node cannot verify that the other node sees the same disk. The guards do that at run time, by looking for each
+    other's block.
+    """
     check, started = "arbiter's disk", time.monotonic()
     try:
         device = ArbiterDevice(slot)
@@ -327,7 +352,7 @@ def check_arbiter_disk(slot: ArbiterSlot, lock_lifetime: float) -> Finding:
 
 
 def is_port_in_use(address: str, port: int) -> bool:
-    """Does another program listen there?"""
+    """Return whether another program is listening on the address and port."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     try:
         with socket.socket(family, socket.SOCK_STREAM) as probe:
@@ -339,8 +364,11 @@ def is_port_in_use(address: str, port: int) -> bool:
 
 
 def _is_program_running(program: str, *, in_groups: bool = True) -> bool:
-    """Does it run? Without systemd there is none of its managers to look for. ``in_groups``: what hasys runs counts
-    too; its cgroups and slices have its name."""
+    """Return whether a process with this program name is running.
+
+    The process list is read directly, so the check also works without systemd. With ``in_groups``, processes that hasys
+    runs count as well. They are recognized by "hasys" in the name of their cgroup or slice.
+    """
     return any(
         read_value(process / "comm") == program[:15] and (in_groups or "hasys" not in read_value(process / "cgroup"))
         for process in _PROC_DIR.glob("[0-9]*")
@@ -348,6 +376,7 @@ def _is_program_running(program: str, *, in_groups: bool = True) -> bool:
 
 
 def _read_config_files(*paths: str) -> Iterable[str]:
+    """Yield the content of each file in ``paths``, and of the ``*.conf`` files of each directory in ``paths``."""
     for path in map(Path, paths):
         files = sorted(path.glob("*.conf")) if path.is_dir() else [path]
         for file in files:

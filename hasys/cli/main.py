@@ -1,4 +1,4 @@
-"""``hasys``: the table of commands. Which module a command lives in, and nothing else."""
+"""The entry point of ``hasys``, and the table that maps each command to its module."""
 
 from __future__ import annotations
 
@@ -92,11 +92,11 @@ COMMANDS = {
     "completion": LazyCommand("hasys.cli.misc", "completion", "Completion script for bash, zsh or fish.", _MORE),
     "version": LazyCommand("hasys.cli.misc", "version", "The version of this program, and what it runs on.", _MORE),
 }
-"""Every command, in the order of ``hasys --help``."""
+"""All commands, in the order in which ``hasys --help`` lists them."""
 
 
 def _print_version(ctx: click.Context, parameter: click.Parameter, requested: bool) -> None:
-    """The first line of ``hasys version``."""
+    """Print the first line of ``hasys version`` and exit. This is the callback of ``--version``."""
     if requested and not ctx.resilient_parsing:
         click.echo(f"hasys {__version__}")
         ctx.exit()
@@ -114,15 +114,16 @@ def _print_version(ctx: click.Context, parameter: click.Parameter, requested: bo
 )  # fmt: skip
 @click.option("--version", is_flag=True, is_eager=True, expose_value=False, callback=_print_version, hidden=True)
 def app() -> None:
-    """Keeps a service running when its server dies.
+    """Keep a service running when its server fails.
 
-    Exit status: 0 done, 1 refused or failed (one line says why), 2 wrong usage, 3 no server reached, 4 timed out.
+    Exit status: 0 success, 1 refused or failed (one line gives the reason), 2 usage error, 3 no server reachable, 4
+    timed out.
     """
 
 
 def main() -> None:
-    """Entry point of the ``hasys`` command."""
-    os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # its C core prints what we say ourselves, in one line
+    """Run the ``hasys`` command."""
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # gRPC's C core would duplicate our error messages.
     for stream in (sys.stdin, sys.stdout, sys.stderr):
         configure_stream(stream, os.environ)
     click.termui.visible_prompt_func = prompt_input

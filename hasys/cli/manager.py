@@ -1,4 +1,4 @@
-"""``hasys manager``: the web page for people, on any machine."""
+"""The ``hasys manager`` commands, which run and administer the web manager on any machine."""
 
 from __future__ import annotations
 
@@ -14,7 +14,11 @@ from hasys.model.lines import log_to_stderr
 
 @click.group()
 def manager() -> None:
-    """A page in the browser for people who look after services: one for many clusters, on any machine."""
+    """Run and administer the web manager.
+
+    The web manager is a browser interface for the people who operate services. One manager serves many clusters and can
+    run on any machine.
+    """
 
 
 for _command in (
@@ -39,9 +43,10 @@ for _command in (
 @click.option("--key", metavar="FILE", type=click.Path(path_type=Path), help="Its private key.")
 @click.option("--proxy", metavar="ADDRESS", default="", help="Of a reverse proxy on another machine.")
 def run(listen: str, data: Path | None, database: str, certificate: Path | None, key: Path | None, proxy: str) -> None:
-    """Serve the page until this is stopped.
+    """Run the web manager in the foreground.
 
-    It needs no settings: the first start makes its folder, a certificate, and a link for the first administrator.
+    No configuration is needed. The first start creates the data directory, a certificate, and a login link for the
+    first administrator.
     """
     address, _, port = listen.rpartition(":")
     if not port.isdecimal() or not 0 < int(port) < 65536:

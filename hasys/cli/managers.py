@@ -1,4 +1,4 @@
-"""``hasys manager invite | list | revoke | join``: which web managers a cluster lets in, and how one gets in."""
+"""The ``hasys manager invite``, ``list``, ``revoke`` and ``join`` commands, which enroll web managers in a cluster."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from hasys.v1 import objects_pb2 as pb
 
 _CEILINGS = tuple(str(role).lower() for role in (Role.VIEWER, Role.OPERATOR, Role.EDITOR))
 _DEFAULT_NAMES = ("manager", *(f"manager-{number}" for number in range(2, 1000)))
-"""For those who get none."""
+"""Candidate names for a manager that is invited without a name."""
 MANAGER_NAME = ObjectNameParam("Manager")
 
 
@@ -44,10 +44,13 @@ MANAGER_NAME = ObjectNameParam("Manager")
 @JOIN_PORT_OPTION
 @context_option
 def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | None) -> None:
-    """Let a web manager in: prints a token to paste into it, good once, for an hour.
+    """Invite a web manager to this cluster.
 
-    Type it where 'hasys init' was typed: the authority's key is there, or say where with --ca. The history of the
-    cluster calls the manager NAME. For one that is in already: gives it a new certificate, and the earlier one ends.
+    Prints a token to paste into the manager. The token can be used once, within an hour.
+
+    Run this command on the machine on which 'hasys init' ran, because it needs the CA key, or name the CA directory
+    with --ca. The cluster's history refers to the manager as NAME. If that manager is already enrolled, it gets a new
+    certificate, and the previous one is no longer accepted.
     """
     cluster_dir = current_cluster_dir()
     ca = ca or cluster_dir / "ca"
@@ -60,7 +63,7 @@ def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | Non
     manager_name = name or next(candidate for candidate in _DEFAULT_NAMES if candidate not in cluster.managers)
     issued = authority.issue_manager(manager_name)
     directory = cluster_dir / (manager_name + MANAGER_SUFFIX)
-    shutil.rmtree(directory, ignore_errors=True)  # of an invitation that nobody took
+    shutil.rmtree(directory, ignore_errors=True)  # Left over from an unused invitation.
     directory.mkdir(mode=0o700)
     write_client_dir(directory / "client", authority, issued, cluster.name, cluster.servers)
     ((_, token),) = invite_members(cluster_dir, [directory.name], door_port)
@@ -79,7 +82,7 @@ def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | Non
 
 @dataclass(frozen=True, slots=True)
 class _ClusterInfo:
-    """What the cluster says before somebody is let in."""
+    """The facts about a cluster that are needed to invite a manager."""
 
     name: str
     level: int
@@ -90,9 +93,8 @@ class _ClusterInfo:
 async def _fetch_cluster_info(cluster: ClusterClient) -> _ClusterInfo:
     (cluster_object,) = (await cluster.list("Cluster")).objects
     managers: frozenset[str] = frozenset()
-    if cluster_object.cluster.status.level >= level.kind_level(
-        "Manager"
-    ):  # a member that is not upgraded yet knows none
+    # Members that are not yet upgraded lack this kind.
+    if cluster_object.cluster.status.level >= level.kind_level("Manager"):
         managers = frozenset(obj.manager.metadata.name for obj in (await cluster.list("Manager")).objects)
     nodes = [obj.node for obj in (await cluster.list("Node")).objects]
     endpoints = api_endpoints(member_from(node.metadata.name, node.spec) for node in nodes)
@@ -108,7 +110,7 @@ def _manager_object(name: str, ceiling: Role, certificate: str) -> pb.Object:
 @output_option("table", "json")
 @context_option
 def list_(output: str) -> None:
-    """The web managers that are let in, and when each asked something last."""
+    """List the enrolled web managers and the time of their last request."""
     objects = run_with_client(lambda cluster: cluster.list("Manager")).objects
     rows = [
         {
@@ -130,7 +132,7 @@ def list_(output: str) -> None:
 @click.argument("name", type=MANAGER_NAME)
 @context_option
 def revoke(name: str) -> None:
-    """Shut a web manager out, at once."""
+    """Revoke a web manager's access immediately."""
     try:
         run_with_client(lambda cluster: cluster.delete(Ref("Manager", "", name)))
     except NotFound:
@@ -145,9 +147,10 @@ def revoke(name: str) -> None:
 @click.option("--out", type=click.Path(path_type=Path), metavar="FOLDER",
               help="A new folder for settings and keys.  [default: one of this user's manager]")  # fmt: skip
 def join(token: str | None, out: Path | None) -> None:
-    """Let this machine's web manager into a cluster: the token that 'hasys manager invite' printed there.
+    """Enroll this machine's web manager in a cluster.
 
-    Without TOKEN it asks, and no list of processes shows the secret.
+    TOKEN is the token that 'hasys manager invite' printed on the cluster. If you omit it, the command prompts for it,
+    which keeps it out of the process list.
     """
     from hasys.api.client import join_manager
 
@@ -156,7 +159,7 @@ def join(token: str | None, out: Path | None) -> None:
 
 
 def _default_settings_dir(cluster: str) -> Path:
-    """Where ``hasys manager run`` looks when it starts."""
+    """Return an unused directory for a cluster's settings, in the place that ``hasys manager run`` reads at startup."""
     from hasys.manager.home import DataDirectory, default_data_directory
 
     clusters = DataDirectory(default_data_directory()).clusters

@@ -1,4 +1,4 @@
-"""``hasys manager install | link``: the web manager as a service of systemd, and a way in for who has no password."""
+"""The ``hasys manager install`` and ``link`` commands: the web manager's systemd service and one-time login links."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class SandboxedService:
         """Return the unit that runs hasys with these arguments."""
         command = [sys.executable, "-P", "-m", "hasys", *arguments]
         credentials, tls_options = "", ""
-        if certificate is not None:  # its user may not read root's files: systemd hands them over
+        if certificate is not None:  # The service user cannot read root's files, so systemd passes them in.
             credentials = f"LoadCredential=page.crt:{certificate[0]}\nLoadCredential=page.key:{certificate[1]}\n"
             tls_options = " --certificate %d/page.crt --key %d/page.key"
         text = f"""\
@@ -108,9 +108,10 @@ MANAGER_SERVICE = SandboxedService("hasys-manager", "manager: the web page for p
 @click.option("--start", is_flag=True, help="Write it, start it now and at each boot, and print the page (root).")
 @click.option("--remove", is_flag=True, help="Stop it and remove the unit; its data stay (root).")
 def install(listen: str, certificate: Path | None, key: Path | None, proxy: str, start: bool, remove: bool) -> None:
-    """The web manager as a service of systemd. Without --start or --remove its unit is printed.
+    """Install the web manager as a systemd service.
 
-    It runs as a user of its own that may write nothing but /var/lib/hasys-manager.
+    Without --start or --remove, the unit is only printed. The service runs as its own user, which can write only to
+    /var/lib/hasys-manager.
     """
     if (certificate is None) != (key is None):
         raise click.UsageError("give --certificate and --key together, or neither")
@@ -134,9 +135,10 @@ def install(listen: str, certificate: Path | None, key: Path | None, proxy: str,
 @click.option("--data", metavar="DIR", type=click.Path(path_type=Path), help="Its folder.  [default: of this user]")
 @click.option("--database", metavar="URL", default="", help="As 'hasys manager run' was given it.")
 def link(name: str, data: Path | None, database: str) -> None:
-    """Print a link with which NAME sets a new password, once: for who forgot it.
+    """Print a one-time link with which the user NAME can set a new password.
 
-    Without NAME: the link of the first administrator, while there is none.
+    Use it when a user has forgotten their password. Without NAME, prints the link that creates the first administrator,
+    as long as there is none.
     """
     with requires_extra("manager"):
         from hasys.manager.home import DataDirectory, default_data_directory

@@ -1,4 +1,4 @@
-"""``hasys member``: who belongs to the cluster, and changing that while it runs."""
+"""The ``hasys member`` commands, which list and change the membership of a running cluster."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 POLL_SECONDS = 0.5
-"""Seconds between two looks at a member that catches up."""
+"""Interval between two status checks of a member that is catching up."""
 
 _ROLES = ("Voter", "Witness", "Observer")
 _CA_OPTION = click.option("--ca", type=click.Path(path_type=Path), metavar="FOLDER",
@@ -55,14 +55,14 @@ _SECRET_OPTION = click.option("--lease-secret", "secret", type=click.Path(path_t
 
 @click.group()
 def member() -> None:
-    """Members of the cluster: list, add, remove, replace."""
+    """List, add, remove and replace cluster members."""
 
 
 @member.command("list")
 @output_option("table", "json")
 @context_option
 def list_(output: str) -> None:
-    """Who belongs to the cluster, and how each takes part."""
+    """List the members of the cluster with their roles and states."""
     response = asyncio.run(_list_members())
     if output == "json":
         print_json({"members": [_member_json(view) for view in response.members]})
@@ -84,14 +84,17 @@ def list_(output: str) -> None:
 @member.command()
 @output_option("table", "json")
 def here(output: str) -> None:
-    """Which member this machine is, and whether it runs. Asks no server."""
+    """Show which member this machine is and whether it is running.
+
+    The command does not contact any server.
+    """
     from hasys.cli.join import JoinMarker
     from hasys.cli.run import member_roles
 
     rows = []
     for config in load_local_members(context.CLUSTERS_DIR.glob("*/*/node.yaml")):
         marker = JoinMarker.read(config.path.parent)
-        if marker is None or marker.confirmed:  # else 'hasys join' was interrupted
+        if marker is None or marker.confirmed:  # Otherwise 'hasys join' was interrupted.
             is_running = any(RoleLock(config.run_dir, role).is_held() for role in member_roles(config))
             rows.append((config.name, config.cluster, str(config.path), is_running))
     if output == "json":
@@ -102,17 +105,17 @@ def here(output: str) -> None:
 
 @dataclass(frozen=True, slots=True)
 class NewMember:
-    """What ``add`` and ``replace`` need to make a member's folder."""
+    """A member to be added, and the paths that ``add`` and ``replace`` need to create its directory."""
 
     member: Member
     ca_dir: Path
     out: Path
     secret_file: Path
     uses_token: bool
-    """It fetches its folder by 'hasys join'; else somebody copies it."""
+    """True if the member fetches its directory with ``hasys join``; False if an administrator copies it."""
 
     def print_instructions(self) -> None:
-        """How the folder gets to its machine."""
+        """Print how the directory gets to the member's machine, and issue a join token if the member uses one."""
         name = self.member.name
         if self.uses_token:
             print_tokens(invite_members(self.out, [name]))
@@ -130,10 +133,11 @@ class NewMember:
 @_SECRET_OPTION
 @context_option
 def add(name: str, role: str, site: str, address: str, ca: Path | None, out: Path | None, secret: Path | None) -> None:
-    """Add a member: tells the cluster, and prints the line to type on its machine.
+    """Add a member to the cluster.
 
-    Type it where 'hasys init' was typed: the authority's key is there. A voter or witness copies the log first, and
-    votes once it has caught up. For a member that exists: changes its addresses.
+    Registers the member and prints the command to run on its machine. Run this command on the machine on which 'hasys
+    init' ran, because it needs the CA key. A voter or witness first copies the log and votes once it has caught up. If
+    the member already exists, its addresses are changed.
     """
     new = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
     response, created = asyncio.run(_add_member(new))
@@ -149,7 +153,11 @@ def add(name: str, role: str, site: str, address: str, ca: Path | None, out: Pat
 @click.argument("name", type=NODE)
 @context_option
 def remove(name: str) -> None:
-    """Remove a member for good. Refused when the majority that lives would be lost, or while groups can run there."""
+    """Remove a member permanently.
+
+    The command is refused if the cluster would lose its majority of live members, or while any group can run on the
+    member.
+    """
     _print_membership(asyncio.run(_remove_member(name)))
     echo(f"{name} is no member any more: stop hasys there, and delete its folder")
 
@@ -176,7 +184,10 @@ def replace(
     secret: Path | None,
     timeout: float,
 ) -> None:
-    """Replace the (dead) member OLD by NEW: adds NEW, waits until it votes, then removes OLD."""
+    """Replace the failed member OLD with NEW.
+
+    Adds NEW, waits until it votes, and then removes OLD.
+    """
     new = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
     _print_membership(asyncio.run(_replace_member(old, new, timeout)))
 
@@ -186,7 +197,10 @@ def _member_from_options(name: str, role: str, site: str, address: str) -> Membe
 
 
 def _prepare_new_member(new: Member, ca: Path | None, out: Path | None, secret: Path | None) -> NewMember:
-    """With what the options left out: the home of the cluster that is spoken to. Raises :class:`Refused`."""
+    """Return a :class:`NewMember` whose missing paths default to the current cluster directory.
+
+    Raises :class:`Refused` if no CA is named and that directory has no CA key.
+    """
     if ca is None:
         ca = current_cluster_dir() / "ca"
         if not (ca / "ca.key").exists():
@@ -194,14 +208,17 @@ def _prepare_new_member(new: Member, ca: Path | None, out: Path | None, secret: 
     return NewMember(new, ca, out or current_cluster_dir(), secret or ca / "lease.secret", uses_token=out is None)
 
 
-# ---------------------------------------------------------------- conversations
+# ---------------------------------------------------------------- API requests
 async def _list_members() -> api.ListMembersResponse:
     async with session.connect() as client:
         return await client.members()
 
 
 async def _add_member(new: NewMember) -> tuple[api.ChangeMemberResponse, bool]:
-    """And whether a folder was made: not for one that was a member before."""
+    """Add the member, and return the response and whether a directory was created.
+
+    No directory is created for an existing member.
+    """
     async with session.connect() as client:
         membership = await client.members()
         exists = any(view.name == new.member.name for view in membership.members)
@@ -210,7 +227,7 @@ async def _add_member(new: NewMember) -> tuple[api.ChangeMemberResponse, bool]:
             return await client.add_member(
                 new.member.name, pb.NodeSpec(**_member_fields(new.member))
             ), directory is not None
-        except (Refused, Unavailable):  # it is no member for sure
+        except (Refused, Unavailable):  # The member was certainly not added.
             if directory is not None:
                 shutil.rmtree(directory, ignore_errors=True)
             raise
@@ -218,14 +235,17 @@ async def _add_member(new: NewMember) -> tuple[api.ChangeMemberResponse, bool]:
             if directory is None:
                 raise
             raise Unknown(f"{error}; {_unknown_outcome_advice(new.member.name, directory)}") from None
-        except BaseException:  # above all Ctrl-C, which ends the waiting and not the change
+        except BaseException:  # Typically Ctrl-C, which ends the wait but not the change.
             if directory is not None:
                 echo(_unknown_outcome_advice(new.member.name, directory), err=True)
             raise
 
 
 def _unknown_outcome_advice(name: str, directory: Path) -> str:
-    """What to do with a newcomer's folder when nobody knows whether it is a member: its keys are nowhere else."""
+    """Return advice for the case that it is unknown whether the member was added.
+
+    Its directory must not be deleted automatically, because it holds the only copy of the member's keys.
+    """
     return (
         f"{directory} is kept: if 'hasys member list' shows {name}, go on with it;"
         " if not, remove the folder and repeat the command"
@@ -233,13 +253,15 @@ def _unknown_outcome_advice(name: str, directory: Path) -> str:
 
 
 async def recreate_member_dir(name: str) -> None:
-    """The folder of a member whose machine has lost it, with a new certificate. Raises :class:`Refused` while the
-    member runs: two machines must not be one."""
+    """Create a new directory, with a new certificate, for a member whose machine has lost its own.
+
+    Raises :class:`Refused` while the member is running, because two machines must never be the same member.
+    """
     async with session.connect() as client:
         try:
             membership = await client.members()
             alive = {node.name for node in (await client.status()).nodes if node.state in ("Ready", "Drained")}
-        except Unavailable:  # a new cluster cannot begin without this member
+        except Unavailable:  # A new cluster has no leader until this member is up.
             local_config = load_local_member(current_cluster_dir())
             views = [api.MemberView(name=m.name, **_member_fields(m)) for m in local_config.members]
             membership = api.ListMembersResponse(cluster_id=local_config.cluster_id, members=views)
@@ -253,6 +275,7 @@ async def recreate_member_dir(name: str) -> None:
 
 
 def _member_fields(m: Member) -> dict[str, Any]:
+    """Return the fields of a member that ``NodeSpec`` and ``MemberView`` have in common."""
     return {
         "role": m.role, "addresses": m.addresses, "api_port": m.api_port, "raft_port": m.raft_port,
         "lease_port": m.lease_port, "site": m.site, "copies": m.copies,
@@ -270,7 +293,7 @@ async def _replace_member(old: str, new: NewMember, timeout: float) -> api.Chang
         added = not any(view.name == name for view in (await client.members()).members)
         if added:
             await _add_member(new)
-        if added or (new.uses_token and (new.out / name).exists()):  # nobody came for it yet
+        if added or (new.uses_token and (new.out / name).exists()):  # The directory has not been fetched yet.
             new.print_instructions()
         try:
             if new.member.is_voter:
@@ -297,9 +320,9 @@ async def _wait_until_voting(client: ClusterClient, name: str, timeout: float) -
         await asyncio.sleep(POLL_SECONDS)
 
 
-# ---------------------------------------------------------------- the folder
+# ---------------------------------------------------------------- Member directory
 def _create_member_dir(new: NewMember, membership: api.ListMembersResponse) -> Path:
-    """The new member's folder, completely or not at all. Raises ConfigRefused."""
+    """Write the new member's directory atomically and return its path. Raises ``ConfigRefused``."""
     authority = CertificateAuthority.load(new.ca_dir)
     if authority.organization != f"hasys:{membership.cluster_id}":
         raise ConfigRefused(f"{new.ca_dir} is the authority of another cluster")
@@ -337,9 +360,9 @@ def _cluster_name() -> str:
     return load_context(context_path()).cluster
 
 
-# ---------------------------------------------------------------- output
+# ---------------------------------------------------------------- Output
 def _print_membership(response: api.ChangeMemberResponse) -> None:
-    if not response.members:  # an earlier attempt did it, and its answer was lost with the leader that handed over
+    if not response.members:  # An earlier attempt succeeded; its response was lost in a leader change.
         return
     names: Sequence[str] = [f"{view.name} ({view.state})" for view in response.members]
     echo(f"members: {', '.join(names)}")

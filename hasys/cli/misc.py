@@ -1,4 +1,4 @@
-"""``version``, ``completion`` and ``demo``: the small ones."""
+"""The small commands ``hasys version``, ``hasys completion`` and ``hasys demo``."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hasys.cli.extras import requires_extra
 
 _WRAP_COLUMNS = 100
 _NO_BREAK_SPACE = "\xa0"
-"""A space at which no line is broken."""
+"""Keeps a library's name and version on one line when the text is wrapped."""
 
 
 @click.command()
@@ -20,9 +20,9 @@ _NO_BREAK_SPACE = "\xa0"
     "-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True, help="Form of the output."
 )
 def version(output: str) -> None:
-    """Print the version of this program, and what it runs on.
+    """Print the version of hasys and of the software that it runs on.
 
-    The first line is the version alone; `hasys --version` prints nothing else.
+    The first line contains only the version of hasys. `hasys --version` prints just that line.
     """
     from hasys.cli import surroundings
 
@@ -72,10 +72,14 @@ def completion(shell: str) -> None:
 @click.option("--data", is_flag=True, help="A PostgreSQL with its data on both servers; its rows are counted.")
 @click.option("--manager", is_flag=True, help="Open the web page on it: pull the plugs there.")
 def demo(keep: bool, data: bool, manager: bool) -> int:
-    """Three machines made of namespaces, a web server behind a virtual IP, and a power cut to watch (root)."""
+    """Run a demo cluster on this machine (root).
+
+    Creates three machines from Linux namespaces and a web server behind a virtual IP address, then simulates a power
+    failure so that you can watch the failover.
+    """
     from hasys.lab.demo import run
 
     if manager:
         with requires_extra("manager"):
-            import hasys.manager.serving  # noqa: F401  # before the cluster is made
+            import hasys.manager.serving  # noqa: F401  # Fail before the cluster is created.
     return int(run(keep, data, manager))

@@ -1,4 +1,7 @@
-"""Moments as people write them: ``06:00``, ``2026-12-24 06:00``, ``2h`` from now or ago; by this machine's clock."""
+"""Parse points in time on the command line, such as ``06:00``, ``2026-12-24 06:00`` or ``2h``.
+
+Times are interpreted by this machine's clock and time zone.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,11 @@ FORMAT_HINT = "write 06:00, 2h, or '2026-12-24 06:00'"
 
 
 class TimeParam(click.ParamType[datetime]):
-    """``future``: of a time of day the next one is meant, and a duration counts from now; else the last one, and ago."""
+    """A click parameter type for a point in time.
+
+    With ``future``, a time of day means its next occurrence, and a duration counts forward from now. Otherwise a time
+    of day means its last occurrence, and a duration counts backward.
+    """
 
     name = "time"
 
@@ -24,7 +31,7 @@ class TimeParam(click.ParamType[datetime]):
         self._future = future
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> datetime:
-        """Raises ``BadParameter`` for anything else."""
+        """Convert the value to a ``datetime``. Raise ``BadParameter`` if it is not a valid time."""
         if isinstance(value, datetime):
             return value
         parsed = parse_time_argument(str(value).strip(), datetime.now(UTC).astimezone(), future=self._future)
@@ -34,7 +41,7 @@ class TimeParam(click.ParamType[datetime]):
 
 
 def parse_time_argument(text: str, now: datetime, *, future: bool) -> datetime | None:
-    """None: it cannot be read."""
+    """Return the point in time that ``text`` denotes, or None if it is invalid."""
     try:
         if matched := _TIME_OF_DAY.fullmatch(text):
             return _resolve_time_of_day(now, [int(part or 0) for part in matched.groups()], future=future)
@@ -48,7 +55,10 @@ def parse_time_argument(text: str, now: datetime, *, future: bool) -> datetime |
 
 
 def _resolve_time_of_day(now: datetime, parts: list[int], *, future: bool) -> datetime:
-    """Today's, or that of the next or last day; by the wall, also where clocks were changed in the night."""
+    """Return the next or the last occurrence of a time of day.
+
+    The calculation uses local wall-clock time, so it stays correct across a daylight saving change.
+    """
     naive = now.replace(tzinfo=None)
     result = naive.replace(hour=parts[0], minute=parts[1], second=parts[2], microsecond=0)
     if future and result <= naive:

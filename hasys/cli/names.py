@@ -1,4 +1,4 @@
-"""Names on the command line: completed from the cluster, and also taken as KIND/NAME."""
+"""Object names as command-line parameters. They are completed from the cluster and may be written as KIND/NAME."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from hasys.model.errors import HasysError
 _Command = TypeVar("_Command", bound=Callable[..., Any])
 
 TIMEOUT_SECONDS = 2.0
-"""Seconds that a shell waits for names, at most."""
+"""The longest time that shell completion waits for the cluster."""
 
 
 def fetch_object_names(ctx: click.Context, kinds: Iterable[str], group: str = "") -> list[str]:
-    """The names of all objects of these kinds, as any server has them; none when no server answers soon."""
-    from hasys.cli import session  # completion of other words needs no client
+    """Return the names of all objects of these kinds from any server, or an empty list if none answers in time."""
+    from hasys.cli import session  # Other completions do not need the client.
 
     async def fetch() -> list[str]:
         async with asyncio.timeout(TIMEOUT_SECONDS), session.connect() as cluster:
@@ -33,14 +33,14 @@ def fetch_object_names(ctx: click.Context, kinds: Iterable[str], group: str = ""
 
 
 class ObjectNameParam(click.ParamType[str]):
-    """The name of an object of one kind: ``web``, or ``group/web``."""
+    """A click parameter type for the name of an object of one kind, written as ``web`` or ``group/web``."""
 
     def __init__(self, kind: str) -> None:
         self.kind = kind
         self.name = kind.lower()
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """The bare name."""
+        """Return the name without its kind prefix."""
         prefix, slash, name = str(value).partition("/")
         if not slash:
             return prefix
@@ -52,7 +52,7 @@ class ObjectNameParam(click.ParamType[str]):
     def shell_complete(
         self, ctx: click.Context, param: click.Parameter, incomplete: str
     ) -> list[click.shell_completion.CompletionItem]:
-        """Every one that begins like this."""
+        """Return the names that start with ``incomplete``."""
         from click.shell_completion import CompletionItem
 
         return [CompletionItem(name) for name in fetch_object_names(ctx, [self.kind]) if name.startswith(incomplete)]
@@ -62,7 +62,10 @@ GROUP, NODE = ObjectNameParam("Group"), ObjectNameParam("Node")
 
 
 def group_option(help_text: str) -> Callable[[_Command], _Command]:
-    """``-g GROUP``; who thinks of namespaces may say ``-n``, and ``-A`` for what is so anyway."""
+    """Return a decorator that adds ``-g GROUP``.
+
+    For kubectl users, ``-n`` is an alias, and ``-A`` is accepted although all groups are already the default.
+    """
 
     def decorate(command: _Command) -> _Command:
         all_groups_option = click.option("-A", "--all-groups", is_flag=True, expose_value=False, hidden=True)
@@ -76,7 +79,7 @@ def group_option(help_text: str) -> Callable[[_Command], _Command]:
 
 
 def argument_or_option(argument: str, option: str) -> str:
-    """A name that may be given by its place or by an option. Raises ``UsageError`` for two different ones."""
+    """Return a name that was given as an argument or as an option. Raise ``UsageError`` if the two differ."""
     if argument and option and argument != option:
         raise click.UsageError(f"{argument} or {option}? name one")
     return argument or option

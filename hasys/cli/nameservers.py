@@ -1,4 +1,4 @@
-"""Could this node write the names of its groups into the DNS, if it got them now?"""
+"""The check of ``hasys doctor`` that this node could update the DNS names of its groups after a failover."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from hasys.resources.dns_name import preflight_error
 
 
 def check_dns_names(config: NodeConfig) -> Iterator[Finding]:
-    """Of each, as the agent knew it last."""
+    """Yield a finding for each DNS name of this node's groups, according to the agent's disk cache."""
     cached = lastknown.read(lastknown.cache_path(config))
     objects = [obj for obj, _ in cached.changes] if cached is not None else []
     own_groups = {

@@ -1,4 +1,4 @@
-"""``hasys networks``: which network carries heartbeats between whom."""
+"""The ``hasys networks`` command, which shows the heartbeat state of each network between each pair of nodes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 
 VOTING_ROLES = ("Voter", "Witness")
-"""Roles of those who answer heartbeats; a witness sends none."""
+"""The roles that answer heartbeats. A witness answers them but sends none."""
 _STATE_DESCRIPTIONS = {
     "Well": "heartbeats pass",
     "Small": "only small packets pass: the MTU differs on the way",
@@ -31,12 +31,12 @@ _STATE_DESCRIPTIONS = {
 
 @dataclass(frozen=True, slots=True)
 class HeartbeatPath:
-    """Between two nodes, over one network."""
+    """The path between two nodes over one network."""
 
     nodes: tuple[str, str]
     addresses: tuple[str, str]
     state: str
-    """``Well``, ``Small``, ``Silent`` or ``Unknown``."""
+    """One of ``Well`` (healthy), ``Small`` (only small packets pass), ``Silent`` (no response) and ``Unknown``."""
     since: Timestamp | None = None
 
 
@@ -45,7 +45,10 @@ class HeartbeatPath:
 @exact_option
 @context_option
 def networks(output: str, exact: bool) -> None:
-    """Which network carries heartbeats between whom, and since when one does not."""
+    """Show which networks carry heartbeats.
+
+    Lists each network between each pair of nodes, and since when a faulty one has been failing.
+    """
     status = run_with_client(lambda cluster: cluster.status())
     if not status.cluster.quorum:
         raise Refused("there is no leader who could say it: 'hasys status' shows whom this server reaches")
@@ -67,7 +70,10 @@ def networks(output: str, exact: bool) -> None:
 
 
 def heartbeat_paths(status: api.StatusResponse) -> Iterator[HeartbeatPath]:
-    """Of each pair that exchanges heartbeats, in the order of their names. web/src/state/networks.ts does the same."""
+    """Yield the paths between each pair of nodes that exchanges heartbeats, sorted by node name.
+
+    web/src/state/networks.ts implements the same logic.
+    """
     for pair in combinations(sorted(status.nodes, key=lambda node: node.name), 2):
         if all(node.role not in VOTING_ROLES for node in pair) or all(node.role == "Witness" for node in pair):
             continue
@@ -84,7 +90,7 @@ def heartbeat_paths(status: api.StatusResponse) -> Iterator[HeartbeatPath]:
 
 
 def _can_observe(node: api.NodeView, peer: api.NodeView) -> bool:
-    """Does its guard say whether the other one answers?"""
+    """Return whether the guard of ``node`` reports if ``peer`` answers its heartbeats."""
     return node.role != "Witness" and node.state != "Lost" and peer.role in VOTING_ROLES
 
 
@@ -93,6 +99,6 @@ def _state_cell(state: str) -> Text:
 
 
 def _path_json(path: HeartbeatPath) -> dict[str, Any]:
-    """For scripts: docs/reference/json.md."""
+    """Return the JSON representation of a path, as documented in docs/reference/json.md."""
     since = format_time(path.since) if path.since is not None else ""
     return {"nodes": list(path.nodes), "addresses": list(path.addresses), "state": path.state, "since": since}

@@ -161,10 +161,10 @@ def test(data: Path) -> None:
 
 
 def _switch_to_owner(directory: Path) -> Path:
-    """Continue as the user who owns a service's directory, and return a path to it that this user can use.
+    """Switch to the user who owns a service's directory, and return a path to the directory that this user can use.
 
-    The service controls what is in there, including symbolic links and the URLs of contacts, so root must not act on
-    it. The path is relative because systemd puts the directory below one that only root may enter.
+    The service controls the directory's content, including symbolic links and the URLs of contacts, so root must not
+    act on it. The path is relative because systemd puts the directory below one that only root may enter.
     """
     try:
         owner = directory.expanduser().stat()

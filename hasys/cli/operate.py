@@ -1,4 +1,4 @@
-"""The commands that ask for something: each creates an Operation and waits for its end."""
+"""The commands that request an operation. Each one creates an ``Operation`` object and waits for it to finish."""
 
 from __future__ import annotations
 
@@ -31,17 +31,17 @@ _Command = TypeVar("_Command", bound=Callable[..., Any])
 
 _FINAL_STATES = ("Succeeded", "Failed")
 _DIAGNOSIS_TIMEOUT_SECONDS = 2.0
-"""Seconds for asking, after a timeout, what the group waits for."""
+"""Time limit for the status request that finds out, after a timeout, what the group is waiting for."""
 _DEFAULT_TIMEOUT = "90s"
-"""For the end of what somebody asked for."""
+"""The default of ``--timeout``: how long to wait for an operation to finish."""
 _RESTART_TIMEOUT_SECONDS = 90.0
-"""Seconds for the end of the restart of a process."""
+"""Time to wait for the restart of a process to finish."""
 _YES_HELP = "Without a majority: do not ask."
 _DRY_RUN_KEY = "hasys.dry_run"
 
 
 def _operation_options(command: _Command, default_timeout: str = _DEFAULT_TIMEOUT) -> _Command:
-    """Options of every operation."""
+    """Add the options that all operations share: ``--reason``, ``--dry-run``, ``--timeout`` and ``--context``."""
     reason = click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Kept in the history.")
     dry_run = click.option(
         "--dry-run", is_flag=True, expose_value=False, callback=_remember_dry_run, help="Only say what it would do."
@@ -64,9 +64,12 @@ def _is_dry_run() -> bool:
 @click.option("--at", type=TimeParam(future=True), metavar="TIME", help="Not now: 02:00, 30m, '2026-12-24 02:00'.")
 @_operation_options
 def switchover(group: str, target: str, node: str, at: datetime | None, reason: str, timeout: float) -> None:
-    """Move GROUP in order: it stops on its node, then starts on the other. Waits for the result.
+    """Move GROUP gracefully to another node.
 
-    With --at it begins by itself, at most ten minutes late; 'hasys cancel' takes it back until then.
+    The group stops on its current node and then starts on the other. The command waits for the result.
+
+    With --at, the switchover starts automatically at that time, at most ten minutes late. Until then, you can withdraw
+    it with 'hasys cancel'.
     """
     node = argument_or_option(target, node)
     spec = pb.OperationSpec(type=_OperationType.Switchover, group=group, node=node, reason=reason)
@@ -86,8 +89,10 @@ def switchover(group: str, target: str, node: str, at: datetime | None, reason: 
 @click.argument("operation", type=ObjectNameParam("Operation"))
 @_operation_options
 def cancel(operation: str, reason: str, timeout: float) -> None:
-    """Take back an OPERATION that waits for its time, or spare what a restart has left; 'hasys status' or the restart
-    names it."""
+    """Cancel a scheduled OPERATION, or the rest of a rolling restart.
+
+    'hasys status' and 'hasys restart' print the name of the operation.
+    """
 
     async def fetch_group_name(cluster: ClusterClient) -> str:
         return (await cluster.get("Operation", operation)).operation.spec.group
@@ -104,7 +109,10 @@ def cancel(operation: str, reason: str, timeout: float) -> None:
 @click.option("--for", "lasts", type=DurationParam(), metavar="DURATION", help="On again after that: 2h.")
 @_operation_options
 def pause(group: str, until: datetime | None, lasts: float | None, reason: str, timeout: float) -> None:
-    """Switch the automatic failover of GROUP off; what runs keeps running."""
+    """Disable automatic failover for GROUP.
+
+    Running resources keep running.
+    """
     if until is not None and lasts is not None:
         raise click.UsageError("--until or --for? say one")
     spec = pb.OperationSpec(type=_OperationType.Pause, group=group, reason=reason)
@@ -120,7 +128,10 @@ def pause(group: str, until: datetime | None, lasts: float | None, reason: str, 
 @click.option("--to", "node", type=NODE, default="", metavar="NODE", help="Where; else on the best node.")
 @_operation_options
 def start(group: str, node: str, reason: str, timeout: float) -> None:
-    """Start GROUP, which 'hasys stop' or a monitor stopped. Waits for the result."""
+    """Start GROUP after 'hasys stop' or a monitor has stopped it.
+
+    The command waits for the result.
+    """
     _execute(pb.OperationSpec(type=_OperationType.Start, group=group, node=node, reason=reason), timeout)
 
 
@@ -135,10 +146,13 @@ def start(group: str, node: str, reason: str, timeout: float) -> None:
 def failover(
     group: str, node: str, force: bool, accept_loss: bool, accept_mixture: bool, yes: bool, reason: str, timeout: float
 ) -> None:
-    """Move GROUP by force: conditions are skipped, the old node is fenced and not asked.
+    """Force GROUP to move to another node.
 
-    With a majority it waits until the old node's lease is over: two nodes never serve at once. Without one it works
-    on NODE itself, as root, on your word alone.
+    Preconditions are skipped, and the old node is fenced instead of being asked to stop.
+
+    With a majority, the command waits until the old node's lease has expired, so two nodes never serve at once. Without
+    a majority, you must run it as root on NODE itself. It then overrides the quorum, and you are responsible for
+    ensuring that no other node serves.
     """
     if not force:
         raise click.UsageError(
@@ -152,13 +166,16 @@ def failover(
 
 
 def _is_interactive() -> bool:
-    """Does somebody sit there?"""
+    """Return whether standard input is a terminal, so that a user can answer prompts."""
     return sys.stdin.isatty()
 
 
 def _confirm_inconsistent_replica(spec: pb.OperationSpec) -> bool:
-    """Whoever sits there is asked a second time, if that is what the move needs."""
-    with contextlib.suppress(HasysError):  # the move itself says it
+    """Ask for a further confirmation if the failover would have to start from an inconsistent replica.
+
+    Returns True if the confirmation was needed and given.
+    """
+    with contextlib.suppress(HasysError):  # The failover itself reports the error.
         if run_with_client(lambda cluster: cluster.what_if(api.WhatIfRequest(operation=spec))).needs == "acceptMixture":
             _confirm(f"In the copy on {spec.node} old and new files are mixed. Start {spec.group} from them")
             return True
@@ -172,9 +189,10 @@ def _confirm_inconsistent_replica(spec: pb.OperationSpec) -> bool:
 @click.option("--yes", is_flag=True, help=_YES_HELP)
 @_operation_options
 def resolve(group: str, node: str, role: str, yes: bool, reason: str, timeout: float) -> None:
-    """Say which NODE is Active (or steps back) for GROUP, after a partition.
+    """Make NODE Active or Standby for GROUP after a partition.
 
-    Without a majority it works on NODE itself, as root, on your word alone.
+    Without a majority, you must run the command as root on NODE itself. It then overrides the quorum, and you are
+    responsible for ensuring that no other node serves.
     """
     spec = pb.OperationSpec(type=_OperationType.Resolve, group=group, node=node, role=role, reason=reason)
     _execute_or_override(spec, timeout, yes=yes)
@@ -185,9 +203,10 @@ def resolve(group: str, node: str, role: str, yes: bool, reason: str, timeout: f
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @_operation_options
 def fence_confirm(node: str, yes: bool, reason: str, timeout: float) -> None:
-    """Swear that NODE is off: its grants count as over at once.
+    """Confirm that NODE is powered off.
 
-    If it is not off, two nodes may serve the same address and write the same data. Look at the machine first.
+    Its leases are treated as expired immediately. If the node is not off, two nodes may serve the same address and
+    write the same data. Check the machine first.
     """
     if not (yes or _is_dry_run()):
         _confirm(f"Is {node} switched off, and does it stay off? A wrong yes can destroy data")
@@ -197,13 +216,14 @@ def fence_confirm(node: str, yes: bool, reason: str, timeout: float) -> None:
 def _make_simple_command(
     kind: _OperationType.ValueType, subject: ObjectNameParam, help_text: str, default_timeout: str = _DEFAULT_TIMEOUT
 ) -> click.Command:
-    """A command that needs a name and nothing else."""
+    """Return a command for an operation whose only argument is the name of a group or node."""
 
     @click.command(_OperationType.Name(kind).lower(), help=help_text)
     @click.argument(subject.name, type=subject)
     @partial(_operation_options, default_timeout=default_timeout)
     def command(reason: str, timeout: float, **named: str) -> None:
-        _execute(pb.OperationSpec(type=kind, reason=reason, **named), timeout)  # type: ignore[arg-type]  # group or node
+        # group or node
+        _execute(pb.OperationSpec(type=kind, reason=reason, **named), timeout)  # type: ignore[arg-type]
 
     return command
 
@@ -213,9 +233,10 @@ def _make_simple_command(
 @click.option("--yes", is_flag=True, help="Do not ask, though other groups need it.")
 @_operation_options
 def stop(group: str, yes: bool, reason: str, timeout: float) -> None:
-    """Stop GROUP in order. It runs nowhere, whatever happens, until 'hasys start'; the copies of a PostgreSQL stand by.
+    """Stop GROUP gracefully.
 
-    Groups that need it go on, but do not start without it.
+    The group does not run on any node until you run 'hasys start'. PostgreSQL replicas keep running as standbys. Groups
+    that depend on GROUP keep running, but cannot start without it.
     """
     spec = pb.OperationSpec(type=_OperationType.Stop, group=group, reason=reason)
     if not yes and not _is_dry_run() and _is_interactive() and (warning := _dependents_warning(spec)):
@@ -225,8 +246,8 @@ def stop(group: str, yes: bool, reason: str, timeout: float) -> None:
 
 
 def _dependents_warning(spec: pb.OperationSpec) -> str:
-    """What the leader says of groups that need this one."""
-    with contextlib.suppress(HasysError):  # the stop itself says it
+    """Return the leader's warning about groups that depend on the group to be stopped, or "" if there is none."""
+    with contextlib.suppress(HasysError):  # The stop itself reports the error.
         response = run_with_client(lambda cluster: cluster.what_if(api.WhatIfRequest(operation=spec)))
         return "" if response.refused else response.message
     return ""
@@ -245,7 +266,7 @@ undrain = _make_simple_command(_OperationType.Undrain, NODE, "Let NODE be used a
 
 
 def _complete_step(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Completion of STEP: the group's resources."""
+    """Complete STEP with the names of the group's resources."""
     return [
         name for name in fetch_object_names(ctx, RESOURCE_KINDS, ctx.params["group"]) if name.startswith(incomplete)
     ]
@@ -256,12 +277,15 @@ def _complete_step(ctx: click.Context, parameter: click.Parameter, incomplete: s
 @click.argument("step", required=False, default="", shell_complete=_complete_step)
 @_operation_options
 def retry(group: str, step: str, reason: str, timeout: float) -> None:
-    """Run again what failed in GROUP (or only the resource STEP); what runs is not touched."""
+    """Retry the failed resources of GROUP.
+
+    With STEP, only that resource is retried. Running resources are not affected.
+    """
     _execute(pb.OperationSpec(type=_OperationType.Retry, group=group, step=step, reason=reason), timeout)
 
 
 def restart_process(node: str, role: str, reason: str) -> None:
-    """``hasys node restart-process``; that command is where nothing of the API is imported."""
+    """Implement ``hasys node restart-process``, whose command is defined in a module that must not import the API."""
     _execute(
         pb.OperationSpec(type=_OperationType.RestartProcess, node=node, role=role, reason=reason),
         _RESTART_TIMEOUT_SECONDS,
@@ -269,7 +293,10 @@ def restart_process(node: str, role: str, reason: str) -> None:
 
 
 def _confirm(question: str) -> None:
-    """Raises ``Abort`` on a no and on the end of input, which leaves the question without the end of its line."""
+    """Ask a question on stderr, and raise ``Abort`` on "no" or at the end of input.
+
+    At the end of input, a newline is printed to finish the prompt's line.
+    """
     try:
         confirmed = click.confirm(translate(question, err=True), err=True)
     except click.Abort:
@@ -280,9 +307,10 @@ def _confirm(question: str) -> None:
 
 
 def _execute_or_override(spec: pb.OperationSpec, timeout: float, *, yes: bool) -> None:
-    """With a majority an operation like any other; without one, on this node through its guard.
+    """Run an operation normally or, if there is no majority, as a quorum override through the local guard.
 
-    Only an operation that was not stored ends in these two errors (:func:`run_operation`): none is done twice.
+    :func:`run_operation` raises ``NoMajority`` and ``Unreached`` only if the operation was not stored, so it is never
+    performed twice.
     """
     try:
         _execute(spec, timeout)
@@ -296,6 +324,7 @@ def _execute_or_override(spec: pb.OperationSpec, timeout: float, *, yes: bool) -
 
 
 def _execute(spec: pb.OperationSpec, timeout: float) -> None:
+    """Run an operation and print its result, or print its forecast if ``--dry-run`` was given."""
     with operation_errors(spec):
         if _is_dry_run():
             from hasys.cli.whatif import print_dry_run
@@ -308,7 +337,7 @@ def _execute(spec: pb.OperationSpec, timeout: float) -> None:
 
 @contextlib.contextmanager
 def operation_errors(spec: pb.OperationSpec) -> Iterator[None]:
-    """What goes wrong inside is told as a line about this operation."""
+    """Re-raise validation and availability errors with a message that names the operation."""
     description = describe_operation(spec)
     try:
         yield
@@ -324,7 +353,7 @@ def operation_errors(spec: pb.OperationSpec) -> Iterator[None]:
 
 
 def format_outcome(spec: pb.OperationSpec, operation: pb.Operation) -> str:
-    """``switchover of web done in 140ms``. Raises ``Refused`` when it failed."""
+    """Return a line such as ``switchover of web done in 140ms``. Raise ``Refused`` if the operation failed."""
     description = describe_operation(spec)
     elapsed = f" in {format_elapsed(operation.status.duration)}" if nanoseconds(operation.status.duration) else ""
     if operation.status.state == "Failed":
@@ -334,7 +363,7 @@ def format_outcome(spec: pb.OperationSpec, operation: pb.Operation) -> str:
 
 
 def describe_operation(spec: pb.OperationSpec) -> str:
-    """``switchover of web to n2``: what an operation is about."""
+    """Return a short description of an operation, such as ``switchover of web to n2``."""
     spellings = {"FenceConfirm": "fence-confirm"}
     name = _OperationType.Name(spec.type)
     subject = f" of {spec.group}" if spec.group else ""
@@ -350,10 +379,11 @@ def describe_operation(spec: pb.OperationSpec) -> str:
 
 
 async def run_operation(cluster: ClusterClient, spec: pb.OperationSpec, timeout: float) -> pb.Operation:
-    """Create the operation and follow it to its end.
+    """Create an operation, wait until it has finished, and return it.
 
-    Once it is stored it will be carried out, whoever still looks: silence of the servers then no longer means that
-    nothing changed. Raises ``TimedOut`` saying what is still under way, or that its end cannot be seen.
+    A stored operation is carried out even if the client goes away. From then on, unreachable servers no longer imply
+    that nothing changed, so this function raises ``TimedOut``. The message states what is still in progress, or that
+    the result cannot be observed.
     """
     latest = await cluster.create_operation(spec)
 
@@ -368,7 +398,7 @@ async def run_operation(cluster: ClusterClient, spec: pb.OperationSpec, timeout:
                     previous_message, latest = latest.status.message, change.object.operation
                     if latest.status.state in _FINAL_STATES:
                         return latest
-                    if latest.status.message not in ("", previous_message):  # how far a restart is
+                    if latest.status.message not in ("", previous_message):  # Progress of a rolling restart.
                         print_message(f"{translate(latest.status.message)}: 'hasys cancel {name}' spares the rest")
         raise Refused(f"{describe_operation(spec)}: the watch ended before operation {name} did")
 
@@ -387,7 +417,10 @@ async def run_operation(cluster: ClusterClient, spec: pb.OperationSpec, timeout:
 
 
 async def _describe_blocker(cluster: ClusterClient, group: str) -> str:
-    """What the group waits for, with the resources that are on their way; empty when nobody can say it soon."""
+    """Describe what the group is waiting for, including its resources in transition.
+
+    Returns "" if no server answers in time.
+    """
     if not group:
         return ""
     with contextlib.suppress(HasysError, TimeoutError):

@@ -1,4 +1,4 @@
-"""Printing: tables for people, JSON for scripts. Colours only on a terminal that wants them."""
+"""Output helpers: tables for users and JSON for scripts. Colors are used only on a terminal that allows them."""
 
 from __future__ import annotations
 
@@ -35,33 +35,36 @@ _STYLES = {
     **dict.fromkeys(("Failed", "Blocked", "Lost", "Critical", "no quorum", "expired", "guard must run"), _BAD),
     **dict.fromkeys(("Standby", "Stopped", "Normal", "unchanged", "-"), _INACTIVE),
 }  # fmt: skip
-"""How a state looks; a word that is not here is printed plainly."""
+"""The style of each state. Other words are printed without a style."""
 
 
 _HALF_A_YEAR = timedelta(days=182)
 _UNLIMITED_WIDTH = 100_000
-"""Columns of a terminal without an edge."""
+"""The console width that is used when the output is not a terminal, so that no line is wrapped."""
 
 
 def output_option(*formats: str) -> Callable[[_Command], _Command]:
-    """``-o FORMAT``; the first format is the default."""
+    """Return the ``-o FORMAT`` option. The first format is the default."""
     return click.option(
         "-o", "--output", type=click.Choice(formats), default=formats[0], show_default=True, help="Form of the output."
     )
 
 
 def styled_state(state: str, *, english: bool = False) -> Text:
-    """A word in the colour of its meaning."""
+    """Return a state in its color, translated unless ``english`` is set."""
     return Text(state if english else translate(state), style=_STYLES.get(state, ""))
 
 
 def format_role(member: MemberView | NodeView) -> str:
-    """With its site, if that is another one."""
+    """Return a member's role, followed by its site if it has one."""
     return f"{member.role} at {member.site}" if member.site else member.role
 
 
 def format_elapsed(span: Duration) -> str:
-    """How long something took, to the millisecond (below one: to the microsecond); empty when that is not known."""
+    """Return a duration rounded to milliseconds, or to microseconds if it is shorter than that.
+
+    A duration of zero means that it is unknown, and yields "".
+    """
     total = nanoseconds(span)
     step = 1_000_000 if total >= 1_000_000 else 1_000
     rounded = Duration()
@@ -70,7 +73,7 @@ def format_elapsed(span: Duration) -> str:
 
 
 def make_time_formatter(*, exact: bool = False) -> TimeFormatter:
-    """How times are written: briefly for people before a terminal, who do not want them exactly; else as in JSON."""
+    """Return a formatter for short local times on a terminal, or for times as in JSON elsewhere or with ``exact``."""
     if exact or not stdout_console().is_terminal:
         return format_time
     now = datetime.now(UTC).astimezone()
@@ -78,7 +81,9 @@ def make_time_formatter(*, exact: bool = False) -> TimeFormatter:
 
 
 def format_short_time(value: Timestamp, now: datetime) -> str:
-    """``14:02:31`` today, ``12-21 14:02`` within half a year, else ``2024-12-21``; in the zone of this machine."""
+    """Return a local time as ``14:02:31`` if it is today, as ``12-21 14:02`` within half a year, else as
+    ``2024-12-21``.
+    """
     local = datetime.fromtimestamp(value.seconds, UTC).astimezone()
     if local.date() == now.date():
         return f"{local:%H:%M:%S}"
@@ -86,7 +91,7 @@ def format_short_time(value: Timestamp, now: datetime) -> str:
 
 
 def exact_option(command: _Command) -> _Command:
-    """``--exact``."""
+    """Add the ``--exact`` option to a command."""
     help_text = "Times as in JSON: UTC, to the millisecond. Else a terminal shows those of this machine's clock."
     return click.option("--exact", is_flag=True, help=help_text)(command)
 
@@ -98,8 +103,11 @@ def make_table(
     *,
     english: bool = False,
 ) -> Table:
-    """Headings in bold, and cells in the colour of their meaning. ``optional``: columns that repeat what the words of a
-    row say: a terminal that is too narrow does without."""
+    """Return a table with bold headings and with states in their colors.
+
+    ``optional`` names the columns that only repeat information in a row's message. They are omitted if the terminal is
+    too narrow.
+    """
     return Table(_make_layout(columns, optional, english), [_make_cells(row, english) for row in rows])
 
 
@@ -113,7 +121,7 @@ def _make_cells(row: Sequence[str | Text], english: bool) -> list[Text]:
 
 
 class RowPrinter:
-    """Rows that come one by one below a table, in its columns."""
+    """Prints rows one at a time, aligned with the columns of a table that may already be on the screen."""
 
     def __init__(
         self,
@@ -123,20 +131,22 @@ class RowPrinter:
         *,
         english: bool = False,
     ) -> None:
-        """``rows`` are in the table already; without any the first one gets the headings."""
+        """Create a printer. ``rows`` have already been printed; if there are none, the first new row gets the
+        headings.
+        """
         self._layout, self._has_headings, self._english = _make_layout(columns, optional, english), False, english
         for row in rows:
             self._layout.add_row(_make_cells(row, english))
             self._has_headings = True
 
     def print(self, row: Sequence[str | Text]) -> None:
-        """The next row."""
+        """Print the next row."""
         print_all([Table(self._layout, [_make_cells(row, self._english)], headings=not self._has_headings)])
         self._has_headings = True
 
 
 def stdout_console() -> Console:
-    """Standard output: as wide as it likes when it is no terminal, because nothing may be wrapped in a pipe."""
+    """Return a console for standard output. Outside a terminal it has no colors and never wraps lines."""
     if sys.stdout.isatty():
         return Console(no_color=bool(os.environ.get("NO_COLOR")), highlight=False)
     return Console(file=sys.stdout, width=_UNLIMITED_WIDTH, no_color=True, highlight=False, color_system=None)
@@ -149,31 +159,36 @@ def print_table(
     *,
     english: bool = False,
 ) -> None:
-    """Print a table; in a pipe no line ends in spaces."""
+    """Print a table without trailing spaces."""
     print_all([make_table(columns, rows, optional, english=english)])
 
 
 def print_all(parts: Iterable[RenderableType]) -> None:
-    """Print renderable parts, one below the other."""
+    """Print renderable objects one below the other."""
     console = stdout_console()
     for part in parts:
         click.echo(render_to_text(console, part))
 
 
 def print_message(text: str) -> None:
-    """Print what is to be read and not to be copied."""
+    """Translate a message and print it wrapped to the terminal's width. Do not use this for text that users copy."""
     print_wrapped(translate(text), 0)
 
 
 def print_wrapped(text: str, indent: int = MESSAGE_INDENT) -> None:
-    """Print what is too long in several lines on a terminal. YAML goes on further to the right, where it still means
-    the same."""
+    """Print text, wrapping the lines that are too long for the terminal.
+
+    Continuation lines are indented, so that wrapped YAML keeps its meaning.
+    """
     for line in wrap_lines(text, stdout_console().width, indent):
         click.echo(line)
 
 
 def wrap_lines(text: str, width: int, indent: int = MESSAGE_INDENT) -> Iterator[str]:
-    """Lines that fit; what does not goes on below, further to the right."""
+    """Yield the lines of ``text`` wrapped to ``width``.
+
+    Continuation lines are indented by a further ``indent`` columns.
+    """
     for line in text.splitlines():
         margin = len(line) - len(line.lstrip()) + indent
         if cell_len(line) <= width:
@@ -185,20 +200,22 @@ def wrap_lines(text: str, width: int, indent: int = MESSAGE_INDENT) -> Iterator[
 
 
 def render_to_text(console: Console, part: RenderableType) -> str:
-    """The part as text for this terminal, no line ending in spaces. What is wider than the terminal is not cut: the
-    terminal wraps it by itself."""
+    """Return a renderable object as text for ``console``, without trailing spaces.
+
+    Lines that are wider than the terminal are not cropped, because the terminal wraps them.
+    """
     with console.capture() as captured:
         console.print(part, crop=False)
     return "\n".join(line.rstrip() for line in captured.get().splitlines())
 
 
 def pick_fields(message: Message, *fields: str) -> dict[str, Any]:
-    """These fields of a message, by the names that scripts know."""
+    """Return the given fields of a protobuf message, keyed by their JSON names."""
     descriptors = message.DESCRIPTOR.fields_by_name
     return {descriptors[field].json_name: getattr(message, field) for field in fields}
 
 
 def print_json(value: object, *, compact: bool = False) -> None:
-    """JSON for scripts: keys in the order that the contract shows; one line when it is one of a stream."""
+    """Print a value as JSON, keeping the documented key order. ``compact`` prints one line, for use in a stream."""
     text = json.dumps(value, separators=(",", ":")) if compact else json.dumps(value, indent=2)
     click.echo(text)

@@ -1,4 +1,7 @@
-"""For ``hasys doctor``: files of replicated directories travel with the numbers of their owners."""
+"""The check of ``hasys doctor`` that user and group IDs match across nodes.
+
+Replicated directories transfer the owners of files as numeric IDs.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,10 @@ from hasys.reconciler import lastknown
 
 
 def check_file_owners(config: NodeConfig) -> Finding | None:
-    """Are they called here as on the other nodes? None: no other node has such files."""
+    """Check that the IDs of the owners of replicated files have the same names here as on the other nodes.
+
+    Returns None if no other node has such files.
+    """
     remote_names = dict(_remote_owners(config))
     mismatches = {
         owner: local_name for owner, name in remote_names.items() if (local_name := _local_owner_name(owner)) != name
@@ -31,7 +37,7 @@ def check_file_owners(config: NodeConfig) -> Finding | None:
 
 
 def _remote_owners(config: NodeConfig) -> Iterator[tuple[str, str]]:
-    """Like ``user 112``, and the name of that there, as this node's agent last knew it."""
+    """Yield each owner, such as ``user 112``, with its name on another node, according to the agent's disk cache."""
     cached = lastknown.read(lastknown.cache_path(config))
     for obj, _ in cached.changes if cached else ():
         for node, replica in obj.replicated_directory.status.copies.items():

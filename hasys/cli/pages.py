@@ -1,4 +1,4 @@
-"""Pages of the manual on a terminal: Markdown whose lines and tables fit its width. Pure."""
+"""Reflow the Markdown pages of the manual, including their tables, to a terminal's width. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby, zip_longest
 
 COLUMN_GAP = "  "
-"""Between two columns."""
+"""The separator between two table columns."""
 _LIST_ITEM = re.compile(r"( *)([-*]|\d+\.) ")
 _CODE_INDENT = " " * 4
-"""Before each line of code without fences."""
+"""The prefix of each line of an indented code block."""
 _CELL_SEPARATOR = re.compile(r"(?<!\\)\|")
 _INLINE_CODE, _NO_BREAK_SPACE = re.compile(r"`[^`]+`"), "\N{NO-BREAK SPACE}"
 
 
 def reflow_markdown(text: str, width: int) -> str:
-    """The page for people to read; code stays as it is."""
+    """Return the page reflowed to ``width``. Code blocks are left unchanged."""
     return "".join(f"{line}\n" for line in _reflow_lines(text, width))
 
 
@@ -35,7 +35,7 @@ def _reflow_lines(text: str, width: int) -> Iterator[str]:
 
 
 def _split_fenced_blocks(text: str) -> Iterator[tuple[bool, list[str]]]:
-    """Code between its fences, and what stands between two codes."""
+    """Yield the fenced code blocks and the text between them, each with a flag that is true for code."""
     in_code, block = False, list[str]()
     for line in text.splitlines():
         is_fence = line.lstrip().startswith("```")
@@ -51,7 +51,7 @@ def _split_fenced_blocks(text: str) -> Iterator[tuple[bool, list[str]]]:
 
 
 def _join_paragraphs(lines: Iterator[str]) -> Iterator[str]:
-    """Each in one line; an empty line is one too."""
+    """Yield each paragraph as a single line. A blank line counts as a paragraph."""
     parts = list[str]()
     for line in lines:
         stands_alone = not line.strip() or line.startswith("#") or (not parts and line.startswith(_CODE_INDENT))
@@ -75,7 +75,7 @@ def _wrap_paragraph(paragraph: str, width: int) -> list[str]:
 
 
 def _wrap_text(text: str, width: int, indent: str = "") -> list[str]:
-    """At spaces, but not at those of a command that fits into one line: people copy it."""
+    """Wrap text at spaces, but keep inline code together if it fits on one line, because users copy commands."""
     protected = _INLINE_CODE.sub(
         lambda m: m[0].replace(" ", _NO_BREAK_SPACE) if len(m[0]) + len(indent) <= width else m[0], text
     )
@@ -88,8 +88,11 @@ def _split_cells(line: str) -> list[str]:
 
 
 def _render_table(rows: list[list[str]], width: int) -> Iterator[str]:
-    """In columns, the head above a line and an empty line between rows where one takes several; rows whose words do not
-    fit side by side one below the other."""
+    """Yield a table as aligned columns with an underlined header.
+
+    Rows are separated by blank lines if any row needs several lines. If the columns do not fit side by side, the cells
+    of each row are listed one below the other.
+    """
     header, _, *body = rows
     widths = _column_widths([header, *body], width - len(COLUMN_GAP) * (len(header) - 1))
     if not widths:
@@ -117,7 +120,10 @@ def _render_row(row: Sequence[str], widths: Sequence[int]) -> Iterator[str]:
 
 
 def _column_widths(rows: Sequence[Sequence[str]], available: int) -> list[int]:
-    """As wide as the cells are; where that is too much, the widest columns give way. Empty: not even the words fit."""
+    """Return the column widths, shrinking the widest columns until the table fits.
+
+    Returns an empty list if not even the longest words of the columns fit side by side.
+    """
     columns = list(zip_longest(*rows, fillvalue=""))
     widths = [max(1, *map(len, column)) for column in columns]
     min_widths = [max((len(word) for cell in column for word in cell.split()), default=1) for column in columns]

@@ -1,8 +1,11 @@
-"""The cluster's own certificate authority. Used by ``init`` and ``cert`` alone; running processes only read its files.
+"""The cluster's own certificate authority (CA).
 
-Subjects: O = ``hasys:<cluster id>``, OU = ``node``, ``admin``, ``person`` or ``manager``, CN = name. A node's
-certificate also carries all its addresses and its name, so that any client can check which server it reached. Keys are
-EC P-256.
+Commands such as ``hasys init`` and ``hasys cert`` use this module. The node's long-running processes only read the
+resulting files.
+
+A subject has O = ``hasys:<cluster id>``, OU = ``node``, ``admin``, ``person`` or ``manager``, and CN = the name. A node
+certificate also lists the node's name and all its addresses, so that a client can verify which server it reached. All
+keys are EC P-256.
 """
 
 from __future__ import annotations
@@ -24,8 +27,11 @@ from hasys.model.errors import ConfigRefused
 CA_LIFETIME = datetime.timedelta(days=3652)
 LEAF_LIFETIME = datetime.timedelta(days=731)
 _BACKDATE = datetime.timedelta(days=3652)
-"""Certificates begin ten years ago. The clock of a machine that is just being set up may be far ahead, and a clock that
-is behind later keeps no node away either."""
+"""Certificates are valid from ten years ago.
+
+The clock of a machine that is being set up may be far ahead, and a clock that later falls behind must not lock a node
+out either.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,14 +60,14 @@ class CertificateAuthority:
 
     @property
     def organization(self) -> str:
-        """``hasys:<cluster id>``, as every certificate of this cluster carries it."""
+        """The organization, ``hasys:<cluster id>``, in the subject of every certificate of this cluster."""
         return organization(self.issued.certificate)
 
     @classmethod
     def create(cls, cluster: str, cluster_id: str) -> CertificateAuthority:
-        """A new authority for a new cluster."""
+        """Create the CA of a new cluster."""
         key = ec.generate_private_key(ec.SECP256R1())
-        name = _make_subject(f"hasys:{cluster_id}", None, f"{cluster[:61]} CA")  # CN: at most 64
+        name = _make_subject(f"hasys:{cluster_id}", None, f"{cluster[:61]} CA")  # A CN has at most 64 characters.
         builder = _make_builder(name, name, key.public_key(), CA_LIFETIME)
         builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         builder = builder.add_extension(_key_usage(is_ca=True), critical=True)
@@ -71,7 +77,7 @@ class CertificateAuthority:
 
     @classmethod
     def load(cls, directory: Path) -> CertificateAuthority:
-        """Read ``ca.crt`` and ``ca.key``. Raises :class:`ConfigRefused` naming the file."""
+        """Read ``ca.crt`` and ``ca.key`` from ``directory``. Raises :class:`ConfigRefused`, naming the file."""
         certificate = read_certificate(directory / "ca.crt")
         try:
             check_private(directory / "ca.key")
@@ -87,21 +93,24 @@ class CertificateAuthority:
         return cls(IssuedCertificate(certificate, key))
 
     def issue_node(self, name: str, addresses: Sequence[str]) -> IssuedCertificate:
-        """Server and client certificate of a member."""
+        """Issue a member's certificate, which is valid for both server and client authentication."""
         alt_names: list[x509.GeneralName] = [x509.DNSName(name)]
         alt_names += [x509.IPAddress(ipaddress.ip_address(a)) for a in addresses]
         return self._issue("node", name, alt_names)
 
     def issue_admin(self, name: str) -> IssuedCertificate:
-        """Client certificate that may do everything."""
+        """Issue a client certificate with all permissions."""
         return self._issue("admin", name, [])
 
     def issue_person(self, name: str) -> IssuedCertificate:
-        """Client certificate that may do what objects of kind Access say of that name."""
+        """Issue a client certificate with the permissions that the ``Access`` objects grant to ``name``."""
         return self._issue("person", name, [])
 
     def issue_manager(self, name: str) -> IssuedCertificate:
-        """Client certificate of a web manager. It ends with the authority: the cluster knows whom it lets in."""
+        """Issue a web manager's client certificate.
+
+        It lasts as long as the CA. No earlier expiry is needed, because the cluster records which managers it accepts.
+        """
         ca_remaining = self.issued.certificate.not_valid_after_utc - datetime.datetime.now(datetime.UTC)
         return self._issue("manager", name, [], max(ca_remaining, LEAF_LIFETIME))
 
@@ -110,9 +119,7 @@ class CertificateAuthority:
     ) -> IssuedCertificate:
         key = ec.generate_private_key(ec.SECP256R1())
         subject = _make_subject(self.organization, unit, name)
-        not_before = (
-            self.issued.certificate.not_valid_before_utc
-        )  # so that a clock which is behind believes a renewed one
+        not_before = self.issued.certificate.not_valid_before_utc  # A lagging clock must accept a renewed one.
         builder = _make_builder(
             subject, self.issued.certificate.subject, key.public_key(), lifetime or LEAF_LIFETIME, not_before
         )
@@ -129,7 +136,7 @@ class CertificateAuthority:
 
 
 def read_certificate(path: Path) -> x509.Certificate:
-    """The certificate in a PEM file. Raises :class:`ConfigRefused` naming the file."""
+    """Read a certificate from a PEM file. Raises :class:`ConfigRefused`, naming the file."""
     try:
         return x509.load_pem_x509_certificate(path.read_bytes())
     except OSError as error:
@@ -139,22 +146,22 @@ def read_certificate(path: Path) -> x509.Certificate:
 
 
 def fingerprint(certificate: x509.Certificate) -> str:
-    """SHA-256 of the whole, by which a cluster knows a manager's."""
+    """Return the SHA-256 fingerprint, by which a cluster identifies a manager's certificate."""
     return certificate.fingerprint(hashes.SHA256()).hex()
 
 
 def organization(certificate: x509.Certificate) -> str:
-    """O of the subject: ``hasys:<cluster id>``."""
+    """Return the subject's organization (O), which is ``hasys:<cluster id>``."""
     return _subject_attribute(certificate, NameOID.ORGANIZATION_NAME)
 
 
 def organizational_unit(certificate: x509.Certificate) -> str:
-    """OU of the subject: ``node``, ``admin``, ``person``, ``manager``, or empty for the authority."""
+    """Return the subject's OU: ``node``, ``admin``, ``person``, ``manager``, or "" for the CA."""
     return _subject_attribute(certificate, NameOID.ORGANIZATIONAL_UNIT_NAME)
 
 
 def common_name(certificate: x509.Certificate) -> str:
-    """CN of the subject."""
+    """Return the subject's common name (CN)."""
     return _subject_attribute(certificate, NameOID.COMMON_NAME)
 
 
@@ -179,7 +186,8 @@ def _make_builder(
     not_before: datetime.datetime | None = None,
 ) -> x509.CertificateBuilder:
     earliest = datetime.datetime.fromtimestamp(_program_mtime(), datetime.UTC)
-    now = max(datetime.datetime.now(datetime.UTC), earliest).replace(microsecond=0)  # else they might end too soon
+    # A lagging clock would shorten the lifetime.
+    now = max(datetime.datetime.now(datetime.UTC), earliest).replace(microsecond=0)
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -192,7 +200,10 @@ def _make_builder(
 
 
 def _program_mtime() -> float:
-    """No right clock is before it: the date that the packages give their files, else when they came here."""
+    """Return a lower bound for the current time, namely the modification time of this file.
+
+    That is the date that the package gave its files, or else the time at which they were installed.
+    """
     return Path(__file__).stat().st_mtime
 
 

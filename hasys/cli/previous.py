@@ -1,4 +1,4 @@
-"""``hasys get --previous``: objects as they were before a change, from the events that tell of it."""
+"""The ``--previous`` option of ``hasys get``, which recovers earlier versions of objects from their change events."""
 
 from __future__ import annotations
 
@@ -18,8 +18,10 @@ from hasys.v1 import objects_pb2 as pb
 
 
 async def fetch_previous_manifests(cluster: ClusterClient, selection: Selection, steps: int) -> list[Any]:
-    """Of each object that is named: what it was before its last change, or ``steps`` changes ago. Raises ``NotFound``,
-    and ``Refused`` when several groups had one of that name."""
+    """Return the manifest of each named object as it was ``steps`` changes ago.
+
+    Raises ``NotFound`` if no such change is recorded, and ``Refused`` if several groups had an object of that name.
+    """
     if not selection.has_names:
         raise click.UsageError("--previous needs a NAME: hasys events GROUP lists what was changed")
     response = await cluster.list("Event", selection.group)
@@ -45,7 +47,7 @@ def _matches_target(ref: Ref, target: Target, group: str) -> bool:
 
 
 def print_manifests(manifests: Sequence[Any], output: str) -> None:
-    """As manifests, ready to be applied."""
+    """Print the manifests in a form that ``hasys apply`` accepts."""
     if output == "json":
         print_json(
             manifests[0] if len(manifests) == 1 else {"apiVersion": "hasys/v1", "kind": "List", "items": manifests}

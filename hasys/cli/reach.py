@@ -1,4 +1,4 @@
-"""Why no server could be reached: one look at the certificates and at each server, to say more than "no answer"."""
+"""Diagnose why no server is reachable, by checking the client certificate and probing each server once."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from hasys.api.client import Context
 from hasys.config import API_PORT
 
 _TIMEOUT_SECONDS = 0.7
-"""Seconds for all servers: who listens accepts at once."""
+"""Time limit for probing all servers. It can be short, because a listening server accepts immediately."""
 
 
 def diagnose_unreachable(context: Context) -> str:
-    """One line for the first cause that is found; empty when every server is just silent."""
+    """Return a line that describes the first cause that is found, or "" if the servers simply do not answer."""
     expiry_date = _expiry_date_if_expired(context.certificate)
     if expiry_date:
         return f"the certificate {context.certificate} ended on {expiry_date}: hasys cert renew {context.certificate.parent}"
@@ -35,7 +35,10 @@ def diagnose_unreachable(context: Context) -> str:
 
 
 def _probe_servers(targets: Sequence[str], tls_context: ssl.SSLContext) -> list[tuple[str, str]]:
-    """All at once; who has not answered in time is silent."""
+    """Probe all servers concurrently, and return each with its problem.
+
+    A server that does not answer in time has "".
+    """
     problems: dict[str, str] = {}
 
     def probe(target: str) -> None:
@@ -58,7 +61,10 @@ def _expiry_date_if_expired(path: Path) -> str:
 
 
 def _probe_server(target: str, tls_context: ssl.SSLContext) -> str:
-    """What is wrong between us and a server that answers; empty when it is silent or all is well."""
+    """Describe the TLS or protocol problem with a server that answers.
+
+    Return "" if it is healthy or does not answer.
+    """
     host, _, port = target.rpartition(":")
     host = host.strip("[]")
     try:
@@ -68,7 +74,8 @@ def _probe_server(target: str, tls_context: ssl.SSLContext) -> str:
         ):
             if secure.selected_alpn_protocol() != "h2":
                 return _wrong_port_message(port, "no HTTP/2")
-            # TLS 1.3: the verdict on our certificate comes after the handshake; one that is content speaks first
+            # In TLS 1.3, the client certificate is rejected only after the handshake. A server that accepts it sends
+            # first.
             received = secure.recv(1)
     except ssl.SSLCertVerificationError as error:
         return f"its certificate is not of our cluster ({error.verify_message})"

@@ -1,5 +1,8 @@
-"""What a node leaves in the kernel and below /run when its service was removed: taken away, as a restart of the machine
-would. The gate above all: it would go on muting the cluster's virtual addresses for whoever sets one here by hand."""
+"""Remove what a node leaves in the kernel and below /run after its service is removed, as a reboot would.
+
+The address filter matters most. It would keep blocking the cluster's virtual addresses, even if an administrator
+configured one of them on this machine by hand.
+"""
 
 from __future__ import annotations
 
@@ -17,14 +20,17 @@ from hasys.guard.ruleset import table_name
 from hasys.processes import RoleLock
 
 _REPLICAS_CGROUP = "copies"
-"""The cgroup of the processes that keep replicas up to date. They go on running when the node stops."""
+"""The cgroup of the processes that keep replicas up to date. They keep running when the node stops."""
 _WORKERS_CGROUP = f"{_REPLICAS_CGROUP}/*/directories"
 _KILL_TIMEOUT_SECONDS = 5.0
-"""Seconds for the workers of replicated directories to die."""
+"""Time to wait for the workers of replicated directories to exit."""
 
 
 def clean_up(config: NodeConfig) -> bool:
-    """Return False if something had to stay. While the node runs or may still hold a group, everything stays."""
+    """Remove the node's runtime state, and return False if some of it had to stay.
+
+    Nothing is removed while the node is running or may still hold a group.
+    """
     root = cgroup.mount_point()
     node_cgroup = cgroup.node_path(root, config.instance) if root else None
     try:
@@ -39,14 +45,14 @@ def clean_up(config: NodeConfig) -> bool:
     removal.unmount_all(config.run_dir)
     if config.me.runs_groups:
         table = table_name(config.instance)
-        with suppress(NftUnavailable, NftError):  # never added: there is nothing to take away
+        with suppress(NftUnavailable, NftError):  # The table was never created.
             Nft().run(f"delete table netdev {table}")
     if node_cgroup:
         cgroup.remove(node_cgroup)
         if cgroup.is_populated(node_cgroup):  # A PostgreSQL standby needs its files in the run directory.
             return False
     shutil.rmtree(config.run_dir, ignore_errors=True)
-    with suppress(OSError):  # of another node, or not there
+    with suppress(OSError):  # It is missing, or another node still uses it.
         config.run_dir.parent.rmdir()
     return True
 

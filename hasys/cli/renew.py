@@ -1,7 +1,8 @@
-"""``hasys renew``: after an upgrade the installed version replaces this machine's processes, with the service up.
+"""The ``hasys renew`` command, which restarts this machine's processes after an upgrade while the groups keep serving.
 
-What the groups run belongs to no process of hasys, so store, guard and agent are restarted one after the other, each
-only when the whole cluster is well again. Members that are upgraded at the same moment take turns by the clock.
+The programs of the groups do not belong to any hasys process, so the store, the guard and the agent can be restarted
+one after the other. Each restart waits until the whole cluster is healthy again. Members that are upgraded at the same
+time take turns, based on the wall clock.
 """
 
 from __future__ import annotations
@@ -37,34 +38,37 @@ from hasys.processes import RoleLock
 from hasys.v1 import api_pb2 as api
 
 TURN_SECONDS = 15.0
-"""Seconds in which one member of a cluster may begin to replace a process; then it is the next one's turn."""
+"""The length of the time slot in which one member may begin a restart. The next member's turn follows."""
 TURN_MARGIN_SECONDS = 4.0
-"""Seconds of its turn that must be left for that: all of its processes fit into one turn."""
+"""A restart begins only if this much of the turn remains. All processes of a member fit into one turn."""
 HEALTH_TIMEOUT_SECONDS = 120.0
-"""Seconds until the cluster must be well before each step."""
+"""Time limit for the cluster to become healthy before each step."""
 _MAX_START_FRACTION = 0.3
-"""Part of a lease that the import of the guard may take where groups are held: systemd needs as long again, and the
-lease was renewed some time ago. Who is away longer loses them."""
+"""The fraction of the lease TTL that importing the guard may take on a node that holds groups.
+
+systemd needs about as long again, and the lease was last renewed some time earlier. A guard that is away for longer
+loses its groups.
+"""
 _START_SAMPLES = 3
 _POLL_SECONDS = 1.0
 _REQUIRED_HEALTHY_CHECKS = 2
-"""Looks in a row at which all is well: the first one may come before anybody noticed the step before."""
+"""The number of consecutive healthy checks. The first may run before the cluster has noticed the previous step."""
 _REQUEST_TIMEOUT_SECONDS = 3.0
 _IMPORT_CHECK_SCRIPT = "import hasys.api.server.main, hasys.guard.main, hasys.reconciler.main"
-"""What a start needs: tried before anything is stopped, and then in the memory of the machine."""
+"""Imports what the processes need to start. It runs before anything is stopped, which also warms the page cache."""
 _GUARD_IMPORT_SCRIPT = (
     "import sys; sys.argv[1:] = ['guard', 'run']; import hasys.__main__, hasys.cli.serving, hasys.guard.main"
 )
-"""What a guard does before it is there."""
+"""Performs the imports that a guard does at startup."""
 
 
 @dataclass(frozen=True, slots=True)
 class InstalledMember:
-    """A member of a cluster whose units run this installation."""
+    """A cluster member whose systemd units run this installation of hasys."""
 
     config: NodeConfig
     command_files_unit: str = ""
-    """The content of its unit for command files."""
+    """The content of the member's unit for command files, or "" if it has none."""
 
 
 @click.command()
@@ -77,10 +81,11 @@ class InstalledMember:
 @click.option("--dry-run", is_flag=True, help="Say which processes would be replaced; change nothing.")
 @output_option("text", "json")
 def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry_run: bool, output: str) -> None:
-    """Replace hasys's own processes on this machine by the installed version (root).
+    """Restart hasys's own processes on this machine with the installed version (root).
 
-    Units are written anew; then store, guard and agent restart one after the other, each when all members are Ready and
-    groups redundant again. What the groups run is not touched. The packages do this by themselves after an upgrade.
+    The units are rewritten. The store, the guard and the agent then restart one after the other, each when all members
+    are Ready and the groups are redundant again. The programs of the groups are not affected. The packages run this
+    command automatically after an upgrade.
     """
     if remove:
         remove_all_services(unit_dir)
@@ -96,7 +101,7 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
 
 
 def _renew_all(unit_dir: Path, *, needed: bool, dry_run: bool) -> Iterator[tuple[InstalledMember, Sequence[str]]]:
-    """Every member here, with those of its processes that were replaced, or would be."""
+    """Renew each member on this machine, and yield it with the roles that were, or would be, restarted."""
     members = find_installed_members(unit_dir)
     if not members:
         click.echo(f"no node here is a service of this installation ({sys.executable}): nothing to replace")
@@ -106,7 +111,7 @@ def _renew_all(unit_dir: Path, *, needed: bool, dry_run: bool) -> Iterator[tuple
             click.echo(f"to start the node that was set up here before: hasys install --config {idle_path} --start")
     for member in members:
         busy_message = f"another 'hasys renew' replaces {member.config.name} now, as after an installation: wait for it"
-        with exclusive_lock(member.config.path, busy_message):  # two restarts of a guard in a row would cost its lease
+        with exclusive_lock(member.config.path, busy_message):  # Two guard restarts in a row would cost the lease.
             roles: Sequence[str] = _outdated_roles(member.config) if needed else member_roles(member.config)
             if dry_run:
                 for role in roles:
@@ -119,7 +124,10 @@ def _renew_all(unit_dir: Path, *, needed: bool, dry_run: bool) -> Iterator[tuple
 
 
 def _outdated_roles(config: NodeConfig) -> Sequence[str]:
-    """Processes that run, and are older than the program on the disk. A clock that was set since may deceive."""
+    """Return the running roles whose process is older than the installed files.
+
+    The result may be wrong if the wall clock has been changed since the installation.
+    """
     changed_at = max(file.stat().st_ctime for file in Path(hasys.__file__).parent.rglob("*.py"))
     installed_at = time.clock_gettime(time.CLOCK_BOOTTIME) - (time.time() - changed_at)
     holders = {role: RoleLock(config.run_dir, role).holder() for role in member_roles(config)}
@@ -132,7 +140,7 @@ def _outdated_roles(config: NodeConfig) -> Sequence[str]:
 
 
 def find_installed_members(unit_dir: Path) -> list[InstalledMember]:
-    """Every member that 'hasys install' made a service of, with the program that runs now."""
+    """Return every member whose units, as written by ``hasys install``, run the current Python interpreter."""
     members: dict[Path, InstalledMember] = {}
     for unit in sorted(unit_dir.glob("hasys-*.service")):
         argv = _parse_exec_start(unit.read_text("utf-8"))
@@ -150,17 +158,19 @@ def find_installed_members(unit_dir: Path) -> list[InstalledMember]:
 
 
 def _configs_of_other_installations(unit_dir: Path) -> list[str]:
-    """The node.yaml of every member that another installation runs."""
+    """Return the node.yaml path of every member that another installation of hasys runs."""
     commands = [_parse_exec_start(unit.read_text("utf-8")) for unit in unit_dir.glob("hasys-*.service")]
     return sorted({argv[argv.index("--config") + 1] for argv in commands if "--config" in argv[:-1]})
 
 
 def _configs_without_service(unit_dir: Path) -> list[Path]:
-    """The node.yaml of every member that this machine is, and that neither runs nor has units: the package was removed
-    and is here again."""
+    """Return the node.yaml path of every member on this machine that is not running and has no units.
+
+    This happens when the package was removed and then installed again.
+    """
     paths = []
     for path in sorted(context.CLUSTERS_DIR.glob("*/*/node.yaml")):
-        with suppress(ConfigRefused):  # told where it is used
+        with suppress(ConfigRefused):  # Reported when the file is actually used.
             config = load(path)
             is_running = any(RoleLock(config.run_dir, role).is_held() for role in member_roles(config))
             if (
@@ -173,12 +183,15 @@ def _configs_without_service(unit_dir: Path) -> list[Path]:
 
 
 def remove_all_services(unit_dir: Path) -> None:
-    """Stop every node that runs this installation, which hands its groups over, and remove its units: its program is
-    about to go. Raises ``Refused``, ``TimedOut``; then what is left goes on."""
+    """Stop every node that runs this installation and remove its units, before the program is uninstalled.
+
+    Each node hands over its groups first. Raises ``Refused`` or ``TimedOut``, in which case the remaining nodes keep
+    running.
+    """
     for member in find_installed_members(unit_dir):
         remove_service(member.config, unit_dir)
-    for unit in sorted(unit_dir.glob("hasys-*.service"), key=lambda path: len(path.name)):  # the whole node first
-        if f"={sys.executable} " in unit.read_text("utf-8"):  # its node.yaml is gone
+    for unit in sorted(unit_dir.glob("hasys-*.service"), key=lambda path: len(path.name)):  # The main unit comes first.
+        if f"={sys.executable} " in unit.read_text("utf-8"):  # Its node.yaml is gone.
             if systemd.is_running():
                 systemd.stop_and_disable(unit.name, [unit.name], systemd.TIMEOUT_SECONDS)
             unit.unlink()
@@ -195,7 +208,7 @@ def _read_command_files_unit(config: NodeConfig, unit_dir: Path) -> str:
 
 
 def _renew_member(member: InstalledMember, unit_dir: Path, roles: Sequence[str]) -> Sequence[str]:
-    """Returns the processes that were replaced: none of a node that does not run."""
+    """Rewrite a member's units and restart its roles. Return the restarted roles: none if the node is not running."""
     config, unit_texts = member.config, render_units(member.config, member.command_files_unit)
     unitfiles.write_units(unit_texts, unit_dir, config.path.parent)
     if systemd.is_running():
@@ -215,14 +228,20 @@ def _renew_member(member: InstalledMember, unit_dir: Path, roles: Sequence[str])
 
 
 def restart_role(config: NodeConfig, role: str) -> None:
-    """Restart it; what the node runs never outlives its lease meanwhile. Of two nodes none takes over that soon."""
+    """Restart the process of a role, ensuring that the node's groups never outlive their lease meanwhile.
+
+    In a two-node cluster the guard needs no stand-in, because the other node does not take over that quickly.
+    """
     with _guard_stand_in(config) if role == "guard" and not config.policy else nullcontext():
         systemd.restart(f"hasys-{config.instance}-{role}.service")
 
 
 @contextmanager
 def _guard_stand_in(config: NodeConfig) -> Iterator[None]:
-    """Somebody who ends what runs here if no guard is back before its lease is over: others may start it then."""
+    """Run a process that fences this node's groups if no guard is back before the lease expires.
+
+    Other nodes may start the groups from that moment on.
+    """
     command = hasys_command(config, "guard", "stand-in")
     process = subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, start_new_session=True
@@ -231,10 +250,11 @@ def _guard_stand_in(config: NodeConfig) -> Iterator[None]:
     if process.stdout.readline().strip() != READY:
         raise Refused(f"{config.name}: guard is still that of the version before: nobody could stand in for it")
     yield
-    process.communicate(BACK)  # else it goes on alone for a while
+    process.communicate(BACK)  # After an error, it keeps watching for a while.
 
 
 def _verify_installation() -> None:
+    """Raise ``Refused`` if the installed version cannot be imported."""
     result = subprocess.run(
         [sys.executable, "-P", "-c", _IMPORT_CHECK_SCRIPT], capture_output=True, text=True, check=False
     )
@@ -244,7 +264,7 @@ def _verify_installation() -> None:
 
 
 def _measure_guard_start() -> float:
-    """Seconds that the guard's program takes to be there, as urgent as it is; at worst of a few times."""
+    """Return the worst of several measurements, in seconds, of how long the guard takes to load at its own priority."""
     durations = []
     for _ in range(_START_SAMPLES):
         started = time.monotonic()
@@ -264,7 +284,7 @@ def _fetch_status(config: NodeConfig) -> api.StatusResponse:
 
 
 def _fetch_lease_ttl(config: NodeConfig, cluster: str) -> float:
-    """Return the lease duration in the Cluster object; node.yaml has only the one with which the cluster began."""
+    """Return the lease TTL from the ``Cluster`` object. node.yaml has only the value that the cluster began with."""
 
     async def fetch() -> float:
         from hasys.api.client import Client, from_node_config
@@ -277,7 +297,7 @@ def _fetch_lease_ttl(config: NodeConfig, cluster: str) -> float:
 
 
 class RestartPreconditions:
-    """The cluster of a member, as it is before each step."""
+    """Decides, before each step, whether a member's cluster can tolerate the restart of a process."""
 
     def __init__(
         self,
@@ -297,12 +317,14 @@ class RestartPreconditions:
         )
         self._fetch_ttl = fetch_ttl
         self._redundant: frozenset[str] = frozenset()
-        """Groups that were redundant when this began, or became it since."""
+        """The groups that were redundant at any check so far. They must be redundant again before each step."""
         self._member_names: list[str] = []
 
     def wait(self, role: str) -> None:
-        """Return when this process may be replaced. Raises ``TimedOut`` with what is in the way, ``Refused`` where that
-        would end groups."""
+        """Wait until the process of ``role`` may be restarted.
+
+        Raises ``TimedOut`` naming the obstacle, or ``Refused`` if a restart would interrupt groups.
+        """
         deadline, healthy_checks, first_obstacle = self._clock() + HEALTH_TIMEOUT_SECONDS, 0, ""
         while True:
             obstacle = self._find_obstacle(role)
@@ -323,7 +345,7 @@ class RestartPreconditions:
             self._sleep(_POLL_SECONDS)
 
     def _find_obstacle(self, role: str) -> str:
-        """Why no process may be away now; empty: one may."""
+        """Return the reason why the process of ``role`` must not be restarted now, or "" if it may be."""
         try:
             status = self._fetch_status(self._config)
         except HasysError as error:
@@ -351,7 +373,7 @@ class RestartPreconditions:
 
 
 def describe_degradation(status: api.StatusResponse, redundant: Collection[str]) -> str:
-    """What a cluster lacks: a majority, a member, or the second node of one of these groups."""
+    """Describe what the cluster lacks: a majority, a member, or a Standby for one of the ``redundant`` groups."""
     if not status.cluster.quorum:
         return "no majority"
     unready = [f"{node.name} is {node.state}" for node in status.nodes if node.state not in ("Ready", "Drained")]
@@ -364,15 +386,21 @@ def describe_degradation(status: api.StatusResponse, redundant: Collection[str])
 
 
 def seconds_until_turn(names: Sequence[str], name: str, now: float) -> float:
-    """Seconds until this member may begin a step; 0: now. By the wall clock, so that nobody needs to be asked."""
+    """Return the seconds until this member may begin a step, or 0 if it may begin now.
+
+    Turns are derived from the wall clock, so the members need no coordination.
+    """
     period = TURN_SECONDS * len(names)
     offset = (now - TURN_SECONDS * sorted(names).index(name)) % period
     return 0.0 if offset <= TURN_SECONDS - TURN_MARGIN_SECONDS else period - offset
 
 
 def _check_level_supported(level: int, config: NodeConfig) -> None:
-    """An older version must not be installed where the cluster uses what it does not know. A cluster that does not
-    answer refuses nothing: the older store itself ends when it reads that."""
+    """Raise ``Refused`` if the cluster needs a higher level than ``level``, the one that an older version supports.
+
+    An unreachable cluster does not block the downgrade, because the older store exits by itself when it reads a higher
+    level.
+    """
 
     async def fetch() -> int:
         from hasys.api.client import Client, from_node_config

@@ -1,4 +1,4 @@
-"""``hasys node|witness|store|agent|guard run``: the processes of a node."""
+"""The commands that run the processes of a node, such as ``hasys node run`` and ``hasys store run``."""
 
 from __future__ import annotations
 
@@ -25,37 +25,47 @@ _CONFIG_OPTION = click.option(
 
 @click.group()
 def node() -> None:
-    """The whole node: store, guard and agent, supervised."""
+    """Run and inspect a whole node.
+
+    A node consists of the store, the guard and the agent, which run under a supervisor.
+    """
 
 
 @click.group()
 def witness() -> None:
-    """A witness: it votes and runs nothing."""
+    """Run a witness, which votes but runs no groups."""
 
 
 @click.group()
 def store() -> None:
-    """The store: consensus, API and controllers."""
+    """Run the store process: consensus, API and controllers."""
 
 
 @click.group()
 def agent() -> None:
-    """The agent: brings this node's resources to the state that is asked for."""
+    """Run the agent, which brings this node's resources into the desired state."""
 
 
 @click.group()
 def guard() -> None:
-    """The guard: keeps the node's lease and fences when it is lost."""
+    """Run the guard, which holds the node's lease and fences when it is lost."""
 
 
 @click.group()
 def telemetry() -> None:
-    """Metrics and traces for others, where node.yaml asks for it: 'hasys docs telemetry'."""
+    """Run the exporter of metrics and traces.
+
+    It must be enabled in node.yaml. See 'hasys docs telemetry'.
+    """
 
 
 @click.group()
 def health() -> None:
-    """Tells load balancers whether a group serves here, where node.yaml asks for it: 'hasys docs reference/health'."""
+    """Run the health endpoint for external load balancers.
+
+    It reports whether a group is serving on this node, and must be enabled in node.yaml. See 'hasys docs
+    reference/health'.
+    """
 
 
 @node.command("run")
@@ -63,8 +73,8 @@ def health() -> None:
 def node_run(path: Path) -> int:
     """Run the node in the foreground.
 
-    SIGTERM (or Ctrl-C) hands its groups over, then stops; Ctrl-C twice stops at once. When this process is killed the
-    node goes on; the next one takes its processes over.
+    On SIGTERM or Ctrl-C, the node hands over its groups and then stops. A second Ctrl-C stops it immediately. If this
+    supervisor process is killed, the node keeps running, and the next supervisor adopts its processes.
     """
     config = load(path)
     if config.me.role == "Witness":
@@ -73,7 +83,7 @@ def node_run(path: Path) -> int:
 
 
 def _complete_node(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Completion of NODE; nothing else here needs the API."""
+    """Complete NODE. The import is deferred because nothing else in this module needs the API."""
     from hasys.cli.names import fetch_object_names
 
     return [name for name in fetch_object_names(ctx, ["Node"]) if name.startswith(incomplete)]
@@ -85,10 +95,13 @@ def _complete_node(ctx: click.Context, parameter: click.Parameter, incomplete: s
 @click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Kept in the history.")
 @context_option
 def node_restart_process(name: str, role: str, reason: str) -> None:
-    """Restart one of hasys's own processes on NODE. Administrators only; 'hasys describe node NODE' lists them.
+    """Restart one of hasys's own processes on NODE.
 
-    What the groups run is not touched. One that hangs is killed after 5s. While the guard is away its addresses answer
-    until the end of its lease; it is back before that on a machine that is not overloaded.
+    This command is for administrators only. 'hasys describe node NODE' lists the processes.
+
+    The programs of the groups are not affected. A process that hangs is killed after 5s. While the guard is down, the
+    node's addresses keep answering until its lease expires. Unless the machine is overloaded, the guard is back before
+    then.
     """
     from hasys.cli.operate import restart_process
 
@@ -101,7 +114,11 @@ def node_restart_process(name: str, role: str, reason: str) -> None:
 @click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
 @context_option
 def node_inventory(name: str, paths: Sequence[str], output: str) -> None:
-    """What NODE has: networks, disks, file systems, services, users; and what is at each PATH there."""
+    """Show the inventory of NODE.
+
+    Lists its networks, disks, file systems, services and users. With PATH arguments, shows what exists at each path on
+    that node.
+    """
     from hasys.cli.inventory import print_inventory
 
     print_inventory(name, paths, output)
@@ -110,7 +127,7 @@ def node_inventory(name: str, paths: Sequence[str], output: str) -> None:
 @witness.command("run")
 @_CONFIG_OPTION
 def witness_run(path: Path) -> int:
-    """Run the witness in the foreground; SIGTERM or Ctrl-C stops it."""
+    """Run the witness in the foreground until SIGTERM or Ctrl-C."""
     config = load(path)
     if config.me.role != "Witness":
         raise ConfigRefused(f"{config.path}: {config.name} is no witness: use 'hasys node run'")
@@ -120,7 +137,7 @@ def witness_run(path: Path) -> int:
 @node.command("hand-over", hidden=True)
 @_CONFIG_OPTION
 def node_hand_over(path: Path) -> None:
-    """Give this node's groups away before it stops. Run by 'node run' and by systemd."""
+    """Move this node's groups to other nodes before it stops. 'hasys node run' and systemd run this command."""
     from hasys.cli.handover import hand_over
 
     hand_over(load(path))
@@ -130,7 +147,7 @@ def node_hand_over(path: Path) -> None:
 @click.argument("step")
 @click.argument("arguments")
 def node_volume(step: str, arguments: str) -> None:
-    """One step of 'hasys volume' on this node: that command runs it, on each."""
+    """Run one step of 'hasys volume' on this node. That command invokes this one on each node."""
     from hasys.cli.volume.here import run_step
 
     run_step(step, arguments)
@@ -141,9 +158,10 @@ def node_volume(step: str, arguments: str) -> None:
 @click.option("--out", "file", required=True, type=click.Path(path_type=Path), metavar="FILE",
               help="Where the last state is written, for 'hasys restore'.")  # fmt: skip
 def store_hold(path: Path, file: Path) -> None:
-    """Stop this member's store until Ctrl-C; its groups go on until the end of their lease.
+    """Keep this member's store stopped until Ctrl-C.
 
-    With the stores of all members held, the state can move to an etcd, or back: 'hasys docs reference/etcd'.
+    The member's groups keep running until their leases expire. While the stores of all members are held, you can
+    migrate the state to or from etcd. See 'hasys docs reference/etcd'.
     """
     from hasys.cli.hold import hold_store
 
@@ -181,7 +199,7 @@ def guard_run(path: Path) -> None:
 @guard.command("stand-in", hidden=True)
 @_CONFIG_OPTION
 def guard_stand_in(path: Path) -> None:
-    """Fence in the guard's place if it is not back before its lease ends. Run by 'hasys renew'."""
+    """Fence in place of the guard if it is not back before its lease expires. 'hasys renew' runs this command."""
     from hasys.guard.standin import run
 
     run(load(path))
@@ -209,7 +227,10 @@ def health_run(path: Path) -> None:
 
 
 def member_roles(config: NodeConfig) -> tuple[str, ...]:
-    """The processes of this member, in start order: an observer at home has no store, a witness has nothing else."""
+    """Return the process roles of this member in start order.
+
+    An observer at the primary site has no store, and a witness has no guard and no agent.
+    """
     store = ("store",) if config.me.has_store else ()
     telemetry = ("telemetry",) if config.telemetry is not None else ()
     health = ("health",) if config.health is not None else ()
@@ -217,6 +238,7 @@ def member_roles(config: NodeConfig) -> tuple[str, ...]:
 
 
 def _supervise(config: NodeConfig) -> int:
+    """Run the member's processes under a supervisor, and return its exit status."""
     from hasys.cli.supervisor import RoleSpec, Supervisor, SupervisorConfig
 
     names = member_roles(config)
@@ -240,19 +262,22 @@ def _supervise(config: NodeConfig) -> int:
 
 
 def max_restart_delay(config: NodeConfig, role: str) -> float:
-    """Most seconds before a process that ended is started again. It must be back well before others draw conclusions:
-    the guard fences when the agent stays away for the grace time, and an address falls silent when the guard does for
-    a TTL. The start itself takes its time too, more on a busy machine."""
+    """Return the longest delay, in seconds, before the process of ``role`` is restarted.
+
+    The process must be back well before others react to its absence. The guard fences if the agent stays away for the
+    grace period, and an address is blocked if the guard stays away for one TTL. Starting takes time as well, especially
+    on a busy machine.
+    """
     timing = config.seed_timing()
     delays = {"guard": timing.ttl / 5, "agent": timing.agent_grace / 10, "store": 2.0, "telemetry": 30.0, "health": 2.0}
     return delays[role]
 
 
 def _kill_remaining_groups(config: NodeConfig) -> None:
-    """Processes of groups that nobody took over: the node stops, so they stop, while the guard still has the lease."""
+    """Kill the processes of groups that no other node took over, while the guard still holds the lease."""
     from hasys import cgroup
 
     root = cgroup.mount_point()
     if root is not None:
-        with contextlib.suppress(OSError):  # the guard's plan stays: its next start fences what is left
+        with contextlib.suppress(OSError):  # The guard keeps its plan and fences the rest on its next start.
             cgroup.kill(cgroup.node_path(root, config.instance) / "groups")

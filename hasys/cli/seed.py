@@ -1,4 +1,4 @@
-"""What ``hasys init`` decides before it writes anything: the members of a new cluster. Pure."""
+"""Validate the members and settings of a new cluster before ``hasys init`` writes anything. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -24,23 +24,23 @@ from hasys.model.errors import ConfigRefused
 from hasys.model.timing import PROFILES
 
 RESERVED_NAMES = ("ca", "client")
-"""Folders beside those of the nodes; a node cannot have such a name."""
+"""The directories that exist next to the member directories. No member can have one of these names."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterPlan:
-    """A checked, not yet written cluster."""
+    """A validated description of a cluster whose files have not been written yet."""
 
     cluster: str
     cluster_id: str
     members: tuple[Member, ...]
     profile: str
     policy: str = ""
-    """Of two nodes without a third voter; see ``hasys.config.POLICIES``."""
+    """The policy of two nodes without a third voter. See ``hasys.config.POLICIES``."""
     arbiter: str = ""
-    """The disk of policy arbiter, as both nodes name it."""
+    """The path of the disk for the ``arbiter`` policy, which is the same on both nodes."""
     etcd: EtcdAccess | None = None
-    """What keeps the state; None: the members themselves."""
+    """The etcd that holds the cluster state, or None if the members hold it themselves."""
 
     @property
     def voters(self) -> tuple[Member, ...]:
@@ -55,13 +55,16 @@ def plan_cluster(
     arbiter: str = "",
     etcd: EtcdAccess | None = None,
 ) -> ClusterPlan:
-    """A new cluster of these members; two that vote and no third get the policy ``safe`` unless another is named.
-    Raises :class:`ConfigRefused`, one line with the mend."""
+    """Validate the members and settings of a new cluster, and return its plan with a new cluster ID.
+
+    Two voters without a third get the policy ``safe`` unless another one is given. Raises :class:`ConfigRefused` with a
+    one-line message that includes the fix.
+    """
     check_label("--cluster", cluster)
     if profile not in PROFILES:
         raise ConfigRefused(f"--profile: {profile!r} is unknown: use one of {', '.join(PROFILES)}")
     check_members(members)
-    if etcd is not None:  # which has the majority that counts
+    if etcd is not None:  # Only the majority of etcd counts.
         return ClusterPlan(cluster, str(uuid.uuid4()), tuple(members), profile, etcd=etcd)
     _check_voters(members)
     return ClusterPlan(
@@ -75,9 +78,9 @@ def plan_cluster(
 
 
 def parse_member(text: str, role: str, site: str = "") -> Member:
-    """``NAME=ADDR[:PORT][,ADDR2]``; the port is the API's, consensus and leases use the next two.
+    """Parse ``NAME=ADDR[:PORT][,ADDR2]``. The port is the API port; Raft and leases use the next two.
 
-    IPv6 with a port is written ``[fd00::1]:7411``. Raises :class:`ConfigRefused`.
+    An IPv6 address with a port is written as ``[fd00::1]:7411``. Raises :class:`ConfigRefused`.
     """
     option = "--node" if role == "Voter" else f"--{role.lower()}"
     name, equals, rest = text.partition("=")
@@ -104,7 +107,7 @@ def parse_member(text: str, role: str, site: str = "") -> Member:
 
 
 def assign_sites(members: Sequence[Member], sites: Sequence[str]) -> list[Member]:
-    """The members, with what ``--site NAME=SITE`` says of them. Raises :class:`ConfigRefused`."""
+    """Return the members with their sites from the ``--site NAME=SITE`` options. Raises :class:`ConfigRefused`."""
     site_by_name = {}
     for text in sites:
         name, equals, site = text.partition("=")
@@ -118,7 +121,7 @@ def assign_sites(members: Sequence[Member], sites: Sequence[str]) -> list[Member
 
 
 def api_endpoints(members: Iterable[Member]) -> list[str]:
-    """Where a client finds the API: the first network of each member with a store, then their other networks."""
+    """Return the API endpoints for a client: those of all stores on the first network, then those on the others."""
     members = sorted((m for m in members if m.has_store), key=lambda m: m.copies)
     network_count = max((len(m.addresses) for m in members), default=0)
     return [m.api_endpoints[i] for i in range(network_count) for m in members if i < len(m.api_endpoints)]
@@ -153,14 +156,14 @@ def _parse_port(option: str, text: str) -> int:
 
 
 def check_label(option: str, name: str) -> str:
-    """The name. Raises :class:`ConfigRefused` when it is none; ``option``: where it was given."""
+    """Return ``name`` if it is a DNS label. Otherwise raise :class:`ConfigRefused`, naming ``option`` as its source."""
     if not DNS_LABEL.match(name):
         raise ConfigRefused(f"{option}: {name!r} is no DNS label: use a-z, 0-9 and '-', at most 63 characters")
     return name
 
 
 def check_members(members: Sequence[Member]) -> None:
-    """Names and sockets are each one's own, and no store refuses so many. Raises :class:`ConfigRefused`."""
+    """Check the number of members, and that their names and ports are unique. Raises :class:`ConfigRefused`."""
     if len(members) > SMALL_CLUSTER_MEMBERS:
         raise ConfigRefused(
             f"{len(members)} members: at most {SMALL_CLUSTER_MEMBERS} at first; 'hasys member add' takes more"
@@ -193,6 +196,7 @@ def _check_endpoints(members: Sequence[Member]) -> None:
 
 
 def _resolve_policy(members: Sequence[Member], policy: str) -> str:
+    """Validate the two-node policy and return it. The default is ``safe`` for two voters, and "" otherwise."""
     has_two_voters = sum(m.is_voter for m in members) == 2
     if policy and policy not in POLICIES:
         raise ConfigRefused(f"--policy: {policy!r} is unknown: use one of {', '.join(POLICIES)}")
@@ -204,7 +208,10 @@ def _resolve_policy(members: Sequence[Member], policy: str) -> str:
 
 
 def check_arbiter(policy: str, arbiter: str) -> str:
-    """The disk of policy arbiter, or that it has none. Raises :class:`ConfigRefused`."""
+    """Return the arbiter path after checking that it is absolute and is given exactly for the ``arbiter`` policy.
+
+    Raises :class:`ConfigRefused`.
+    """
     if policy == ARBITER and not arbiter:
         raise ConfigRefused("--policy arbiter needs a disk that both nodes write to: add --arbiter /dev/disk/by-id/...")
     if arbiter and policy != ARBITER:
@@ -215,6 +222,7 @@ def check_arbiter(policy: str, arbiter: str) -> str:
 
 
 def _check_voters(members: Sequence[Member]) -> None:
+    """Raise :class:`ConfigRefused` unless the number and placement of the voters make a useful quorum."""
     voters = [m.name for m in members if m.is_voter]
     remote_votes = Counter(m.site for m in members if m.is_voter and m.site)
     if majority_sites := [site for site, count in remote_votes.items() if 2 * count > len(voters)]:

@@ -1,4 +1,6 @@
-"""Which objects a command means: ``vip web-ip``, ``vip/web-ip app/web-app``, ``groups,nodes``, ``all``."""
+"""Select objects by command-line arguments such as ``vip web-ip``, ``vip/web-ip app/web-app``, ``groups,nodes`` or
+``all``.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,7 @@ _KIND_ALIASES = {
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """One name among these kinds; without a name all of them."""
+    """One object name among a set of kinds. An empty name selects all objects of these kinds."""
 
     kinds: tuple[str, ...]
     name: str = ""
@@ -46,7 +48,7 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """What the words of a command mean."""
+    """The objects that the arguments and options of a command select."""
 
     targets: tuple[Target, ...]
     group: str = ""
@@ -55,17 +57,20 @@ class Selection:
 
     @property
     def kinds(self) -> tuple[str, ...]:
-        """Every kind that is meant, each once."""
+        """All selected kinds, without duplicates."""
         return tuple(dict.fromkeys(kind for target in self.targets for kind in target.kinds))
 
     @property
     def has_names(self) -> bool:
-        """Single objects are meant, not lists."""
+        """Whether the selection names individual objects instead of whole kinds."""
         return bool(self.targets[0].name)
 
     def matches(self, obj: pb.Object) -> bool:
-        """Labels are looked at once more: a leader of an older version does not. What hasys made for a farm is meant
-        when it is named alone, or its group is."""
+        """Return whether the object is selected.
+
+        The labels are checked again here, because an older leader ignores them. An object that hasys generated for a
+        farm instance is selected only if it or its group is named explicitly.
+        """
         meta = metadata(obj)
         is_explicit = self.group or any(target.name == meta.name for target in self.targets if is_instance(target.name))
         if is_instance(meta.group or meta.name) and not is_explicit:
@@ -73,7 +78,7 @@ class Selection:
         return has_labels(obj, self.labels or {}) and any(target.matches(obj) for target in self.targets)
 
     def matches_event(self, event: pb.Event) -> bool:
-        """Does the event tell of it, though it be gone meanwhile?"""
+        """Return whether the event is about a selected object, which need not exist any longer."""
         subject = event.regarding
         if self.group not in ("", subject.group):
             return False
@@ -85,13 +90,15 @@ class Selection:
         )
 
     async def fetch(self, cluster: ClusterClient) -> list[pb.Object]:
-        """The objects, in order of kind, group and name."""
+        """Return the selected objects, ordered by kind, group and name."""
         responses = [await cluster.list(kind, self.group, stale=self.stale, labels=self.labels) for kind in self.kinds]
         return [obj for response in responses for obj in response.objects if self.matches(obj)]
 
     async def fetch_named(self, cluster: ClusterClient) -> tuple[list[pb.Object], list[str]]:
-        """The object of each name, and a line for each that is not there; without names all that is meant. Raises
-        ``Refused`` when several groups have one."""
+        """Return the named objects, and an error line for each name that does not exist.
+
+        Without names, all selected objects are returned. Raises ``Refused`` if a name exists in several groups.
+        """
         candidates = await self.fetch(cluster)
         if not self.has_names:
             return candidates, []
@@ -111,13 +118,13 @@ class Selection:
 
 
 def raise_if_not_found(errors: Sequence[str]) -> None:
-    """Raises ``NotFound`` with a line for each."""
+    """Raise ``NotFound`` with the given error lines, if there are any."""
     if errors:
         raise NotFound("\n".join(errors))
 
 
 def is_event_about(event: pb.Event, ref: Ref) -> bool:
-    """Does the event belong to the object's story?"""
+    """Return whether the event concerns the object that ``ref`` identifies."""
     if ref.kind == "Node":
         return event.node == ref.name or event.regarding == ref.key()
     if ref.kind == "Group":
@@ -126,7 +133,7 @@ def is_event_about(event: pb.Event, ref: Ref) -> bool:
 
 
 def parse_targets(args: Sequence[str]) -> tuple[Target, ...]:
-    """What KIND, KIND NAME... or KIND/NAME... mean. Raises ``UsageError``."""
+    """Parse arguments of the form ``KIND``, ``KIND NAME...`` or ``KIND/NAME...``. Raises ``UsageError``."""
     if not args:
         raise click.UsageError(f"say which KIND: {_format_kind_list()}")
     if len(args) == 1 and "/" not in args[0] and not _is_known_kind(args[0].split(",")[0]):
@@ -143,7 +150,7 @@ def parse_targets(args: Sequence[str]) -> tuple[Target, ...]:
 
 
 def _parse_kinds(spelling: str) -> tuple[str, ...]:
-    """``vip``; ``groups,nodes``; ``resources``; ``all``."""
+    """Return the kinds that a spelling such as ``vip``, ``groups,nodes``, ``resources`` or ``all`` stands for."""
     kinds: dict[str, None] = {}
     for word in spelling.split(","):
         kind = find_kind(word)
@@ -162,7 +169,7 @@ def _format_kind_list() -> str:
 
 
 def complete_selection(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Completion of KIND, then of names; of KIND/NAME too."""
+    """Complete a kind, then the names of its objects. The form ``KIND/NAME`` is completed as well."""
     previous_args: Sequence[str] = ctx.params.get(parameter.name or "") or ()
     spelling, slash, prefix = incomplete.partition("/")
     if not slash and not previous_args:
@@ -180,19 +187,19 @@ def complete_selection(ctx: click.Context, parameter: click.Parameter, incomplet
 
 
 def complete_event_subject(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Completion of what has events: groups and nodes by their names, everything as KIND/NAME."""
+    """Complete the subject of events: a group or node by its bare name, or any object as ``KIND/NAME``."""
     if "/" in incomplete or ctx.params.get(parameter.name or ""):
         return complete_selection(ctx, parameter, incomplete)
     return [name for name in fetch_object_names(ctx, ("Group", "Node")) if name.startswith(incomplete)]
 
 
 class LabelsParam(click.ParamType[dict[str, str]]):
-    """``KEY=VALUE,KEY=VALUE``."""
+    """A click parameter type for a label selector of the form ``KEY=VALUE,KEY=VALUE``."""
 
     name = "labels"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> dict[str, str]:
-        """Raises ``BadParameter`` for anything else."""
+        """Convert the selector to a dictionary. Raise ``BadParameter`` if it is malformed."""
         pairs = [term.replace("==", "=").partition("=") for term in str(value).split(",")]
         if not all(key and equals for key, equals, _ in pairs):
             self.fail(f"{value!r}: write KEY=VALUE,KEY=VALUE", param, ctx)

@@ -1,4 +1,4 @@
-"""Runs one process of a node. This module does not import click, so that the guard can start without it."""
+"""The common entry point of a node's processes. It does not import click, so that the guard can start without it."""
 
 from __future__ import annotations
 
@@ -14,16 +14,22 @@ from hasys.model.errors import HasysError
 from hasys.processes import RoleLock
 
 _ROLES_NEEDING_ADDRESS = ("store", "agent")
-"""Roles that act as the node. The guard starts before the network, and alone it only fences what is left."""
+"""The roles that act as the node in the cluster, and therefore wait for one of its addresses.
+
+The guard is not among them. It starts before the network, and on its own it only fences leftovers.
+"""
 
 
 def hasys_command(config: NodeConfig, *args: str) -> list[str]:
-    """The command line of one of our own commands for this node, independent of PATH and of the working directory."""
+    """Return the argv of a hasys command for this node. It depends on neither ``PATH`` nor the working directory."""
     return [sys.executable, "-P", "-m", "hasys", *args, "--config", str(config.path)]
 
 
 def run_role(role: str, config: NodeConfig, run: Callable[[NodeConfig], object]) -> None:
-    """Run one process of a node until it is told to stop. Its own faults go to its log in full."""
+    """Take the role's lock and run its process until it is stopped.
+
+    An unexpected error is logged with its traceback.
+    """
     RoleLock(config.run_dir, role).acquire()
     if role in _ROLES_NEEDING_ADDRESS:
         from hasys.cli.home import wait_for_own_address
@@ -45,7 +51,7 @@ def run_role(role: str, config: NodeConfig, run: Callable[[NodeConfig], object])
 
 
 def run_guard(path: Path) -> None:
-    """Run the guard of the node that ``path`` configures, and end the process as the command line does on an error."""
+    """Run the guard with the node.yaml at ``path``. On an error, exit in the same way as any other command."""
     from hasys.guard.main import run
 
     try:

@@ -1,4 +1,4 @@
-"""One command's conversation with the cluster: which server, how long, and the event loop around it."""
+"""The connection of a command to the cluster: creating the client, running the event loop, and applying timeouts."""
 
 from __future__ import annotations
 
@@ -13,23 +13,29 @@ from hasys.cli.context import context_path, require_context_path
 from hasys.model.errors import TimedOut, Unreached
 
 if TYPE_CHECKING:
-    from hasys.api.client import Client  # at run time only when it is needed: the import takes its time
+    from hasys.api.client import Client  # Slow to import, so it is loaded only on use.
 
 _Result = TypeVar("_Result")
 _GRPC_POLLER = "PollerCompletionQueue"
 ClusterClient: TypeAlias = "Client"
-"""What a command speaks to."""
+"""The API client type, for use in annotations without importing the client."""
 
 
 def connect() -> Client:
-    """The cluster of the current context. Raises ``ConfigRefused`` naming the file when its settings are wrong."""
+    """Return a client for the current context.
+
+    Raises ``ConfigRefused``, naming the file, if its settings are invalid.
+    """
     from hasys.api.client import Client, load_context
 
     return Client(load_context(require_context_path()))
 
 
 def run_with_client(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]]) -> _Result:
-    """Run one conversation with the cluster to its end."""
+    """Run ``task`` with a client in a new event loop, and return its result.
+
+    If no server is reachable, the probable cause is added to the ``Unreached`` error.
+    """
 
     async def connect_and_run() -> _Result:
         asyncio.get_running_loop().set_exception_handler(_on_loop_exception)
@@ -47,14 +53,19 @@ def run_with_client(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]
 
 
 def _on_loop_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """What a callback raised. gRPC tells the loop of an earlier conversation, which is closed, how that one ended
-    (https://github.com/grpc/grpc/issues/25364): nobody waits for it."""
+    """Report an exception in an event loop callback, except for one harmless error of gRPC.
+
+    gRPC tries to notify the closed loop of an earlier task that its calls have finished, although nothing waits for
+    them any longer (https://github.com/grpc/grpc/issues/25364).
+    """
     if not (isinstance(context.get("exception"), RuntimeError) and _GRPC_POLLER in str(context.get("message"))):
         loop.default_exception_handler(context)
 
 
 async def with_timeout(timeout: float, work: Awaitable[_Result], describe_pending: Callable[[], str]) -> _Result:
-    """Await at most ``timeout`` seconds. Raises :class:`TimedOut` with what ``describe_pending`` says is under way."""
+    """Await ``work`` for at most ``timeout`` seconds, then raise :class:`TimedOut` with the text of
+    ``describe_pending``.
+    """
     try:
         async with asyncio.timeout(timeout):
             return await work
@@ -63,7 +74,7 @@ async def with_timeout(timeout: float, work: Awaitable[_Result], describe_pendin
 
 
 class DurationParam(click.ParamType[float]):
-    """A duration as everywhere in hasys: ``500ms``, ``30s``, ``2m``."""
+    """A click parameter type that converts a duration such as ``500ms``, ``30s`` or ``2m`` to seconds."""
 
     name = "duration"
 
@@ -77,7 +88,7 @@ class DurationParam(click.ParamType[float]):
 
 
 def timeout_option(default: str, purpose: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """``--timeout DURATION``."""
+    """Return the ``--timeout DURATION`` option. ``purpose`` completes the help text "How long to wait ..."."""
     return click.option(
         "--timeout",
         type=DurationParam(),

@@ -1,4 +1,4 @@
-"""``hasys site``: another site takes over, and what follows from that."""
+"""The ``hasys site`` commands, which let another site take over and resolve the situations that follow from that."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ from hasys.v1 import objects_pb2 as pb
 _Result = TypeVar("_Result")
 _POLL_SECONDS = 0.2
 _STORE_RESTART_SECONDS = 10.0
-"""Seconds that a store needs at most to begin anew."""
+"""The longest time that a store needs to restart with a new cluster generation."""
 _STATUS_TIMEOUT_SECONDS = 3.0
-"""Seconds that another member gets to say whether there is a leader."""
+"""Time limit for another member to report whether there is a leader."""
 _KEEP_OFF_WARNING = (
     "The other sites form a majority without this one. Keep them off until they can reach this site, "
     "or they will serve too."
@@ -45,7 +45,10 @@ _YES_OPTION = click.option("--yes", is_flag=True, help="Do not ask.")
 
 @click.group()
 def site() -> None:
-    """Another site takes over, on the day on which this one is lost: 'hasys docs reference/sites'."""
+    """Manage disaster recovery between sites.
+
+    Another site can take over when the primary site is lost. See 'hasys docs reference/sites'.
+    """
 
 
 @site.command()
@@ -56,10 +59,13 @@ def site() -> None:
 @timeout_option("1m", "until this site leads")
 @context_option
 def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) -> None:
-    """Let this site take over. Type it on a member there, as root.
+    """Make this site take over after the primary site is lost.
 
-    It begins with all that was copied here; what the others changed after that is lost. Refused while anybody who
-    answers hears a leader, and until the others were silent for 10 minutes.
+    Run this command as root on a member at the site that is to take over. The site starts with all data that was
+    replicated to it. Later changes at the other sites are lost.
+
+    The command is refused while any reachable member is in contact with a leader, and until the other sites have been
+    unreachable for 10 minutes.
     """
     from hasys.cli.siteloss import forecast_takeover
     from hasys.store.histories import replay_log, schedule_takeover
@@ -69,7 +75,7 @@ def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) 
     config = _load_recovering_member(path)
     status = asyncio.run(_check_takeover_allowed(config))
     with _refuse_on_os_error(config):
-        # A store that began anew applies nothing by itself.
+        # Replay the log here, because a restarted store applies nothing by itself.
         state, _, members = replay_log(LogDirectory(config.data_dir), config)
     successor = state.successor
     if successor and not others_are_off:
@@ -94,7 +100,7 @@ def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) 
         echo(line, err=True)
     if not yes:
         click.confirm(f"Let {config.me.site or 'this site'} take over", abort=True, err=True)
-        asyncio.run(_check_takeover_allowed(config))  # somebody else may have said it meanwhile
+        asyncio.run(_check_takeover_allowed(config))  # Another operator may have done this during the prompt.
     with _refuse_on_os_error(config):
         schedule_takeover(
             LogDirectory(config.data_dir),
@@ -103,7 +109,7 @@ def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) 
         )
     holder = RoleLock(config.run_dir, "store").holder()
     if holder is not None:
-        os.kill(holder.pid, signal.SIGTERM)  # what started it starts it again, and that one does it
+        os.kill(holder.pid, signal.SIGTERM)  # Its supervisor restarts it, and the new store takes over.
     asyncio.run(
         with_timeout(timeout, _wait_for_quorum(config), lambda: f"the store of {config.name} does not lead yet")
     )
@@ -114,9 +120,9 @@ def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) 
 @_YES_OPTION
 @context_option
 def confirm(yes: bool) -> None:
-    """Swear that no other site has taken over while everybody at this one was off.
+    """Confirm that no other site took over while this site was down.
 
-    Groups that could run there wait for its answer, or for this word.
+    Groups that could run at another site wait until that site answers or until you run this command.
     """
     if not yes:
         echo("If another site serves, both will, and what one of them writes is lost.", err=True)
@@ -131,10 +137,12 @@ def confirm(yes: bool) -> None:
 @timeout_option("5m", "until its groups have stopped")
 @context_option
 def yield_(site: str, yes: bool, timeout: float) -> None:
-    """End SITE, after another one has taken over and both serve. Without SITE: the one that answers here.
+    """Make SITE step down when two sites are serving after a takeover.
 
-    Its groups stop; its members set their logs aside and copy the other one. What was written there since is set aside
-    on its nodes. SITE is its name, or that of a node there; the first site may have none.
+    Without SITE, the site that answers this command steps down. Its groups stop, and its members set their logs aside
+    and copy the log of the other site. Data that was written at SITE since the takeover is set aside on its nodes.
+
+    SITE is the name of the site or of one of its nodes. The first site may have no name.
     """
     servers, status = asyncio.run(_find_yielding_site(site))
     site_name, groups = status.cluster.home or FIRST_SITE_LABEL, ", ".join(_serving_groups(status)) or "no group"
@@ -156,9 +164,9 @@ site.add_command(move)
 site.add_command(checklist)
 
 
-# ---------------------------------------------------------------- conversations
+# ---------------------------------------------------------------- API requests
 async def _find_yielding_site(site: str) -> tuple[tuple[str, ...], api.StatusResponse]:
-    """The servers of the site that is meant, and what they know. Raises :class:`Refused`."""
+    """Return the servers of the site that is to step down, and the status that they report. Raises :class:`Refused`."""
     from hasys.api.client import Client, load_context
 
     context = load_context(require_context_path())
@@ -176,7 +184,7 @@ async def _find_yielding_site(site: str) -> tuple[tuple[str, ...], api.StatusRes
 
 
 async def _surviving_servers_if_behind(yielding_servers: tuple[str, ...]) -> tuple[str, ...]:
-    """The servers of the site that goes on, if it answers and its history is not the later one."""
+    """Return the servers of the surviving site if it answers and its cluster generation is not the newer one."""
     from hasys.api.client import load_context
 
     others = tuple(server for server in load_context(require_context_path()).servers if server not in yielding_servers)
@@ -185,7 +193,7 @@ async def _surviving_servers_if_behind(yielding_servers: tuple[str, ...]) -> tup
 
 
 async def _run_on_servers(servers: tuple[str, ...], task: Callable[[ClusterClient], Awaitable[_Result]]) -> _Result:
-    """A conversation with one site."""
+    """Run ``task`` with a client that is configured with only the given servers."""
     from hasys.api.client import Client, load_context
 
     async with Client(replace(load_context(require_context_path()), servers=servers)) as cluster:
@@ -193,14 +201,17 @@ async def _run_on_servers(servers: tuple[str, ...], task: Callable[[ClusterClien
 
 
 async def _stop_and_yield(cluster: ClusterClient, timeout: float) -> api.YieldSiteResponse:
-    """Groups first, in order: what they write is whole then. If this site has made room by itself meanwhile, the other
-    one answers: there they start again."""
+    """Stop the groups gracefully, so that their data is consistent, and then make the site step down.
+
+    On any error the groups are started again. If the site has meanwhile stepped down by itself, the other site answers,
+    and the groups start there.
+    """
     status = await cluster.status()
     stopping = _serving_groups(status) if status.cluster.rival else []
 
     async def wait_until_stopped() -> None:
         nonlocal status
-        while _serving_groups(status := await cluster.status()):  # noqa: ASYNC110  # it is asked, nobody calls back
+        while _serving_groups(status := await cluster.status()):  # noqa: ASYNC110  # There is no event to wait for.
             await asyncio.sleep(_POLL_SECONDS)
 
     try:
@@ -211,7 +222,7 @@ async def _stop_and_yield(cluster: ClusterClient, timeout: float) -> api.YieldSi
             await with_timeout(
                 timeout, wait_until_stopped(), lambda: f"{', '.join(_serving_groups(status))} not stopped yet"
             )
-        return await cluster.yield_site()  # says why not
+        return await cluster.yield_site()  # Its error explains a refusal.
     except BaseException:
         await restart_groups(cluster, stopping)
         raise
@@ -222,7 +233,7 @@ def _serving_groups(status: api.StatusResponse) -> list[str]:
 
 
 def _load_recovering_member(path: Path | None) -> NodeConfig:
-    """The member that this machine is. Raises :class:`Refused`."""
+    """Return the configuration of the local member. Raise :class:`Refused` unless it can start a takeover."""
     members = [load(path)] if path is not None else load_local_members(CLUSTERS_DIR.glob("*/*/node.yaml"))
     if len(members) != 1:
         raise Refused(
@@ -237,8 +248,11 @@ def _load_recovering_member(path: Path | None) -> NodeConfig:
 
 
 async def _check_takeover_allowed(config: NodeConfig) -> api.StatusResponse:
-    """What the own store knows. Raises :class:`Refused` when somebody hears a leader that decides, or when the site has
-    to begin on another of its members: two that began at once would both serve."""
+    """Return the status of the local store after checking that this member may start a takeover.
+
+    Raises :class:`Refused` if any member is in contact with a working leader, or if another member of this site must
+    start the takeover. If two members started one at the same time, both would serve.
+    """
     others = [member for member in config.stores if member.name != config.name]
     timeouts = [_STORE_RESTART_SECONDS if member.site == config.me.site else 0.0 for member in others]
     responses = await asyncio.gather(*map(_poll_member_status, (member.api_endpoints for member in others), timeouts))
@@ -264,7 +278,10 @@ async def _check_takeover_allowed(config: NodeConfig) -> api.StatusResponse:
 
 
 async def _poll_member_status(endpoints: tuple[str, ...], timeout: float) -> api.StatusResponse | None:
-    """See :func:`_fetch_member_status`. Its store may just begin anew, by the word of somebody else."""
+    """Call :func:`_fetch_member_status` until the member answers or ``timeout`` expires.
+
+    The member's store may be restarting because another operator has just ordered a takeover there.
+    """
     deadline = time.monotonic() + timeout
     while (response := await _fetch_member_status(endpoints)) is None and time.monotonic() < deadline:  # noqa: ASYNC110
         await asyncio.sleep(_POLL_SECONDS)
@@ -272,7 +289,7 @@ async def _poll_member_status(endpoints: tuple[str, ...], timeout: float) -> api
 
 
 async def _fetch_member_status(endpoints: tuple[str, ...]) -> api.StatusResponse | None:
-    """What the member at these places says by itself; None: it does not answer."""
+    """Return a member's own view of the status, without following the leader, or None if it does not answer."""
     from hasys.api.client import Client, load_context
 
     async with Client(replace(load_context(require_context_path()), servers=endpoints, follow_leader=False)) as client:

@@ -1,4 +1,6 @@
-"""What ``hasys site recover`` announces for each group: the node on which it starts, and the data that is lost."""
+"""The forecast that ``hasys site recover`` prints for each group: the node on which it starts, and the data it
+loses.
+"""
 
 from __future__ import annotations
 
@@ -24,11 +26,11 @@ class LocalReplicaState:
     """The state of one replica on this node, read from the replica itself."""
 
     until: int = 0
-    """It has every write up to this time, in seconds since 1970; 0: the time is unknown."""
+    """The replica has every write up to this time, in Unix seconds. 0 means that the time is unknown."""
     clock: str = ""
-    """The node whose clock gave that time."""
+    """The node whose clock that time was read from."""
     fault: str = ""
-    """Why the group cannot start from it; empty: it can."""
+    """The reason why the group cannot start from this replica, or "" if it can."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +53,7 @@ def forecast_takeover(state: ClusterStateMachine, config: NodeConfig) -> list[Ta
             continue
         replicas = _inspect_local_replicas(group, state, config) if group.candidate(config.name) is not None else []
         usable = not any(replica.fault for replica in replicas)
-        if state.primary_site == config.me.site:  # it had handed over: the replicas that were complete still are
+        if state.primary_site == config.me.site:  # It had handed over, so complete replicas are still complete.
             forecasts.append(TakeoverForecast(name, "starts here", usable))
             continue
         node = choose_recovery_node(group, site_nodes, config.name, local_is_usable=usable)
@@ -108,6 +110,4 @@ def _inspect_database(name: str, cluster_name: str, system: str, primary: str) -
             return LocalReplicaState(fault=f"this node has no consistent replica of {name}")
         return LocalReplicaState(asyncio.run(recovery_point(cluster)), primary)
     except (HasysError, OSError, SubprocessError):
-        return (
-            LocalReplicaState()
-        )  # a failed inspection must not prevent the recovery; the loss is announced as unknown
+        return LocalReplicaState()  # A failed inspection must not block recovery; the loss is reported as unknown.

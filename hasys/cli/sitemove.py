@@ -1,4 +1,4 @@
-"""``hasys site move``: everything goes on at another site, in order, and comes home in the same way."""
+"""The ``hasys site move`` command, a planned switchover of the whole cluster to another site or back."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ from hasys.v1 import objects_pb2 as pb
 
 _POLL_SECONDS = 0.2
 _READY_TIMEOUT_SECONDS = 10.0
-"""Seconds for a site to be ready: it may just have come."""
+"""Time limit for a site to become ready. The site may have only just come online."""
 _AUTO_RESTART_MARGIN_SECONDS = 30.0
-"""Seconds beyond the stop time after which the groups start again by themselves, if nobody said so before."""
+"""The groups restart automatically this long after the stop time, unless they were started earlier."""
 STOP_TIMEOUT_SECONDS = 120.0
 _NO_ANSWER = "no answer"
 FIRST_SITE_LABEL = "the first site"
@@ -37,7 +37,7 @@ class _MovePlan:
     leader: api.NodeView
     """The member that will lead at the new site."""
     destinations: Mapping[str, str]
-    """Group -> the node there on which it can start. A leader of an earlier version reports none."""
+    """The node at the new site on which each group can start. An older leader reports none."""
 
 
 @click.command("move")
@@ -48,10 +48,12 @@ class _MovePlan:
 @timeout_option("5m", "until all runs there")
 @context_option
 def move(site: str, stop_time: float, yes: bool, timeout: float) -> None:
-    """Move everything to SITE, in order: nothing is lost. So it also comes home.
+    """Move the whole cluster to SITE without losing data.
 
-    The groups stop, SITE leads from then on, and the groups that may run there start there. SITE is its name, or that
-    of a node there; the first site may have none.
+    The groups stop gracefully, SITE becomes the primary site, and the groups that may run there start there. Use the
+    same command to move back.
+
+    SITE is the name of the site or of one of its nodes. The first site may have no name.
     """
     plan = run_with_client(lambda cluster: _plan_move(cluster, site))
     site_name = plan.leader.site or FIRST_SITE_LABEL
@@ -65,10 +67,13 @@ def move(site: str, stop_time: float, yes: bool, timeout: float) -> None:
 
 
 async def advance_generation(cluster: ClusterClient, timeout: float) -> None:
-    """A move to the site that leads, once the other one serves no more: its next history is beyond that one's."""
+    """Wait until the competing site has stopped serving, then run a site move to the site that already leads.
+
+    The move advances the cluster generation beyond that of the other site, whose members can then follow it.
+    """
 
     async def wait_for_competing_site() -> api.StatusResponse:
-        while (status := await cluster.status()).cluster.rival:  # noqa: ASYNC110  # it is asked, nobody calls back
+        while (status := await cluster.status()).cluster.rival:  # noqa: ASYNC110  # There is no event to wait for.
             await asyncio.sleep(_POLL_SECONDS)
         return status
 
@@ -79,6 +84,7 @@ async def advance_generation(cluster: ClusterClient, timeout: float) -> None:
 
 
 async def _execute_move(cluster: ClusterClient, plan: _MovePlan, stop_timeout: float, timeout: float) -> None:
+    """Synchronize the replicas, stop the groups, move the leadership, and wait until the groups run again."""
     target = plan.leader
     await _sync_replicas(cluster, target.name)
     groups = [group for group in (await cluster.status()).groups if not _should_stay_stopped(group)]
@@ -152,7 +158,11 @@ def _describe_plan(plan: _MovePlan) -> Iterator[str]:
 
 
 async def _stop_and_move(cluster: ClusterClient, target: str, names: Sequence[str], stop_timeout: float) -> None:
-    """Whatever happens to who typed this: the groups run again after the time. Raises ``Refused`` when they had to."""
+    """Stop the groups and move the leadership to ``target``.
+
+    Each stop has a time limit, so the groups run again even if this client disappears. Raises ``Refused`` if the move
+    did not happen in time, after starting the groups again.
+    """
     stopped, clock = list[str](), asyncio.get_running_loop().time
     deadline = clock() + stop_timeout
     retry_deadline = deadline + _AUTO_RESTART_MARGIN_SECONDS
@@ -163,7 +173,7 @@ async def _stop_and_move(cluster: ClusterClient, target: str, names: Sequence[st
             stopped.append(name)
             await cluster.create_operation(spec)
         while obstacles := await _try_move(cluster, target, clock() < retry_deadline):
-            if await _are_all_stopped(cluster, names):  # no replica catches up any more, so waiting prolongs the outage
+            if await _are_all_stopped(cluster, names):  # No replica catches up now, so waiting only extends the outage.
                 deadline = min(deadline, clock() + _READY_TIMEOUT_SECONDS)
             if clock() >= deadline and obstacles != _NO_ANSWER:
                 raise Refused(f"nothing has moved, and the groups start again where they were: {obstacles}")
@@ -185,7 +195,10 @@ async def _are_all_stopped(cluster: ClusterClient, names: Sequence[str]) -> bool
 
 
 async def _try_move(cluster: ClusterClient, target: str, can_retry: bool) -> str:
-    """Why it has not moved yet; empty: it has. ``can_retry``: an answer that was lost is asked for again."""
+    """Request the move, and return what it is waiting for or "" if it is complete.
+
+    With ``can_retry``, a lost response is reported as an obstacle, so that the caller repeats the request.
+    """
     try:
         return "; ".join((await cluster.move_site(target)).waits)
     except (Conflict, Unavailable) as error:
@@ -197,9 +210,9 @@ async def _try_move(cluster: ClusterClient, target: str, can_retry: bool) -> str
 
 
 async def restart_groups(cluster: ClusterClient, names: Sequence[str]) -> None:
-    """Groups that were stopped for nothing."""
+    """Start groups again that were stopped for a step that did not happen."""
     for name in names:
-        with suppress(HasysError):  # else it starts when its time is over
+        with suppress(HasysError):  # A stop with a time limit then ends by itself.
             await cluster.create_operation(pb.OperationSpec(type=pb.OperationSpec.Start, group=name))
 
 

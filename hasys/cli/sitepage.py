@@ -1,4 +1,4 @@
-"""``hasys site checklist``: what to do when a site is lost, on one printed page that is made for this cluster."""
+"""The ``hasys site checklist`` command, which prints a one-page disaster recovery checklist for this cluster."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from hasys.v1 import objects_pb2 as pb
 
 PAGE_COLUMNS = 78
 _MAX_SERVICES = 8
-"""Services that are named one by one: more do not fit on the page."""
+"""The number of services that are listed individually. More would not fit on the page."""
 
 
 @click.command("checklist")
@@ -28,9 +28,10 @@ _MAX_SERVICES = 8
 @click.option("--call", multiple=True, metavar="TEXT", help="Whom to call: 'Kim, 010-1234-5678'.")
 @context_option
 def checklist(site: str, call: Sequence[str]) -> None:
-    """Print what to do when the site that leads is lost and SITE shall take over: one page for the server room.
+    """Print a one-page checklist for the loss of the primary site.
 
-    Print it while all is well, and again after a change: hasys site checklist | lp. In Korean: HASYS_LANG=ko.
+    The page lists the steps by which SITE takes over, and is meant for the server room. Print it while the cluster is
+    healthy, and again after each change: hasys site checklist | lp. For Korean, set HASYS_LANG=ko.
     """
     status, addresses, dns_names = run_with_client(_fetch_checklist_data)
     for line in render_checklist(status, _choose_recovery_node(status, site), addresses, dns_names, call):
@@ -42,13 +43,16 @@ async def _fetch_checklist_data(
 ) -> tuple[api.StatusResponse, list[pb.VirtualIP], list[pb.DnsName]]:
     addresses = [obj.virtual_ip for obj in (await cluster.list("VirtualIP")).objects]
     dns_names = list[pb.DnsName]()
-    with suppress(Invalid):  # a server of the version before does not know the kind
+    with suppress(Invalid):  # An older server does not know this kind.
         dns_names = [obj.dns_name for obj in (await cluster.list("DnsName")).objects]
     return await cluster.status(), addresses, dns_names
 
 
 def _choose_recovery_node(status: api.StatusResponse, site: str) -> api.NodeView:
-    """The node where the command is typed. Raises ``Refused``."""
+    """Return the node on which the operator is to run the recovery.
+
+    Raise ``Refused`` unless exactly one site matches.
+    """
     remote_nodes = [node for node in status.nodes if node.site != status.cluster.home and node.role != "Witness"]
     candidates = [node for node in remote_nodes if site in ("", node.site, node.name)]
     if len({node.site for node in candidates}) != 1:
@@ -68,7 +72,7 @@ def render_checklist(
     dns_names: Sequence[pb.DnsName],
     contacts: Sequence[str],
 ) -> Iterator[str]:
-    """At most 80 columns and 60 lines, also in Korean."""
+    """Yield the lines of the checklist, which has at most 80 columns and 60 lines, also in Korean."""
     cluster, primary_site = status.cluster, status.cluster.home or FIRST_SITE_LABEL
     yield f"{translate('A SITE IS LOST: CHECKLIST')}   {cluster.name}   {cluster.time.ToDatetime():%Y-%m-%d}"
     yield "=" * PAGE_COLUMNS
@@ -142,5 +146,5 @@ def _note_lines(text: str) -> Iterator[str]:
 
 
 def _truncate(line: str) -> Iterator[str]:
-    """No line of names breaks the page."""
+    """Yield the line truncated to the page width, so that a long list of names cannot break the layout."""
     yield (line if cell_len(line) <= PAGE_COLUMNS else set_cell_size(line, PAGE_COLUMNS)).rstrip()

@@ -1,4 +1,4 @@
-"""Where manifests come from: files, folders, standard input."""
+"""Read manifests from files, directories and standard input."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ _Command = TypeVar("_Command", bound=Callable[..., Any])
 
 _SUFFIXES = (".yaml", ".yml", ".json")
 MAX_INPUT_BYTES = 4 << 20
-"""Bytes of one input: what a server accepts in one request."""
+"""The size limit of one input, which equals the limit that a server has for one request."""
 
 
 def file_option(*, required: bool) -> Callable[[_Command], _Command]:
-    """``-f FILE|DIR|-``, several times."""
+    """Return the repeatable ``-f FILE|DIR|-`` option."""
     return click.option(
         "-f", "--filename", "names", multiple=True, required=required, metavar="FILE|DIR|-", type=click.Path(),
         help="A manifest, a folder of them (*.yaml, *.yml, *.json), or - for standard input. Can be repeated.",
@@ -28,7 +28,7 @@ def file_option(*, required: bool) -> Callable[[_Command], _Command]:
 
 
 def read_manifest_files(names: Sequence[str]) -> list[tuple[str, str]]:
-    """Name and text of every manifest. Raises :class:`Refused` naming what cannot be read."""
+    """Return the name and text of every manifest. Raises :class:`Refused`, naming the input that cannot be read."""
     return [(name, _decode_input(name, data)) for name, data in _read_inputs(names)]
 
 

@@ -1,4 +1,4 @@
-"""``hasys status``."""
+"""The ``hasys status`` command."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from hasys.v1 import objects_pb2 as pb
 _EVENTS_SHOWN = 8
 
 _STALE_AFTER_SECONDS = 2.5
-"""Seconds without an answer, which otherwise comes each second, after which the live view says so."""
+"""The live view shows a warning after this long without an update. Updates normally arrive every second."""
 
 
 @click.command()
@@ -36,9 +36,9 @@ _STALE_AFTER_SECONDS = 2.5
 @output_option("table", "json")
 @context_option
 def status(name: str, group: str, watch: bool, repeat: bool, output: str) -> None:
-    """The cluster, its nodes and its groups (or one GROUP) as they are now.
+    """Show the current state of the cluster, its nodes and its groups.
 
-    With -o json -w: one JSON object per line, at each change.
+    With GROUP, only that group is shown. With -o json -w, prints one JSON object per line at each change.
     """
     group = argument_or_option(name, group)
     if repeat and not (watch and output == "json"):
@@ -52,6 +52,7 @@ def status(name: str, group: str, watch: bool, repeat: bool, output: str) -> Non
 
 
 def _require_group(status: api.StatusResponse, group: str) -> api.StatusResponse:
+    """Return ``status``. Raise ``NotFound`` if ``group`` is given and does not exist."""
     if group and not any(g.name == group for g in status.groups):
         raise NotFound(f"Group/{group}: no such group")
     return status
@@ -77,7 +78,7 @@ async def _stream_changes(cluster: ClusterClient, group: str, output: str, *, re
         current = _require_group(update, group)
         summary = _summary_line(current) if output != "json" else str(_without_volatile_fields(status_json(current)))
         if summary == previous and not repeat:
-            continue  # servers repeat themselves each second, to show that they are there
+            continue  # Servers repeat the status every second as a keep-alive.
         previous = summary
         if output == "json":
             print_json(status_json(current), compact=True)
@@ -86,21 +87,21 @@ async def _stream_changes(cluster: ClusterClient, group: str, output: str, *, re
 
 
 def _without_volatile_fields(status: dict[str, Any]) -> dict[str, Any]:
-    """Without the time of the answer and the live figures, which are no change."""
+    """Return the status without its timestamp and live metrics, which do not count as a change."""
     nodes = [{key: value for key, value in node.items() if key != "figures"} for node in status["nodes"]]
     cluster = {key: value for key, value in status["cluster"].items() if key != "time"}
     return {**status, "cluster": cluster, "nodes": nodes}
 
 
 def _summary_line(status: api.StatusResponse) -> str:
-    """One line per change, for a pipe."""
+    """Return the one-line summary that is printed for each change when the output is not a terminal."""
     nodes = " ".join(f"{n.name}={n.state}" for n in status.nodes)
     groups = " ".join(f"{g.name}={g.phase}@{g.active or '-'}" for g in status.groups)
     return f"leader={status.cluster.leader or '-'} {nodes} {groups}".rstrip()
 
 
 class _LiveView:
-    """What the live view shows: the last answer, and since when there was none."""
+    """The live status display, which shows the latest page and a warning when updates are overdue."""
 
     def __init__(self, live: Live) -> None:
         self._live = live
@@ -109,12 +110,12 @@ class _LiveView:
         self._updated_at = self._clock()
 
     def show(self, page: RenderableType) -> None:
-        """A new answer came."""
+        """Display a new page."""
         self._page, self._updated_at = page, self._clock()
         self._live.update(page, refresh=True)
 
     def warn_if_stale(self) -> None:
-        """Time passed; say so when an answer is overdue."""
+        """Add a warning to the display if the next update is overdue."""
         elapsed = self._clock() - self._updated_at
         if elapsed > _STALE_AFTER_SECONDS:
             note = Text("\n" + translate(f"no server has answered for {elapsed:.0f} s; trying on"), style="bold red")
@@ -122,7 +123,7 @@ class _LiveView:
 
 
 async def _run_live_view(cluster: ClusterClient, group: str) -> None:
-    """Redrawn at each change. When no server answers, the last page stays with a note."""
+    """Redraw the status at each change. While no server answers, the last page stays visible with a warning."""
     first = _require_group(await cluster.status(group), group)
     with Live(console=stdout_console(), auto_refresh=False) as live:
         view = _LiveView(live)

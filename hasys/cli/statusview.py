@@ -1,4 +1,4 @@
-"""``hasys status`` as JSON (docs/reference/json.md) and for people. Pure functions of one answer of the server."""
+"""Format a status response as JSON (see docs/reference/json.md) and as tables. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def status_json(status: api.StatusResponse) -> dict[str, Any]:
-    """The shape that scripts rely on (docs/reference/json.md): additions are free, renames are not."""
+    """Return the status in the JSON form that scripts rely on (see docs/reference/json.md).
+
+    Keys may be added, but existing keys must not be renamed.
+    """
     return {
         "cluster": _cluster_json(status.cluster),
         "nodes": [_node_json(node) for node in status.nodes],
@@ -49,7 +52,9 @@ def _cluster_json(cluster: api.ClusterView) -> dict[str, Any]:
 
 
 def _format_failover_bound(view: api.ClusterView | api.GroupView) -> str:
-    """Within how long a failover is done; empty when nobody can say: the member that answers does not lead."""
+    """Return the upper bound on the failover time, or "" if it is unknown because the answering member is not the
+    leader.
+    """
     return format_duration(view.failover_bound) if view.HasField("failover_bound") else ""
 
 
@@ -69,7 +74,7 @@ def _node_json(node: api.NodeView) -> dict[str, Any]:
 
 
 def _metrics_json(metrics: mpb.NodeFigures) -> dict[str, Any]:
-    """Live figures: percent, bytes per second."""
+    """Return a node's live metrics. CPU and memory usage are in percent, and traffic is in bytes per second."""
     host = metrics.host
     return {
         "cpu": round(metrics.cpu, 1),
@@ -92,7 +97,7 @@ def _metrics_json(metrics: mpb.NodeFigures) -> dict[str, Any]:
 
 
 def _process_json(process: mpb.OwnProcess) -> dict[str, Any]:
-    """Memory in bytes; pid 0: it does not run."""
+    """Return one of hasys's own processes. Memory is in bytes, and a pid of 0 means that the process is not running."""
     return {
         **pick_fields(process, "role", "pid"),
         "uptime": format_duration(process.uptime),
@@ -133,7 +138,7 @@ def _monitors_json(monitors: Iterable[api.MonitorView]) -> list[dict[str, Any]]:
 
 
 def _instance_json(instance: api.SeatView) -> dict[str, Any]:
-    """One node of a farm."""
+    """Return the JSON representation of a farm instance."""
     return {
         **pick_fields(instance, "node", "phase", "percent", "weight", "relay", "why"),
         "resources": [_resource_json(resource) for resource in instance.resources],
@@ -149,7 +154,7 @@ def _resource_json(resource: api.ResourceView) -> dict[str, Any]:
 
 
 def replica_json(replica: api.CopyView) -> dict[str, Any]:
-    """Bytes, and bytes a second."""
+    """Return the JSON representation of a replica. Sizes are in bytes, and the rate is in bytes per second."""
     return {
         **pick_fields(replica, "node", "state", "why"),
         "since": format_time(replica.since) if replica.HasField("since") else "",
@@ -165,7 +170,7 @@ PROCESS_COLUMNS = ("PROCESS", "PID", "UPTIME", "RESTARTS", "MEMORY")
 
 
 def process_row(process: mpb.OwnProcess) -> list[str]:
-    """One of hasys's own processes on a node."""
+    """Return the table row for one of hasys's own processes on a node."""
     if not process.pid:
         return [process.role, "does not run", "-", "-", "-"]
     memory = f"{process.memory / 2**20:.0f} MiB"
@@ -175,7 +180,9 @@ def process_row(process: mpb.OwnProcess) -> list[str]:
 def render_status(
     status: api.StatusResponse, events: Sequence[pb.Event] = (), time_formatter: TimeFormatter = format_time
 ) -> Stack:
-    """Cluster line, nodes, groups with their resources, and the latest events."""
+    """Return the status page: the cluster summary, the nodes, the groups with their resources, and the latest
+    events.
+    """
     nodes = [_node_row(node, has_leader=bool(status.cluster.leader)) for node in status.nodes]
     parts: list[object] = [_cluster_summary(status.cluster), Text()]
     parts += [make_table(("NODE", "ROLE", "STATE", "LEASE", "GUARD", "VERSION", "MESSAGE"), nodes)]
@@ -197,11 +204,11 @@ def render_status(
 
 EVENT_COLUMNS = ("TIME", "TYPE", "REASON", "OBJECT", "NODE", "MESSAGE")
 EVENT_OPTIONAL_COLUMNS = ("OBJECT", "NODE")
-"""The message names them."""
+"""A narrow terminal can omit these columns, because the message names the object and the node."""
 
 
 def event_row(event: pb.Event, time_formatter: TimeFormatter = format_time) -> list[str | Text]:
-    """One line of ``hasys events``."""
+    """Return the row of an event in ``hasys events``."""
     regarding = event.regarding
     subject = f"{regarding.kind}/{regarding.name}" if regarding.kind else "-"
     elapsed = f" ({format_elapsed(event.duration)})" if nanoseconds(event.duration) else ""
@@ -212,7 +219,7 @@ def event_row(event: pb.Event, time_formatter: TimeFormatter = format_time) -> l
 
 
 def _short_event_row(event: pb.Event, time_formatter: TimeFormatter) -> list[str | Text]:
-    """An event among the latest few."""
+    """Return the shortened row of an event for the status page."""
     time, _, _, _, _, message = event_row(event, time_formatter)
     return [time, Text(translate(event.reason), style=styled_state(event.type).style), message]
 
@@ -254,7 +261,10 @@ def _translated_text(text: str, style: str = "") -> Text:
 
 
 def _node_row(node: api.NodeView, *, has_leader: bool) -> list[str | Text]:
-    """``has_leader``: a leader answers, who hears the guards."""
+    """Return the table row for a node.
+
+    Lease and guard are known only if there is a leader, to which the guards report.
+    """
     if not has_leader or node.role == "Witness" or node.state == "Lost":
         lease, guard = Text("-", style="dim"), Text("-", style="dim")
     else:
@@ -304,7 +314,7 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
 
 
 def _instance_rows(instances: Sequence[api.SeatView]) -> Iterable[list[str | Text]]:
-    """Each node of a farm with its part of the clients, and what of it does not run."""
+    """Yield a row for each farm instance, with its share of the clients and its problems."""
     for instance in instances:
         branch = "└" if instance is instances[-1] else "├"
         parts = [translate("answers for the others") if instance.relay else "", translate(instance.why)]
@@ -318,7 +328,7 @@ def _instance_rows(instances: Sequence[api.SeatView]) -> Iterable[list[str | Tex
 
 
 def _group_notes(group: api.GroupView, time_formatter: TimeFormatter) -> str:
-    """Why it is as it is, why no other node stands by, and what is unusual about its failover; nothing twice."""
+    """Return the REASON cell of a group: its reason, redundancy, failover settings, scheduled operations and drill."""
     stopped_note = f"since {time_formatter(group.since)}: hasys start {group.name}" if group.stopped else ""
     resume_note = f"on again at {time_formatter(group.paused_until)}" if group.HasField("paused_until") else ""
     planned = [
@@ -337,7 +347,7 @@ def _group_notes(group: api.GroupView, time_formatter: TimeFormatter) -> str:
 
 
 def _redundancy_notes(group: api.GroupView) -> str:
-    """What is to say of a group beside its reason."""
+    """Return the notes on a group's redundancy and failover mode, omitting anything that its reason already states."""
     notes = group.reason
     cause = group.alone if group.alone not in notes else ""
     if not group.redundant and (group.active or not notes):

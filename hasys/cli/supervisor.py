@@ -1,7 +1,8 @@
-"""``hasys node run``: keeps the processes of a node running, and stops them in the right order.
+"""The supervisor of ``hasys node run``, which keeps a node's processes running and stops them in the right order.
 
-It holds no authority and no state that matters. When it is killed its children go on; the next one finds them by their
-role locks and adopts them. A plain poll loop: no threads, no event loop library, nothing that grows.
+The supervisor makes no cluster decisions and holds no important state. If it is killed, its children keep running, and
+the next supervisor finds them by their role locks and adopts them. It is a plain poll loop without threads, an event
+loop library, or data structures that grow.
 """
 
 from __future__ import annotations
@@ -27,55 +28,63 @@ from hasys.notify import ALIVE, LISTEN_FDS_START, READY, STOPPING, Notifier
 from hasys.processes import AlreadyRunning, ProcessIdentity, RoleLock
 
 _POLL_SECONDS, _IDLE_POLL_SECONDS = 0.25, 1.0
-"""Seconds between looks at the children's output and signs of life; when all is well and nobody sits before it."""
+"""Interval between checks of the children's output and keep-alives.
+
+The longer one applies while all children are healthy and the output is not a terminal.
+"""
 
 HEALTHY_UPTIME_SECONDS = 10.0
-"""A child that lived this long is restarted at once when it ends."""
+"""A child that has run for this long is restarted without a delay when it exits."""
 
 BACKOFF_SECONDS = (0.0, 0.2, 0.5, 1.0, 2.0, 5.0)
-"""Seconds before the first, second ... restart in a row."""
+"""The delays before consecutive restarts. The last one repeats."""
 
 _REALTIME_PRIORITY = 40
-"""SCHED_FIFO priority of an urgent role: above ordinary work, below the kernel's own threads."""
+"""The SCHED_FIFO priority of a real-time role. It is above ordinary processes and below the kernel's own threads."""
 
 _FORCED_STOP_SECONDS = 1.0
-"""Seconds that a child gets when there is no time: after the second Ctrl-C, and after SIGKILL."""
+"""The time that a child gets to exit after the second Ctrl-C, and after SIGKILL."""
 
 
 @dataclass(frozen=True, slots=True)
 class RoleSpec:
-    """One process of a node."""
+    """How to run one process of a node."""
 
     name: str
     command: Sequence[str]
     stop_grace: float = 5.0
     """Seconds between SIGTERM and SIGKILL."""
     realtime: bool = False
-    """It must be back before others even notice: real-time priority from its first instruction, where allowed."""
+    """Start the process with real-time priority where allowed, so that it is back before others notice its absence."""
     vital: bool = False
-    """Its signs of life are passed on to whoever started the supervisor."""
+    """Whether the supervisor's own keep-alives to its service manager depend on this process being alive."""
     max_restart_delay: float = 5.0
-    """Most seconds before it is started again, however often it ended: below what the others forgive its absence."""
+    """The upper limit of the restart backoff in seconds.
+
+    It must be below the time for which others tolerate its absence.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class SupervisorConfig:
-    """What to run, and what to do before it stops."""
+    """The processes that the supervisor runs, and the steps that it takes when stopping."""
 
     roles: Sequence[RoleSpec]
-    """In start order; they are stopped in reverse."""
+    """The roles in start order. They are stopped in reverse order."""
     run_dir: Path
     hand_over_command: Sequence[str] = ()
-    """A command that gives this node's groups away; empty: nothing to give."""
+    """The command that moves this node's groups to other nodes, or empty if the node runs no groups."""
     hand_over_timeout: float = 3700.0
-    """Seconds; the command has its own, shorter bound."""
+    """Time limit for that command in seconds. The command has a shorter limit of its own."""
     log: LogConfig = field(default_factory=LogConfig)
-    """How much of what they print is kept in the run directory."""
+    """How much of the children's output is retained in the run directory."""
     on_stopped: dict[str, Callable[[], None]] = field(default_factory=dict)
-    """To do once the role of that name has stopped, before the next one is asked to."""
+    """Callbacks by role name. Each runs after its role has stopped and before the next role is stopped."""
 
 
 class _Phase(Enum):
+    """The stage of the supervisor's life cycle."""
+
     RUNNING = auto()
     HANDING_OVER = auto()
     STOPPING = auto()
@@ -83,7 +92,7 @@ class _Phase(Enum):
 
 
 class _Child:
-    """One role: the process that has it now, ours or adopted, and when it is started again."""
+    """The state of one role: its current process, whether started or adopted, and the time of its next start."""
 
     def __init__(self, role: RoleSpec, run_dir: Path, terminal: NonBlockingOutput, log: LogConfig) -> None:
         self.role = role
@@ -102,11 +111,14 @@ class _Child:
 
     @property
     def has_exited(self) -> bool:
-        """Has the process ended? Its descriptor says so for one system call: this is asked several times a second."""
+        """Whether the process has exited.
+
+        This is checked several times a second, and the pidfd needs only one system call.
+        """
         return bool(select.select([self.pidfd], [], [], 0)[0])
 
     def start(self, now: float) -> str:
-        """Adopt the process that has the role, or start one. Returns what was done."""
+        """Adopt the process that holds the role lock, or start a new one. Return a description for the log."""
         self._started_at = now
         holder = self.lock.holder()
         if holder and self._adopt(holder):
@@ -115,7 +127,7 @@ class _Child:
         try:
             stored_fds, environment = tuple(self.listener.stored_fds.values()), self.listener.environment
             realtime = self.role.realtime
-            if realtime and not self.lock.starts():  # since the boot: no lease runs, and everything else starts too
+            if realtime and not self.lock.starts():  # First start since boot: no lease is at stake yet.
                 realtime, environment = False, {**environment, "HASYS_FIRST": "1"}
             pid = _spawn(self.role.command, output, environment, stored_fds, realtime=realtime)
         finally:
@@ -124,7 +136,7 @@ class _Child:
         return f"started pid {pid}"
 
     def on_exit(self, now: float) -> float:
-        """The process is gone. Returns the seconds until the next start."""
+        """Record that the process has exited, and return the delay in seconds until the next start."""
         if self.pidfd >= 0:
             os.close(self.pidfd)
         self.pidfd, self.process = -1, None
@@ -141,11 +153,12 @@ class _Child:
                 syscalls.pidfd_send_signal(self.pidfd, signum)
 
     def _adopt(self, process: ProcessIdentity) -> bool:
+        """Open a pidfd for a process that another supervisor started. Return False if the process is gone."""
         try:
             pidfd = syscalls.pidfd_open(process.pid)
         except ProcessLookupError:
             return False
-        if not process.alive:  # the pid was reused between reading and opening
+        if not process.alive:  # The pid was reused before the pidfd was opened.
             os.close(pidfd)
             return False
         self.process, self.pidfd = process, pidfd
@@ -153,7 +166,7 @@ class _Child:
 
 
 class Supervisor:
-    """Runs a plan until it is told to stop. Use once, from the main thread."""
+    """Runs the configured processes until a signal stops it. Use an instance only once, from the main thread."""
 
     def __init__(self, config: SupervisorConfig) -> None:
         self._config = config
@@ -170,7 +183,7 @@ class Supervisor:
         self._next_keepalive = 0.0
 
     def run(self) -> int:
-        """Serve until every child has stopped on request. Raises :class:`AlreadyRunning`."""
+        """Supervise the children until all have stopped on request. Raises :class:`AlreadyRunning`."""
         self._lock.acquire()
         self._install_signal_handlers()
         self._children = [
@@ -182,7 +195,7 @@ class Supervisor:
         return 0
 
     def _step(self, now: float) -> bool:
-        """Do what is due, then wait for the next event. False when all is done."""
+        """Do the work that is due, then wait for the next event. Return False when the supervisor has stopped."""
         self._reap(now)
         self._start_due_children(now)
         self._advance_shutdown(now)
@@ -194,7 +207,7 @@ class Supervisor:
         self._wait_for_event(now)
         return True
 
-    # -- signals and waiting
+    # Signals and waiting
 
     def _install_signal_handlers(self) -> None:
         for sock in (self._wakeup_reader, self._wakeup_writer):
@@ -231,7 +244,7 @@ class Supervisor:
             self._begin_shutdown()
 
     def _forward_notifications(self, now: float) -> None:
-        """Pass on to whoever started us what the children say: see :mod:`hasys.cli.ears`."""
+        """Forward the children's readiness and keep-alives to the service manager. See :mod:`hasys.cli.ears`."""
         for child in self._children:
             child.listener.receive(now, is_running=child.is_running)
         if not self._ready and self._children and all(child.listener.ready for child in self._children):
@@ -246,7 +259,7 @@ class Supervisor:
             self._next_keepalive = now + self._service_manager.period
             self._service_manager.send(ALIVE)
 
-    # -- children
+    # Children
 
     @property
     def _should_restart(self) -> bool:
@@ -260,7 +273,10 @@ class Supervisor:
                 self._log(f"{child.role.name}: {child.start(now)}")
 
     def _reap(self, now: float) -> None:
-        """Collect every ended process: as PID 1 of a container, orphans of others too."""
+        """Reap all exited processes and schedule restarts.
+
+        As PID 1 of a container, this also reaps unrelated orphans.
+        """
         exit_codes = {}
         with contextlib.suppress(ChildProcessError):
             while (waited := os.waitpid(-1, os.WNOHANG))[0]:
@@ -276,7 +292,7 @@ class Supervisor:
                     f"{child.role.name}: pid {pid} ended{_describe_exit(exit_codes.get(pid))}{restart_note * self._should_restart}"
                 )
 
-    # -- stopping
+    # Stopping
 
     @property
     def _is_forced_stop(self) -> bool:
@@ -303,7 +319,7 @@ class Supervisor:
         self._deadline = time.monotonic() + _FORCED_STOP_SECONDS
 
     def _advance_shutdown(self, now: float) -> None:
-        """One step towards the end: hand over, then one role after the other, the last started first."""
+        """Take the next step of the shutdown: finish the hand-over, then stop the roles in reverse start order."""
         if self._phase is _Phase.HANDING_OVER:
             if self._hand_over_process and now >= self._deadline:
                 _kill(self._hand_over_process)
@@ -314,6 +330,7 @@ class Supervisor:
             self._stop_next_child(now)
 
     def _stop_next_child(self, now: float) -> None:
+        """Stop the last remaining child with SIGTERM, and with SIGKILL once its grace period has expired."""
         while self._children:
             child = self._children[-1]
             if child.is_running:
@@ -345,8 +362,10 @@ def _spawn(
     *,
     realtime: bool = False,
 ) -> int:
-    """Start a process in its own session (a terminal's Ctrl-C is for the supervisor alone) with this output, and with
-    the descriptors that were kept for it, lowest first."""
+    """Start a process with the given output and stored descriptors, which must be in ascending order.
+
+    The process gets its own session, so that Ctrl-C on the terminal reaches only the supervisor.
+    """
     actions = [
         (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
         (os.POSIX_SPAWN_DUP2, output, 1),

@@ -1,4 +1,4 @@
-"""``hasys support``: one file with what somebody needs who is to find a fault from afar, and no secret."""
+"""The ``hasys support`` command, which collects diagnostic data without secrets into one archive."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ from hasys.model.errors import HasysError, Refused
 from hasys.v1 import objects_pb2 as pb
 
 LOG_LINES = 20_000
-"""Of each node's log."""
+"""The number of lines that are collected from each node's log."""
 FETCH_TIMEOUT_SECONDS = 30.0
-"""Seconds for the log of one node."""
+"""Time limit for fetching one part of the archive, such as the log of a node."""
 MAX_CONCURRENT_NODES = 8
-"""Nodes that are asked side by side."""
+"""The number of nodes that are queried concurrently."""
 REDACTED = "(hidden)"
 _SECRET_FIELDS = frozenset({"env", "options"})
-"""Whose values people fill with passwords: of programs, and of fence agents."""
+"""The fields in which users put passwords: the environment of programs and the options of fence agents."""
 _SECRET_ASSIGNMENT = re.compile(
     r"(?i)((?:pass(?:word|wd|phrase)?|secret|token|api_?key|authorization)\w*[\"']?\s*[=:]\s*(?:bearer |basic )?[\"']?)"
     r"[^\s\"',;&]+"
@@ -51,9 +51,10 @@ ArchiveFiles = dict[str, str | bytes]
 @click.argument("file", type=click.Path(path_type=Path), required=False)
 @context_option
 def support(file: Path | None) -> None:
-    """Write FILE for somebody who helps from afar: status, events, settings, and the log of each node that answers.
+    """Write a diagnostic archive to FILE.
 
-    Passwords are left out: the values of 'env', the options of fence agents, and what is written like password=...
+    The archive contains the status, the events, the settings, and the log of each reachable node. Passwords are
+    redacted: the values of 'env', the options of fence agents, and text that looks like password=...
     """
     now = datetime.now(UTC).astimezone()
     file = file or Path(f"hasys-support-{now:%Y%m%d-%H%M%S}.tar.gz")
@@ -70,7 +71,10 @@ def support(file: Path | None) -> None:
 
 
 async def collect_files(cluster: ClusterClient) -> tuple[ArchiveFiles, list[str]]:
-    """The files by their names, and a line for each part that nobody gave: the cluster may be ill."""
+    """Return the files of the archive by name, and a line for each part that could not be fetched.
+
+    A missing part is not an error, because the cluster may be unhealthy.
+    """
     files: ArchiveFiles = {"version.txt": f"hasys {__version__}\n"}
     status = await cluster.status()
     files["status.json"] = _dump_redacted(status_json(status))
@@ -120,7 +124,7 @@ async def _fetch_log(cluster: ClusterClient, node: str) -> str:
 
 
 def _operation_json(operation: pb.Operation) -> Any:
-    """Without what commands printed."""
+    """Return an operation as JSON, without the output of its command."""
     stripped = pb.Operation()
     stripped.CopyFrom(operation)
     stripped.status.run.ClearField("output")
@@ -132,7 +136,7 @@ def _dump_redacted(value: Any) -> str:
 
 
 def redact_secrets(value: Any) -> Any:
-    """The same with each secret hidden, as far as its place or its spelling tells."""
+    """Return a copy of a JSON value in which the secrets that a field name or a text pattern reveals are redacted."""
     match value:
         case dict():
             return {
@@ -153,7 +157,7 @@ def _redact_text(text: str) -> str:
 
 
 def pack_archive(files: ArchiveFiles, directory: str) -> bytes:
-    """A compressed archive with one folder."""
+    """Return a gzip-compressed tar archive with all files in one directory."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w:gz") as archive:
         for name, content in _sorted_entries(files):

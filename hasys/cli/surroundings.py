@@ -1,4 +1,4 @@
-"""What this program runs on, and whether that was tested: Python, the libraries, the programs of the system."""
+"""The versions of Python, the libraries and the system programs that hasys runs on, and whether they were tested."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ _OPERATORS: dict[str, Callable[..., bool]] = {
     ">=": operator.ge, "<=": operator.le, "==": operator.eq, "!=": operator.ne, "<": operator.lt, ">": operator.gt,
 }  # fmt: skip
 _SBIN_PATH = "/usr/local/sbin:/usr/sbin:/sbin"
-"""Where nft is; an ordinary user's PATH lacks them on Debian."""
+"""The directories in which ``nft`` is installed. On Debian, an ordinary user's ``PATH`` lacks them."""
 _TIMEOUT_SECONDS = 5
-"""Seconds for a program to say its version."""
+"""Time limit for a program to print its version."""
 
 
 @dataclass(frozen=True, slots=True)
 class Library:
-    """A package that hasys asks for; ``installed_version`` is empty when it is not installed."""
+    """A dependency of hasys, with its tested version range and its installed version ("" if it is not installed)."""
 
     name: str
     tested_range: str
@@ -34,7 +34,10 @@ class Library:
 
     @property
     def is_tested(self) -> bool:
-        """Both ends of the range are tried with every test (``make lowest``, ``make newest``)."""
+        """Whether the installed version is in the tested range.
+
+        ``make lowest`` and ``make newest`` run all tests with the two ends of the range.
+        """
         return bool(self.installed_version) and all(
             _OPERATORS[sign](_version_key(self.installed_version), _version_key(version))
             for sign, version in re.findall(r"([<>=!]+)\s*([^,\s]+)", self.tested_range)
@@ -42,7 +45,7 @@ class Library:
 
 
 def _version_key(version: str) -> tuple[list[int], str, int]:
-    """What sorts versions; 0.66b2 is before 0.66, and 6 is 6.0."""
+    """Return a sort key for a version, by which 0.66b2 precedes 0.66 and 6 equals 6.0."""
     release, letter, number = re.findall(r"^(\d+(?:\.\d+)*)(?:(a|b|rc)(\d+))?", version)[0]
     numbers = [int(part) for part in release.split(".")]
     while numbers and not numbers[-1]:
@@ -51,7 +54,10 @@ def _version_key(version: str) -> tuple[list[int], str, int]:
 
 
 def list_libraries() -> list[Library]:
-    """As the installed package names them; one that only ``hasys top`` or the telemetry needs may be missing."""
+    """Return the dependencies that the installed package declares.
+
+    An optional dependency, such as one for ``hasys top`` or telemetry, is omitted if it is not installed.
+    """
     package, libraries = _distribution(), []
     for line in (package and package.requires) or []:
         requirement, _, marker = line.partition(";")
@@ -65,14 +71,14 @@ def list_libraries() -> list[Library]:
 
 
 def tested_pythons() -> list[str]:
-    """As ``3.11``; the oldest first."""
+    """Return the tested Python versions, such as ``3.11``, oldest first."""
     package = _distribution()
     classifiers = package.metadata.get_all("Classifier") or [] if package else []
     return [line.rpartition(" ")[2] for line in classifiers if re.search(r":: Python :: 3\.\d+$", line)]
 
 
 def _distribution() -> importlib.metadata.Distribution | None:
-    """None in a folder that was copied instead of installed."""
+    """Return the package metadata of hasys, or None if its directory was copied instead of installed."""
     try:
         return importlib.metadata.distribution("hasys")
     except importlib.metadata.PackageNotFoundError:
@@ -80,7 +86,7 @@ def _distribution() -> importlib.metadata.Distribution | None:
 
 
 def system_facts() -> Iterator[tuple[str, str]]:
-    """Name and value of each thing that could be found out, but for the libraries."""
+    """Yield the name and value of each fact about the system that could be determined, except for the libraries."""
     facts = {
         "commit": _source_commit(),
         "python": platform.python_version(),
@@ -101,7 +107,7 @@ def _os_name() -> str:
 
 
 def _program_version(program: str, pattern: str, *args: str) -> str:
-    """The version that a program tells; empty when it is not here, or does not say."""
+    """Return the version that a program prints, or "" if the program is missing or its output does not match."""
     path = shutil.which(program, path=f"{os.environ.get('PATH', os.defpath)}:{_SBIN_PATH}")
     if path is None:
         return ""
@@ -116,7 +122,11 @@ def _program_version(program: str, pattern: str, *args: str) -> str:
 
 
 def _source_commit() -> str:
-    """Of the clone that this runs from, with a + when files differ from it; or what pip noted when it installed it."""
+    """Return the commit that this program was built from, or "" if it is unknown.
+
+    In a Git clone, this is the current commit, with ``+`` if files are modified. Otherwise it is the commit that pip
+    recorded during installation.
+    """
     clone = Path(__file__).resolve().parents[2]
     if (clone / ".git").exists():
         args = ("--no-optional-locks", "-C", str(clone), "describe", "--always", "--exclude=*", "--dirty=+")

@@ -1,4 +1,4 @@
-"""systemd on this machine: is it there, and a unit of ours started by it."""
+"""Detect systemd on this machine, and control hasys's units through ``systemctl``."""
 
 from __future__ import annotations
 
@@ -9,57 +9,64 @@ from pathlib import Path
 from hasys.model.errors import Refused, TimedOut
 
 RUNTIME_DIR = Path("/run/systemd/system")
-"""There while systemd is the init of this machine: sd_booted(3)."""
+"""This directory exists while systemd is the init system. See sd_booted(3)."""
 TIMEOUT_SECONDS = 90.0
-"""Seconds until a started node must serve."""
+"""The default time limit for a ``systemctl`` call, within which a started node must be serving."""
 
 
 SHUTDOWN_TARGETS = ("reboot", "poweroff", "halt", "kexec")
-"""Targets that a shutdown starts. Each forces the end after ``JobTimeoutSec=``, 30 minutes by default."""
+"""The targets that a shutdown starts. Each forces the shutdown after ``JobTimeoutSec=``, 30 minutes by default."""
 DEFAULT_HAND_OVER_SECONDS = 25 * 60.0
-"""Seconds that a shutdown has for the hand-over, with what comes after it."""
+"""The longest hand-over that fits into systemd's default shutdown timeout, together with the steps after it."""
 SHUTDOWN_MARGIN_SECONDS = 300.0
-"""Seconds for what comes after a hand-over that takes longer."""
+"""The time that is reserved for the rest of the shutdown after a longer hand-over."""
 
 
 def is_running() -> bool:
-    """Does systemd run this machine?"""
+    """Return whether systemd is the init system of this machine."""
     return RUNTIME_DIR.is_dir()
 
 
 def enable_and_start(unit: str) -> None:
-    """Start it now and at each boot; returns when all of it says that it is ready. Raises ``Refused`` with systemd's
-    words, ``TimedOut`` naming where to look."""
+    """Enable and start a unit, and return once the unit and its parts have reported readiness.
+
+    Raises ``Refused`` with systemd's error message, or ``TimedOut`` with advice on where to look.
+    """
     _systemctl("daemon-reload")
     _systemctl("enable", "--now", unit)
     _systemctl("is-active", "--quiet", unit)
 
 
 def stop_and_disable(unit: str, parts: Sequence[str], timeout: float) -> None:
-    """Stop it in order, within ``timeout`` seconds, and start it at no boot any more; its parts have ended too when
-    this returns. Raises as :func:`enable_and_start`."""
+    """Stop a unit gracefully within ``timeout`` seconds and disable it. Its ``parts`` are also stopped on return.
+
+    Raises the same errors as :func:`enable_and_start`.
+    """
     _systemctl("disable", "--now", unit, timeout=timeout)
     _systemctl("stop", *parts)
 
 
 def reload() -> None:
-    """Units were written or removed. Raises ``Refused``."""
+    """Make systemd reload its units after files were written or removed. Raises ``Refused``."""
     _systemctl("daemon-reload")
 
 
 def is_active(unit: str) -> bool:
-    """Does it run? False too where systemd does not."""
+    """Return whether a unit is active. The result is False on a machine without systemd."""
     return is_running() and not subprocess.run(["systemctl", "is-active", "--quiet", unit], check=False).returncode
 
 
 def restart(unit: str) -> None:
-    """End it and start it again; it is ready when this returns. Raises ``Refused``, ``TimedOut``."""
+    """Restart a unit and return once it is ready. Raises ``Refused`` or ``TimedOut``."""
     _systemctl("restart", unit)
 
 
 def extend_shutdown_timeout(seconds: float) -> None:
-    """Let a shutdown of the machine wait so long, until the next boot; one that has begun, too: a reload sets the time
-    anew (job_coldplug in systemd's job.c). Raises ``HasysError`` when systemd refuses."""
+    """Let a shutdown of the machine wait ``seconds`` for the hand-over. The setting lasts until the next boot.
+
+    It also affects a shutdown that has already begun, because a reload restarts the job's timer (``job_coldplug`` in
+    systemd's job.c). Raises ``HasysError`` if systemd refuses.
+    """
     if seconds <= DEFAULT_HAND_OVER_SECONDS or not is_running():
         return
     text = f"# Made by hasys: its groups need longer to stop.\n[Unit]\nJobTimeoutSec={seconds + SHUTDOWN_MARGIN_SECONDS:g}s\n"

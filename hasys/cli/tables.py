@@ -1,10 +1,11 @@
-"""Columns without lines, as kubectl prints them, on terminals of any width. No word of a table is ever lost.
+"""Borderless tables in the style of kubectl that fit a terminal of any width without losing information.
 
-When a table is too wide, columns that only repeat what the words of a row say are left out. The words (a reason, a
-message, a command) stand beside their row if they fit there in one line, else below it over the whole width. Columns
-for which there is no room join them, each after its heading. A row whose name is longer than its column goes on in a
-second line. Only what is longer than a whole line is broken, after a comma or a slash if there is one. Widths are those
-on the screen: 서버 has four.
+If a table is too wide, the columns that only repeat a row's message are omitted. The message (a reason, a status
+message or a command) is printed beside its row if it fits on one line, and otherwise below the row at full width.
+Columns that do not fit are appended to the message, each after its heading. A row whose name is longer than its column
+continues on a second line. Only a word that is longer than a whole line is broken, preferably after a comma or a slash.
+
+Widths are measured in screen cells, so 서버 has a width of four.
 """
 
 from __future__ import annotations
@@ -20,15 +21,15 @@ from rich.console import Console, ConsoleOptions, RenderResult
 from rich.text import Text
 
 COLUMN_GAP = 2
-"""Between two columns."""
+"""The number of spaces between two columns."""
 MIN_WRAP_WIDTH = 50
-"""Columns of a terminal in which words can be read when they are wrapped."""
+"""The narrowest space in which a wrapped message is still readable beside its row."""
 MESSAGE_INDENT = 4
-"""Of words below their row."""
+"""The indentation of a message that is printed below its row."""
 MIN_MESSAGE_WIDTH = 20
-"""From this width on, cells with several words may leave their column."""
+"""A column other than the last can be the message column only if it has a multi-word cell of at least this width."""
 _MAX_SHRUNK_FRACTION = 2 / 3
-"""Of a column's width: when all but few cells need no more than this, those few do without their room."""
+"""A column is shrunk only if all but a few of its cells fit into this fraction of its width."""
 _EMPTY_CELLS = ("", "-")
 _ITEM_SEPARATOR = "   "
 _WORD = re.compile(r"\S+\s*|\s+")
@@ -39,31 +40,31 @@ Row = Sequence[Text]
 
 @dataclass(frozen=True, slots=True)
 class _Placement:
-    """Which columns stand where on a terminal of some width."""
+    """The position of each column on a terminal of a given width."""
 
     columns: Sequence[int]
-    """In columns, from left to right."""
+    """The indexes of the columns that are printed side by side, from left to right."""
     starts: Sequence[int]
-    """Where each of them begins, and then where the words do."""
+    """The offset at which each of these columns starts, followed by the offset of the message."""
     overflow: Sequence[int] = ()
-    """Joined to the words."""
+    """The indexes of the columns that are appended to the message."""
     message_column: int | None = None
-    """None: all is in columns."""
+    """The index of the message column, or None if no column is treated as a message."""
 
 
 class TableLayout:
-    """How wide the cells of each column are, as far as they are known."""
+    """Tracks the cell widths of the rows seen so far, and lays out rows for a given terminal width."""
 
     def __init__(self, headings: Row, optional: Collection[int] = ()) -> None:
-        """``optional``: columns that repeat what the words say."""
+        """Create a layout. ``optional`` holds the indexes of the columns that only repeat the message."""
         self.headings, self._optional = headings, optional
         self._widths = [Counter([cell.cell_len]) for cell in headings]
         self._text_widths = [0] * len(headings)
-        """The widest cell with several words."""
+        """For each column, the width of its widest cell that has several words."""
         self._placements: dict[int, _Placement] = {}
 
     def add_row(self, row: Row) -> None:
-        """A row that is, or will be, shown."""
+        """Record the cell widths of a row that has been or will be printed."""
         self._placements.clear()
         for index, cell in enumerate(row):
             self._widths[index][cell.cell_len] += 1 if cell.plain else 0
@@ -71,7 +72,7 @@ class TableLayout:
                 self._text_widths[index] = max(self._text_widths[index], cell.cell_len)
 
     def render_row(self, row: Row, width: int) -> list[Text]:
-        """One row as lines for a terminal of this width."""
+        """Return the lines of one row for a terminal of the given width."""
         if width not in self._placements:
             self._placements[width] = self._place_columns(width)
         placement = self._placements[width]
@@ -110,7 +111,7 @@ class TableLayout:
         ]
 
     def render_headings(self, width: int) -> Text:
-        """The headings, as far as they stand above something."""
+        """Return the heading line, which omits the headings of columns that are not printed beneath it."""
         self.render_row(self.headings, width)
         placement = self._placements[width]
         shown = [
@@ -128,6 +129,7 @@ class TableLayout:
         return Text(f"{self.headings[index].plain.lower()} ") + row[index]
 
     def _place_columns(self, width: int) -> _Placement:
+        """Choose the columns that are printed side by side on a terminal of the given width."""
         all_columns = range(len(self.headings))
         widths = [max(width_counts) for width_counts in self._widths]
         if _total_width(widths) <= width:
@@ -143,7 +145,10 @@ class TableLayout:
         return _Placement(all_columns, _column_offsets(widths))
 
     def _find_message_column(self) -> int | None:
-        """The column that has the words: the last one, or the one with the longest text; None: there is none."""
+        """Return the index of the message column, or None if there is none.
+
+        That is the last column if it has a multi-word cell, and otherwise the column with the longest text.
+        """
         last = len(self._text_widths) - 1
         longest = max(range(last + 1), key=lambda index: self._text_widths[index])
         if self._text_widths[last]:
@@ -152,7 +157,7 @@ class TableLayout:
 
 
 class Table:
-    """Rows in their columns, below the headings unless they continue a table."""
+    """A renderable table. The headings can be omitted to continue a table that is already printed."""
 
     def __init__(self, layout: TableLayout, rows: Sequence[Row], *, headings: bool = True) -> None:
         self._layout, self._rows, self._headings = layout, rows, headings
@@ -172,7 +177,7 @@ class Table:
 
 @dataclass(frozen=True, slots=True)
 class SummaryLine:
-    """Short texts beside each other; on a narrow terminal in several lines, none of them broken."""
+    """Short texts that are printed side by side. On a narrow terminal, the line is wrapped only between two texts."""
 
     items: Sequence[Text]
 
@@ -187,8 +192,10 @@ class SummaryLine:
 
 
 def wrap_text(text: Text, width: int) -> list[Text]:
-    """The text as lines that fit: a new one begins at a space; what is longer than a line goes on after a comma or a
-    slash, or where the line ends."""
+    """Wrap text at spaces to the given width.
+
+    A word that is longer than a line is broken after a comma or a slash or, failing that, at the end of the line.
+    """
     breaks, used = [], 0
     for offset, piece in _unbreakable_pieces(text.plain, width):
         if used and used + cell_len(piece.rstrip()) > width:
@@ -202,7 +209,7 @@ def wrap_text(text: Text, width: int) -> list[Text]:
 
 
 def _unbreakable_pieces(text: str, width: int) -> Iterator[tuple[int, str]]:
-    """What stays together, and where it begins."""
+    """Yield the offset and text of each piece that must stay on one line."""
     for word in _WORD.finditer(text):
         if cell_len(word[0].rstrip()) <= width:
             yield word.start(), word[0]
@@ -216,8 +223,10 @@ def _unbreakable_pieces(text: str, width: int) -> Iterator[tuple[int, str]]:
 
 
 def _place_cells(cells: Row, starts: Sequence[int], width: int) -> list[Text]:
-    """The cells, each where its column begins or right after one that is too long. A row that gets longer than the
-    terminal goes on in another line, in its columns."""
+    """Return the lines of a row, with each cell at its column's offset or directly after an overlong cell.
+
+    A row that is wider than the terminal continues on another line, in the same columns.
+    """
     single_line = _join_cells(cells, starts)
     if single_line.cell_len <= width:
         return [single_line]
@@ -236,7 +245,7 @@ def _place_cells(cells: Row, starts: Sequence[int], width: int) -> list[Text]:
 
 
 def _join_cells(cells: Row, starts: Sequence[int]) -> Text:
-    """The cells, each where its column begins, or right after one that is too long."""
+    """Return one line with each cell at its column's offset or directly after an overlong cell."""
     line = Text()
     for cell, start in zip(cells, starts, strict=False):
         if cell.plain:
@@ -257,8 +266,11 @@ def _total_width(widths: Iterable[int]) -> int:
 
 
 def _shrink_to_fit(columns: Sequence[tuple[int, Counter[int]]], width: int) -> list[int]:
-    """Widths with which the columns fit. One may get narrower for that, where few cells are much longer than all
-    others; empty: they do not fit. Of each column: the width of its heading, and how many cells have which width."""
+    """Return column widths that fit into ``width``, or an empty list if there are none.
+
+    One column may be narrowed if only a few of its cells are much longer than the rest. Each item of ``columns`` holds
+    the width of the heading and the number of cells of each width.
+    """
     widths = [max(width_counts) for _, width_counts in columns]
     excess = _total_width(widths) - width
     if excess <= 0:

@@ -1,7 +1,8 @@
-"""Output of the children of ``hasys node run``: each writes to its own file, the supervisor repeats it with a prefix.
+"""Capture the output of the children of ``hasys node run``.
 
-Files and not pipes: a pipe whose reader was killed, or does not read, stops or kills its writer; a guard must not be
-stopped by a terminal. The files live on /run, so a slow disk does not matter either.
+Each child writes to its own file, which the supervisor copies to its own output with a prefix. Files are used instead
+of pipes because a pipe blocks or kills its writer when the reader stalls or dies, and a terminal must never block the
+guard. The files are on /run, so a slow disk cannot block a child either.
 """
 
 from __future__ import annotations
@@ -15,11 +16,11 @@ from pathlib import Path
 from hasys.config import LogConfig
 
 _CHUNK_BYTES = 4096
-"""PIPE_BUF: a pipe that polls writable takes this much without blocking."""
+"""The value of PIPE_BUF. A pipe that polls as writable accepts this many bytes without blocking."""
 
 
 class NonBlockingOutput:
-    """Where the supervisor prints. Never blocks: what cannot be printed now is read from the file later."""
+    """The supervisor's output. It never blocks; text that cannot be printed now is read from the log file later."""
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
@@ -27,11 +28,11 @@ class NonBlockingOutput:
         self._poll.register(fd, select.POLLOUT)
         self._broken = False
         self.is_terminal = os.isatty(fd)
-        """Somebody may sit before it."""
+        """Whether the output is a terminal, which a user may be watching."""
 
     @property
     def is_writable(self) -> bool:
-        """May one chunk be printed now?"""
+        """Whether one chunk can be printed without blocking."""
         if self._broken:
             return False
         try:
@@ -42,7 +43,10 @@ class NonBlockingOutput:
         return bool(events) and bool(events[0][1] & select.POLLOUT)
 
     def print(self, data: bytes) -> None:
-        """Print whole lines, at most a chunk. A reader that went away is forgotten, not an error."""
+        """Print complete lines of at most one chunk in total.
+
+        If the reader has gone away, discard all further output.
+        """
         try:
             os.write(self._fd, data)
         except OSError:
@@ -50,9 +54,10 @@ class NonBlockingOutput:
 
 
 class LogTail:
-    """Repeats what a child appends to its file."""
+    """Copies the lines that a child appends to its log file to the supervisor's output, and rotates the file."""
 
-    def __init__(self, path: Path, prefix: str, output: NonBlockingOutput, log: LogConfig = LogConfig()) -> None:  # noqa: B008  frozen
+    # The default is immutable.
+    def __init__(self, path: Path, prefix: str, output: NonBlockingOutput, log: LogConfig = LogConfig()) -> None:  # noqa: B008
         self.path = path
         self._log_settings = log
         self._prefix = prefix.encode()
@@ -60,11 +65,11 @@ class LogTail:
         self._offset = path.stat().st_size if path.exists() else 0
 
     def open_for_child(self) -> int:
-        """A descriptor for the child's output; the caller closes it."""
+        """Open the log file for the child's output, and return a descriptor that the caller must close."""
         return os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
 
     def follow(self) -> None:
-        """Print the new whole lines, as far as the terminal takes them, and keep the file within its limit."""
+        """Print as many new complete lines as the output accepts, and rotate the file if it exceeds its size limit."""
         try:
             size = self.path.stat().st_size
         except OSError:
@@ -77,7 +82,7 @@ class LogTail:
             self._rotate()
 
     def _rotate(self) -> None:
-        """The full file becomes ``.1``, the one before ``.2``; the child goes on to write where it did."""
+        """Copy the file to ``.1``, after shifting the older files, and truncate it. The child keeps its descriptor."""
         for number in range(self._log_settings.keep - 1, 0, -1):
             with contextlib.suppress(FileNotFoundError):
                 self._rotated_path(number).replace(self._rotated_path(number + 1))
@@ -100,7 +105,10 @@ class LogTail:
 
 
 def _next_chunk(block: bytes, prefix: bytes) -> tuple[int, bytes]:
-    """How much of the block to take, and its whole lines with the prefix: at most a chunk. An endless line is cut."""
+    """Return how many bytes of ``block`` are consumed, and their complete lines with the prefix added.
+
+    The text is at most one chunk long. An overlong line is split.
+    """
     consumed, text = 0, b""
     for line in block.splitlines(keepends=True):
         if not line.endswith(b"\n"):

@@ -1,6 +1,7 @@
-"""``python -m hasys.cli.tell``: what the store of this node has said about its machine, in a process of its own.
+"""A helper process that the store starts to collect a node's inventory, monitor results and logs.
 
-A disk or a program that hangs here keeps no heartbeat waiting.
+It runs as ``python -m hasys.cli.tell``. Because it is a separate process, a disk or program that hangs cannot delay the
+store's heartbeats.
 """
 
 from __future__ import annotations
@@ -19,25 +20,25 @@ from hasys.config.reading import load
 from hasys.processes import RoleLock
 
 POLL_SECONDS = 0.25
-"""Seconds between two looks for new lines."""
+"""Interval between two checks for new log lines."""
 TAIL_BYTES = 4 << 20
-"""Bytes of each file that are read for the newest lines."""
+"""How much of the end of each log file is read to find the newest lines."""
 NICENESS = 10
-"""What is running counts more."""
+"""The helper runs at a lower priority than the node's services."""
 _ROLES = ("store", "guard", "agent", "telemetry", "health")
 _TIMESTAMP = re.compile(rb"\d{4}-\d\d-\d\d[ T][\d:.,]+")
 
 
 @click.group()
 def tell() -> None:
-    """For the store of this node alone."""
+    """Collect diagnostics for this node's store. For internal use only."""
 
 
 @tell.command("inventory")
 @click.argument("config", type=click.Path(path_type=Path))
 @click.argument("paths", nargs=-1)
 def tell_inventory(config: Path, paths: Sequence[str]) -> None:
-    """What this machine has, as a message of the API."""
+    """Write this machine's inventory to standard output as a protobuf message."""
     from hasys.monitors.inventory import collect_inventory
 
     os.setpriority(os.PRIO_PROCESS, 0, NICENESS)
@@ -45,13 +46,16 @@ def tell_inventory(config: Path, paths: Sequence[str]) -> None:
     response.settings = config.read_text("utf-8", "replace")
     sys.stdout.buffer.write(response.SerializeToString())
     sys.stdout.buffer.flush()
-    os._exit(0)  # a thread may still wait for a file system that hangs
+    os._exit(0)  # A thread may be stuck on a hung file system.
 
 
 @tell.command("monitor")
 @click.argument("config", type=click.Path(path_type=Path))
 def tell_monitor(config: Path) -> None:
-    """What a monitor sees now: the first object of standard input; the others are what it may ask about."""
+    """Run a monitor once and write the result to standard output.
+
+    The monitor is the first object on standard input. The other objects are those that it may refer to.
+    """
     import anyio
 
     from hasys.monitors.trying import try_monitor
@@ -61,7 +65,7 @@ def tell_monitor(config: Path) -> None:
     response = anyio.run(try_monitor, monitor.monitor, related, load(config))
     sys.stdout.buffer.write(response.SerializeToString())
     sys.stdout.buffer.flush()
-    os._exit(0)  # a thread may still wait for a file system that hangs
+    os._exit(0)  # A thread may be stuck on a hung file system.
 
 
 @tell.command("log")
@@ -69,7 +73,7 @@ def tell_monitor(config: Path) -> None:
 @click.argument("lines", type=click.IntRange(1))
 @click.option("--follow", is_flag=True)
 def tell_log(config: Path, lines: int, follow: bool) -> None:
-    """The newest lines of hasys's own processes here; with --follow every new one, until killed."""
+    """Print the newest log lines of hasys's own processes. With --follow, print new lines until killed."""
     os.setpriority(os.PRIO_PROCESS, 0, NICENESS)
     node = load(config)
     if RoleLock(node.run_dir, "supervisor").recorded_holder() is None:
@@ -97,7 +101,7 @@ def _write_lines(lines: Iterable[bytes]) -> None:
 
 
 class _RoleLog:
-    """The log of one process under ``hasys node run``."""
+    """The log file of one process that runs under ``hasys node run``."""
 
     def __init__(self, node: NodeConfig, role: str) -> None:
         self._path = node.run_dir / f"{role}.log"
@@ -105,7 +109,7 @@ class _RoleLog:
         self._offset = 0
 
     def read_last(self, count: int) -> list[tuple[bytes, bytes]]:
-        """The last lines, each with its time, also of the file before this one."""
+        """Return the last ``count`` lines, each with its timestamp. The most recent rotated file is included."""
         rotated = self._path.with_name(f"{self._path.name}.1")
         text = _read_tail(rotated) if _file_size(self._path) < TAIL_BYTES else b""
         text += _read_tail(self._path)
@@ -118,9 +122,9 @@ class _RoleLog:
         return entries
 
     def read_new(self) -> Iterable[bytes]:
-        """Whole lines that came since the last look."""
+        """Yield the complete lines that were appended since the last read."""
         size = _file_size(self._path)
-        if size < self._offset:  # it was full, and is another one now
+        if size < self._offset:  # The file was rotated.
             self._offset = 0
         if size == self._offset:
             return
@@ -141,7 +145,7 @@ def _file_size(path: Path) -> int:
 
 
 def _read_tail(path: Path) -> bytes:
-    """The end of a file, from the beginning of a line on."""
+    """Return the end of a file, starting at the beginning of a line."""
     size = _file_size(path)
     if not size:
         return b""

@@ -1,4 +1,4 @@
-"""Timelines of ``hasys history GROUP``: for people, for scripts, and as an SVG picture that reads in light and dark."""
+"""Render the timelines of ``hasys history GROUP`` as tables, as JSON, and as an SVG image for light and dark themes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ TIMELINE_COLUMNS = ("  OFFSET", "LASTED", "NODE", "WHAT")
 
 
 def timeline_title(timeline: Timeline, time_formatter: Callable[[Timestamp], str] = format_time) -> str:
-    """What the timeline tells, in one line."""
+    """Return a one-line summary of a timeline."""
     route = (
         f"from {timeline.previous} to {timeline.node}"
         if timeline.previous not in ("", timeline.node)
@@ -36,7 +36,7 @@ def timeline_title(timeline: Timeline, time_formatter: Callable[[Timestamp], str
 
 
 def timeline_rows(timeline: Timeline) -> Iterator[list[str | Text]]:
-    """One row per mark, for a table."""
+    """Yield a table row for each mark of the timeline."""
     for mark in timeline.marks:
         lasted = _format_seconds(mark.duration) if mark.duration else ""
         yield [
@@ -48,7 +48,7 @@ def timeline_rows(timeline: Timeline) -> Iterator[list[str | Text]]:
 
 
 def timeline_json(timeline: Timeline) -> dict[str, Any]:
-    """For scripts."""
+    """Return the JSON representation of a timeline."""
     return {
         "group": timeline.group,
         "epoch": timeline.epoch,
@@ -76,7 +76,7 @@ def timeline_json(timeline: Timeline) -> dict[str, Any]:
 
 
 def _format_seconds(seconds: float) -> str:
-    """To the tenth of a millisecond below ten of them, else to the millisecond."""
+    """Format a duration, rounded to 0.1 ms if it is below 10 ms and to 1 ms otherwise."""
     return format_duration(duration(round(max(0.0, seconds), 4 if abs(seconds) < 0.01 else 3)))
 
 
@@ -90,11 +90,13 @@ def _format_clocks(timeline: Timeline) -> str:
     return ", ".join(clock or "the node itself" for clock in timeline.clocks)
 
 
-# ---------------------------------------------------------------- the picture
+# ---------------------------------------------------------------- SVG image
 IMAGE_WIDTH, LEFT_MARGIN, RIGHT_MARGIN, ROW_HEIGHT = 1000, 430, 90, 22
-"""Pixels: whole width, the text's part, room for the last figure, height of a row."""
+"""Dimensions in pixels. The left margin holds the labels, and the right margin holds the last duration."""
 OUTLIER_FACTOR = 2.0
-"""What comes later than this many times the end stands at the edge, so that the rest keeps its room."""
+"""Marks later than this multiple of the total duration are drawn at the edge, so that they do not compress the
+scale.
+"""
 _STYLE = """\
 svg { color-scheme: light dark; font: 13px ui-sans-serif, system-ui, sans-serif }
 .paper { fill: #ffffff } .ink { fill: #1f2328 } .faint { fill: #59636e } .grid { stroke: #d1d9e0 }
@@ -111,7 +113,10 @@ _FAILURE_REASONS = ("GroupFailed", "GroupBlocked", "ResourceFailed", "MonitorFai
 
 
 def render_svg(timelines: Sequence[Timeline]) -> str:
-    """All timelines below one another, each with its own scale. Nothing in it comes from elsewhere; it runs nothing."""
+    """Return an SVG image with the timelines stacked vertically, each on its own scale.
+
+    The image contains no external references and no scripts.
+    """
     parts, top = [], 0
     for timeline in timelines:
         height = ROW_HEIGHT * (len(timeline.marks) + 2) + 14
@@ -166,7 +171,7 @@ def _svg_bar(mark: TimelineMark, y: int, scale: float) -> str:
 
 
 def _axis_ticks(longest: float) -> Iterator[float]:
-    """Round times: four to ten of them."""
+    """Yield four to ten evenly spaced round times for the axis."""
     step = 0.0001
     for factor in (2, 2.5, 2) * 12:
         if longest / step <= 8:

@@ -1,4 +1,4 @@
-"""``hasys try``: what a monitor sees, before or after it is stored."""
+"""The ``hasys try`` command, which runs a stored or not yet stored monitor once and prints the result."""
 
 from __future__ import annotations
 
@@ -33,9 +33,10 @@ from hasys.v1 import objects_pb2 as pb
 @output_option("table", "json")
 @context_option
 def try_(monitors: Sequence[str], names: Sequence[str], group: str, node: str, output: str) -> int:
-    """What a MONITOR sees now; with -f: what those of a manifest would see, which need not be stored.
+    """Run a MONITOR once and show the result.
 
-    Each looks once, and nothing follows from it. Exit status 1: one of them is not well.
+    With -f, runs the monitors of a manifest, which need not be stored. The results trigger no action. Exit status 1
+    means that at least one monitor failed.
     """
     if bool(monitors) == bool(names):
         raise click.UsageError("give MONITOR..., or -f FILE")
@@ -79,6 +80,7 @@ async def _try_monitors(
 
 
 async def _monitor_nodes(cluster: ClusterClient, monitor: pb.Monitor) -> list[str]:
+    """Return the nodes on which the monitor would currently run."""
     group = (await cluster.get("Group", monitor.metadata.group)).group
     return monitored_nodes(
         monitor.spec, [candidate.name for candidate in group.spec.nodes], group.status.assignment.node
@@ -93,7 +95,7 @@ def _result_cell(response: api.TryMonitorResponse) -> Text:
 
 
 def _result_json(monitor: pb.Monitor, response: api.TryMonitorResponse) -> dict[str, Any]:
-    """For scripts: docs/reference/json.md."""
+    """Return the JSON representation of a monitor's result, as documented in docs/reference/json.md."""
     return {
         **pick_fields(monitor.metadata, "group", "name"),
         **pick_fields(response, "node", "trouble", "detail"),

@@ -1,4 +1,4 @@
-"""The unit files that hasys writes, and writes anew at each upgrade. What somebody changed in one is not lost."""
+"""Write hasys's systemd unit files. They are rewritten at each upgrade, and manual edits are backed up first."""
 
 from __future__ import annotations
 
@@ -14,14 +14,16 @@ _HEADER = re.compile(r"# Written by hasys \((\w+)\).*\n")
 
 
 def with_header(name: str, text: str) -> str:
-    """The content as it goes to disk: the first line says how to change it, and shows whether somebody did."""
+    """Return a unit's text with a header line that explains how to customize it and has a checksum to detect edits."""
     text = _HEADER.sub("", text, count=1)
     return f"# Written by hasys ({_checksum(text)}), anew at each upgrade: change it by 'systemctl edit {name}'\n{text}"
 
 
 def write_units(units: Mapping[str, str], unit_dir: Path, backup_dir: Path) -> None:
-    """Replace these units, by file name; what somebody changed by hand goes to the folder ``backup_dir``. Raises
-    ``OSError``."""
+    """Replace the given units, keyed by file name. Save any that were edited by hand in ``backup_dir``.
+
+    Raises ``OSError``.
+    """
     files = {unit_dir / name: (text.encode(), PUBLIC_MODE) for name, text in units.items()}
     for name, text in units.items():
         existing = (unit_dir / name).read_text("utf-8") if (unit_dir / name).exists() else ""

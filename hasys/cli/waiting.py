@@ -1,4 +1,7 @@
-"""``--wait``: until what was applied runs, or what was deleted is gone. The watch says when to look; nothing polls."""
+"""The ``--wait`` option: wait until applied objects are running or deleted objects are gone.
+
+The conditions are evaluated whenever a watch reports a change. Nothing is polled.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +19,17 @@ _WATCHED_KINDS = ("Group", *MEMBER_KINDS)
 
 ObjectCache = dict[Ref, pb.Object]
 WaitCondition = Callable[[ObjectCache], list[str]]
-"""What is still missing, one line each; empty: done. Raises ``Refused`` when it cannot come true."""
+"""Returns a line for each unmet condition, or no lines when the wait is over.
+
+Raises ``Refused`` if a condition can no longer be met.
+"""
 
 
 async def wait_until_running(cluster: ClusterClient, applied: Iterable[Ref], timeout: float) -> list[str]:
-    """Wait until every group and resource of ``applied`` runs as its present spec says, on whichever node. Returns a
-    line for each node on which a group has failed."""
+    """Wait until every group and resource in ``applied`` runs with its current spec, on any node.
+
+    Returns a line for each node on which a group has failed.
+    """
     refs = tuple(applied)
     groups = dict.fromkeys(Ref("Group", "", ref.group) for ref in refs if ref.group)
 
@@ -41,7 +49,7 @@ async def wait_until_running(cluster: ClusterClient, applied: Iterable[Ref], tim
 
 
 async def wait_until_gone(cluster: ClusterClient, deleted: Iterable[Ref], timeout: float) -> None:
-    """Wait until no node can have any of ``deleted``."""
+    """Wait until no node can have any of the ``deleted`` objects."""
     refs = tuple(deleted)
     progress = "the deletion is stored; whether it is done"
     await _wait_for(
@@ -53,7 +61,9 @@ async def wait_until_gone(cluster: ClusterClient, deleted: Iterable[Ref], timeou
 
 
 def _describe_pending_deletion(ref: Ref, objects: ObjectCache) -> str:
-    """What a deletion waits for: its node to stop it, and the node that had the group before to be out of it."""
+    """Describe what a deletion waits for: its node to stop the resource, and the group's previous node to release
+    it.
+    """
     member, group = resource_in(objects[ref]), objects.get(Ref("Group", "", ref.group))
     detail = f": {member.status.state or 'Stopped'} on {member.status.node}" if member and member.status.node else ""
     previous_node = group.group.status.assignment.previous_node if group is not None else ""
@@ -64,11 +74,14 @@ def _describe_pending_deletion(ref: Ref, objects: ObjectCache) -> str:
 
 _WAITING_SUFFIX = " is waiting for its node"
 _STALLED_PHASES = ("Failed", "Blocked", "Degraded")
-"""Phases of a group that goes nowhere else by itself, or not soon."""
+"""The phases in which a group does not move to another node by itself, or not soon."""
 
 
 def unmet_conditions(ref: Ref, objects: ObjectCache) -> list[str]:
-    """Why this object does not run yet. Raises ``Refused`` when its group is stopped or gave up on this spec."""
+    """Return the reasons why an object is not running yet.
+
+    Raises ``Refused`` if its group is stopped or has given up on this spec.
+    """
     obj = objects.get(ref)
     if obj is None:
         return [f"{ref} is not there"]
@@ -107,7 +120,11 @@ def unmet_conditions(ref: Ref, objects: ObjectCache) -> list[str]:
 
 
 def _unmet_farm_conditions(ref: Ref, obj: pb.Object, farm: pb.Group, objects: ObjectCache) -> list[str]:
-    """A farm's program runs on its nodes, not at the farm itself: on all that can have it now, at least on one."""
+    """Return the reasons why a farm's resource is not running yet.
+
+    The resource runs in the farm's instances and not in the farm itself. It must run in every instance that can
+    currently have it, and in at least one.
+    """
     instances = [instance_name(farm.metadata.name, node.name) for node in farm.spec.nodes]
     phases = {name: group.group.status.phase for name in instances if (group := objects.get(Ref("Group", "", name)))}
     available = [name for name, phase in phases.items() if phase not in ("Blocked", "Stopped")]
@@ -124,8 +141,11 @@ def _describe_state(ref: Ref, state: str, reason: str) -> str:
 
 
 async def _wait_for(cluster: ClusterClient, condition: WaitCondition, timeout: float, progress: str) -> ObjectCache:
-    """``progress`` says what was done before, and what is waited for. Raises ``TimedOut`` also when no server tells: the
-    change was made, and no error may say that nothing changed."""
+    """Watch the groups and their members until ``condition`` is met, and return the objects.
+
+    ``progress`` describes what has been done and what is awaited. Unreachable servers also cause ``TimedOut``, because
+    the change is already stored and the error must not suggest that nothing changed.
+    """
     objects: ObjectCache = {}
     lines: list[str] = ["the first look"]
 
@@ -148,7 +168,7 @@ async def _wait_for(cluster: ClusterClient, condition: WaitCondition, timeout: f
 
 
 def _apply_changes(response: api.WatchResponse, objects: ObjectCache) -> bool:
-    """Bring ``objects`` up to date. True when the list is complete."""
+    """Apply a watch response to ``objects``. Return True if it marks the end of the initial listing."""
     synced = False
     for change in response.changes:
         if change.type == api.WatchResponse.SYNCED:

@@ -1,7 +1,7 @@
-"""``hasys doctor``: do the other members hear this node? By TCP, by datagrams, and with the largest packets.
+"""The check of ``hasys doctor`` that this node reaches the other members by TCP, by UDP and with full-size packets.
 
-The questions are those of the guard (:mod:`hasys.lease.probing`): they change nothing. A witness has no guard; what is
-wrong with the way to it the cluster's own status knows.
+It sends the same probes as the guard (see :mod:`hasys.lease.probing`), which change nothing. A witness has no guard, so
+problems on the path to it are taken from the cluster's status.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from hasys.model.errors import HasysError
 from hasys.processes import RoleLock
 
 _TIMEOUT_SECONDS = 0.7
-"""Seconds for an answer."""
+"""Time limit for a reply."""
 _CHECK_NAME = "ways to others"
 
 
 def check_connectivity(config: NodeConfig) -> Iterable[Finding]:
-    """Nothing about members that do not run."""
+    """Yield findings about the network paths to the other members. Members that are not running are skipped."""
     tcp_paths = _probe_tcp(config)
     if config.me.runs_groups and tcp_paths:
         yield from _evaluate_paths(config, tcp_paths, _probe_udp(config))
@@ -41,7 +41,7 @@ def check_connectivity(config: NodeConfig) -> Iterable[Finding]:
 
 
 def _probe_tcp(config: NodeConfig) -> set[tuple[str, int]]:
-    """Members and networks whose consensus port takes connections."""
+    """Return the member name and network index of each path on which the Raft port accepts connections."""
 
     def is_listening(member: Member, network: int) -> bool:
         try:
@@ -58,7 +58,7 @@ def _probe_tcp(config: NodeConfig) -> set[tuple[str, int]]:
 
 
 def _probe_udp(config: NodeConfig) -> set[NetworkPath]:
-    """The ways on which a question came back."""
+    """Send a small and a large probe on every network path, and return the paths on which a reply came back."""
     key, answered = parse_secret(config.node_secret.read_bytes()), set[NetworkPath]()
 
     def on_datagram(data: bytes, _: bool) -> bool:
@@ -90,6 +90,7 @@ def _probe_udp(config: NodeConfig) -> set[NetworkPath]:
 def _evaluate_paths(
     config: NodeConfig, tcp_paths: set[tuple[str, int]], answered: set[NetworkPath]
 ) -> Iterator[Finding]:
+    """Yield a warning for each path that works for TCP but loses UDP probes, or one good finding if there is none."""
     members, healthy = {m.name: m for m in config.voters}, True
     for name, network in sorted(tcp_paths):
         member = members[name]
@@ -106,7 +107,7 @@ def _evaluate_paths(
 
 
 def _reported_path_problems(config: NodeConfig) -> list[str]:
-    """What the cluster says of members that are not reached everywhere."""
+    """Return the cluster's status messages about members that are not reachable on every network."""
     from hasys.api.client import Client, from_node_config
 
     async def fetch() -> list[str]:

@@ -1,4 +1,4 @@
-"""``hasys what-if``, and ``--dry-run`` of the commands that ask for an operation."""
+"""The ``hasys what-if`` command, and the ``--dry-run`` option of the commands that request an operation."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 _COLUMNS = ("GROUP", "NOW", "THEN", "EXPECTED", "AT MOST", "REASON")
-"""EXPECTED and AT MOST: how long nobody is served."""
+"""EXPECTED and AT MOST are durations of the outage."""
 
 
 @click.command("what-if")
@@ -30,10 +30,14 @@ _COLUMNS = ("GROUP", "NOW", "THEN", "EXPECTED", "AT MOST", "REASON")
 @output_option("table", "json")
 @context_option
 def what_if(node: str, interface: str, site: bool, output: str) -> None:
-    """What would happen if NODE died now; without NODE: each one in turn. Changes nothing.
+    """Predict what would happen if NODE failed now.
 
-    EXPECTED is how long nobody would be served, as the last time; AT MOST the same by the settings.
-    What an operation would do says its --dry-run: hasys switchover GROUP --dry-run.
+    Without NODE, each node is considered in turn. The command changes nothing.
+
+    EXPECTED is the duration of the outage, estimated from the last one. AT MOST is the upper bound that follows from
+    the settings.
+
+    To predict the effect of an operation, use its --dry-run option: hasys switchover GROUP --dry-run.
     """
     if interface and not node:
         raise click.UsageError("--interface needs the NODE that has it")
@@ -49,7 +53,7 @@ def what_if(node: str, interface: str, site: bool, output: str) -> None:
 
 
 def print_dry_run(spec: pb.OperationSpec, title: str) -> None:
-    """Say what an operation would do. Raises ``Refused`` when it would be refused."""
+    """Print what an operation would do. Raise ``Refused`` if the operation would be refused."""
     response = run_with_client(lambda cluster: cluster.what_if(api.WhatIfRequest(operation=spec)))
     if response.refused:
         raise Refused(f"{title} is refused: {response.message}")
@@ -74,6 +78,7 @@ async def _database_notes(cluster: ClusterClient, groups: Collection[str]) -> li
 async def _forecast_failures(
     cluster: ClusterClient, node: str, interface: str, *, site: bool
 ) -> list[tuple[str, api.WhatIfResponse]]:
+    """Return the name of each simulated failure with the leader's forecast for it."""
     if site:
         site_by_node = {view.name: view.site or FIRST_SITE_LABEL for view in (await cluster.status()).nodes}
         return [(site_by_node.get(node, node), await cluster.what_if(api.WhatIfRequest(site_of=node)))]
@@ -103,7 +108,7 @@ def _forecast_row(group: api.GroupForecast) -> list[str | Text]:
 
 
 def _forecast_json(group: api.GroupForecast) -> dict[str, Any]:
-    """For scripts: docs/reference/json.md."""
+    """Return the JSON representation of a group's forecast, as documented in docs/reference/json.md."""
     return {
         **pick_fields(group, "name", "node", "target", "reason", "alone"),
         "obstacles": dict(sorted(group.obstacles.items())),

@@ -1,7 +1,7 @@
-"""``hasys-witness --config DIR/w/node.yaml``: the store role alone, one process, no root, no supervisor.
+"""The ``hasys-witness`` program, which runs only the store role, in one process, without root or a supervisor.
 
-Under systemd (witness/hasys-witness.service) the init system restarts it; ``hasys witness run`` does the same
-in the foreground with a supervisor of its own.
+Usage: ``hasys-witness --config DIR/w/node.yaml``. Under systemd (witness/hasys-witness.service), the init system
+restarts it. ``hasys witness run`` runs the same role in the foreground with its own supervisor.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ USAGE = "usage: hasys-witness --config FILE   (node.yaml of the witness, as 'has
 
 
 def main() -> int:
-    """Run until SIGTERM. Exit status: 0 stopped, 1 refused or failed, 2 wrong usage."""
+    """Run the witness until SIGTERM. Return 0 after a stop, 1 after a refusal or failure, and 2 for a usage error."""
     arguments = sys.argv[1:]
     if arguments in (["-h"], ["--help"]):
         sys.stdout.write(USAGE + "\n")
@@ -27,7 +27,7 @@ def main() -> int:
         config = load(arguments[1])
         if config.me.role != "Witness":
             raise ConfigRefused(f"{config.path}: {config.name} is no witness: use 'hasys node run'")
-        from hasys.api.server.main import run  # after the checks: a refusal answers at once
+        from hasys.api.server.main import run  # Imported late so that a refusal is immediate.
         from hasys.cli import certkeeping, home
 
         home.wait_for_own_address(config)

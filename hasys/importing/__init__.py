@@ -1,1 +1,1 @@
-"""``hasys import``: settings of other products become manifests. Text in, text out: nothing is executed."""
+"""``hasys import``: translate the configuration of other products into manifests. Nothing is ever executed."""

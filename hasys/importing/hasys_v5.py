@@ -1,4 +1,7 @@
-"""HA_SYS V5: ``hasys_variable_opt.sh``. Its settings are shell variables; addresses and programs are elsewhere."""
+"""Import ``hasys_variable_opt.sh`` of HA_SYS V5.
+
+The file holds settings as shell variables. HA_SYS configures virtual addresses and programs elsewhere.
+"""
 
 from __future__ import annotations
 
@@ -16,13 +19,13 @@ _DISABLED_VALUES = ("", "0", "n", "no", "off", "none", "false", "disable", "disa
 _INTERVAL_NAME = re.compile(r"HB_\w*(INTERVAL|TIME|PERIOD|CYCLE)\w*")
 _MISS_COUNT_NAME = re.compile(r"HB_\w*(COUNT|CNT|RETRY|MISS|FAIL|LIMIT)\w*")
 _MEMBER_VARIABLES = ("HB_GRPN", "HB_SYSN", "HB_TCPG", "HB_TCPH", "HB_TCPG1", "HB_TCPH1")
-"""Group, this server, and the addresses of both: public, then heartbeat."""
+"""The variables for the group, this server, and the public and heartbeat addresses of both servers."""
 _VARIABLE_PREFIXES = ("HA_", "HB_", "HM_", "DSYNC_", "SHARED_DISK_", "FAILOVER_", "FCONDITION_")
 FAST_PROFILE_MAX_SECONDS, DEFAULT_PROFILE_MAX_SECONDS = 0.8, 3.0
-"""Seconds of silence until HA_SYS acted, up to which the profile fast, and default, is the nearest one."""
+"""The longest failure detection times of HA_SYS for which the profiles ``fast`` and ``default`` are the closest."""
 GATE_MONITOR_NAME, DEFAULT_GATE_INTERVAL = "failover-condition", "5s"
 MIN_INTERVAL_SECONDS = 0.2
-"""Seconds: the least interval of a monitor."""
+"""The shortest interval that a monitor can have."""
 _HINTS_BY_PREFIX = {
     "HB_GATEWAYIP": "default gateways are watched by themselves, another one by a Monitor 'ping'",
     "HB_SCK": "hasys has ports of its own: 7411 to 7413, see 'hasys doctor'",
@@ -34,12 +37,12 @@ _HINTS_BY_PREFIX = {
     "HA_APP_FCONDITION": "name the script in a Monitor, and that one in spec.failover.gates of the group",
     "DSYNC_": "DRBD's own setting: keep it in drbd.conf, a ReplicatedVolume is what uses it",
 }
-"""Beginning of a name -> what does its work."""
+"""The hasys equivalent of settings that are not translated, by prefix of the variable name."""
 
 
 @dataclass(frozen=True, slots=True)
 class ImportOptions:
-    """What the file does not say, from the command line."""
+    """The command line options that supply information missing from the file."""
 
     group: str
     nodes: Sequence[str]
@@ -49,7 +52,7 @@ class ImportOptions:
 
 
 def translate(text: str, options: ImportOptions) -> ImportResult:
-    """The manifests for these settings. Never raises for a strange file: what is not understood is left and named."""
+    """Translate the settings into manifests. Unrecognized input never raises; it is reported as not translated."""
     result = ImportResult()
     assignments, unparsed = shellvars.parse_assignments(text)
     for line in unparsed:
@@ -57,7 +60,7 @@ def translate(text: str, options: ImportOptions) -> ImportResult:
     settings: dict[str, Assignment] = {}
     for setting in assignments:
         earlier = settings.pop(setting.name, None)
-        if earlier is not None:  # as in a shell
+        if earlier is not None:  # the last assignment wins, as in a shell
             result.skip(f"line {earlier.line}: {setting.name}={earlier.value}", f"line {setting.line} sets it again")
         if setting.error:
             result.skip(f"line {setting.line}: {setting.name}", setting.error)
@@ -100,9 +103,9 @@ def _translate_disk(result: ImportResult, settings: dict[str, Assignment], optio
 
 
 def _translate_condition(result: ImportResult, settings: dict[str, Assignment]) -> dict[str, object]:
-    """The monitor of a script that decides whether a failover may proceed: a gate. Empty: there is none.
+    """Return the spec of a monitor whose script gates a failover, or an empty dict if there is none.
 
-    HA_SYS says only whether there is one, Y or N: its script has a fixed name, which is not in this file.
+    HA_SYS records only whether there is such a script (Y or N). The script has a fixed name that is not in this file.
     """
     condition = settings.pop("FAILOVER_CONDITION_MANAGEMENT", None)
     period = _pop_duration(result, settings, "FCONDITION_WTIME")
@@ -133,7 +136,7 @@ def _translate_condition(result: ImportResult, settings: dict[str, Assignment]) 
 
 
 def _report_members(result: ImportResult, settings: dict[str, Assignment], options: ImportOptions) -> None:
-    """Names and addresses of the two servers are what ``hasys init`` asks for."""
+    """Report the names and addresses of the two servers as a ``hasys init`` command."""
     assignments = sorted(
         (settings[name] for name in _MEMBER_VARIABLES if name in settings), key=lambda assignment: assignment.line
     )
@@ -169,11 +172,11 @@ def _pop_address(result: ImportResult, settings: dict[str, Assignment], name: st
 
 
 def _translate_heartbeat(result: ImportResult, settings: dict[str, Assignment], options: ImportOptions) -> None:
-    """Interval x misses is the silence after which HA_SYS acted; hasys has profiles for that."""
+    """Choose the profile that is closest to the failure detection time of HA_SYS: interval times missed heartbeats."""
     interval = _find_unique_number(settings, _INTERVAL_NAME)
     misses = _find_unique_number(settings, _MISS_COUNT_NAME)
-    if interval is None or misses is None or interval is misses:  # HB_FAIL_TIME might be either
-        return  # whatever there is of HB_ is named by the caller
+    if interval is None or misses is None or interval is misses:  # HB_FAIL_TIME matches both patterns
+        return  # the caller reports the remaining HB_ settings
     detection_time = float(interval.value) * float(misses.value)
     profile = (
         "fast"
@@ -193,7 +196,7 @@ def _translate_heartbeat(result: ImportResult, settings: dict[str, Assignment], 
 
 
 def _find_unique_number(settings: dict[str, Assignment], pattern: re.Pattern[str]) -> Assignment | None:
-    """The one setting with such a name and a number above zero; None when there are several or none."""
+    """Return the only numeric setting whose name matches, if it is positive. Return None for none or several."""
     matches = [
         setting
         for name, setting in settings.items()
@@ -203,7 +206,7 @@ def _find_unique_number(settings: dict[str, Assignment], pattern: re.Pattern[str
 
 
 def _pop_duration(result: ImportResult, settings: dict[str, Assignment], name: str) -> str | None:
-    """A setting in seconds as a duration, taken out of ``settings``."""
+    """Remove a setting in seconds from ``settings`` and return it as a duration, or None if it is absent or invalid."""
     setting = settings.pop(name, None)
     if setting is None:
         return None

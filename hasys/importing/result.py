@@ -1,4 +1,4 @@
-"""What an import makes: objects of a manifest, and every setting that it could not carry over."""
+"""The result of an import: the objects of a manifest, and every setting that could not be translated."""
 
 from __future__ import annotations
 
@@ -12,22 +12,22 @@ import yaml
 from hasys.api.schema.formats import check_label as label_fault
 
 MAX_INPUT_CHARS = 256 * 1024
-"""Characters of a settings file; the longest real ones have a tenth of it."""
+"""The maximum length of a configuration file. The longest real ones are a tenth of this."""
 
 
 @dataclass
 class ImportResult:
-    """Collected while reading. ``skipped`` has one line per setting that was not translated, with the reason."""
+    """Collects the output of an import. ``skipped`` has one line, with the reason, for each untranslated setting."""
 
     objects: list[dict[str, Any]] = field(default_factory=list)
     skipped: list[str] = field(default_factory=list)
     _notes: dict[str, set[int]] = field(default_factory=dict)
-    """What works differently -> the lines of the file that say so."""
+    """The numbers of the lines that each note about a difference in behavior refers to."""
     _last_suffixes: dict[tuple[str, str], int] = field(default_factory=dict)
-    """(group, name) of every object -> the number of the last one that wanted the same name."""
+    """For the group and name of each object, the numeric suffix of the last object that requested that name."""
 
     def add(self, kind: str, name: str, spec: Mapping[str, Any], group: str = "") -> str:
-        """One object; its name is made unique in the group. Returns the name."""
+        """Add an object and return its name, which is made unique within the group."""
         unique, suffix = name, self._last_suffixes.get((group, name), 1)
         while (group, unique) in self._last_suffixes:
             suffix += 1
@@ -39,23 +39,23 @@ class ImportResult:
         return unique
 
     def skip(self, location: str, reason: str) -> None:
-        """A setting that is not carried over."""
+        """Record a setting that is not translated."""
         self.skipped.append(f"{location}: {reason}")
 
     def note(self, text: str, line: int = 0) -> None:
-        """A setting that is carried over, and what is different. 0: no single line says it."""
+        """Record a difference in the behavior of a translated setting. ``line`` is 0 if no single line is the cause."""
         self._notes.setdefault(text, set()).update([line] if line else [])
 
     @property
     def notes(self) -> list[str]:
-        """What works differently from now on: each thing once, with its lines."""
+        """The differences in behavior, each listed once with its line numbers."""
         return [
             f"line {', '.join(map(str, sorted(lines)))}: {text}" if lines else text
             for text, lines in self._notes.items()
         ]
 
     def render_manifest(self, source: str) -> str:
-        """The objects as YAML, with what was left out, and what is different, as a comment on top."""
+        """Return the objects as YAML, preceded by comments that list the untranslated settings and the differences."""
         header = [f"# Made by 'hasys import' from {to_comment_text(source)}. Read it before you apply it."]
         if self.skipped:
             header += ["# Not translated:", *(f"#   {to_comment_text(line)}" for line in self.skipped)]
@@ -66,18 +66,18 @@ class ImportResult:
 
 
 def to_label(text: str, default: str) -> str:
-    """A DNS label that resembles the text."""
+    """Return a DNS label that resembles ``text``, or ``default`` if nothing of the text remains."""
     label = re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")[:60].strip("-")
     return label or default
 
 
 def to_comment_text(text: str) -> str:
-    """Printable, on one line, bounded: it stands in a comment."""
+    """Make ``text`` safe for a YAML comment: printable, on one line, and of limited length."""
     return "".join(c if c.isprintable() else "?" for c in text)[:500]
 
 
 def node_fault(argument: str) -> str:
-    """What is wrong with ``n1`` or ``n1=100``; empty: nothing."""
+    """Return the problem with a node argument such as ``n1`` or ``n1=100``, or "" if it is valid."""
     name, equals, priority = argument.partition("=")
     if error := label_fault(name):
         return error
@@ -87,7 +87,10 @@ def node_fault(argument: str) -> str:
 
 
 def parse_nodes(arguments: Sequence[str]) -> list[dict[str, Any]]:
-    """``n1=100`` and ``n2`` as the nodes of a group; without a priority, each has 50 less than the one before."""
+    """Convert arguments such as ``n1=100`` and ``n2`` into the nodes of a group.
+
+    A node without a priority gets 50 less than the preceding one.
+    """
     nodes, priority = [], 100
     for argument in arguments:
         name, _, explicit = argument.partition("=")

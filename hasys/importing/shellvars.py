@@ -1,4 +1,4 @@
-"""Reads a file of shell assignments without a shell: names, plain values, and what cannot be read that way."""
+"""Parse a file of shell variable assignments without running a shell, and report the lines that would need one."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from dataclasses import dataclass
 
 _ASSIGNMENT = re.compile(r"\s*(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)=(.*)")
 _EXPORT = re.compile(r"\s*export(\s+[A-Za-z_][A-Za-z0-9_]*)+\s*;?\s*(#.*)?")
-"""Says nothing: whoever reads the file knows its variables."""
+"""Matches an ``export`` of existing variables, which adds no information."""
 _LINE_END = re.compile(r"(;\s*(export\s+[A-Za-z_][A-Za-z0-9_]*\s*;?\s*)?)?(#.*)?")
 _UNQUOTED_TEXT = re.compile(r"[^\s\"'\\$`;&|<>()#]*")
 
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """One line. ``error`` says why the value is not known; then ``value`` is its text as it stands."""
+    """One assignment. If its value cannot be determined, ``error`` gives the reason and ``value`` is the raw text."""
 
     line: int
     name: str
@@ -23,7 +23,7 @@ class Assignment:
 
 
 def parse_assignments(text: str) -> tuple[list[Assignment], list[str]]:
-    """The assignments in order, and one line of text for each line that is none."""
+    """Return the assignments in order, and a description of each line that is not an assignment."""
     assignments: list[Assignment] = []
     unparsed: list[str] = []
     for number, line in enumerate(text.split("\n"), start=1):
@@ -43,7 +43,7 @@ def parse_assignments(text: str) -> tuple[list[Assignment], list[str]]:
 
 
 def _parse_value(text: str) -> str | None:
-    """The value of a word without expansions; None when only a shell can tell. Comments behind it are dropped."""
+    """Return the value of a word without expansions, or None if it needs a shell. A trailing comment is ignored."""
     parts: list[str] = []
     position = 0
     while position < len(text) and not text[position].isspace() and text[position] != ";":

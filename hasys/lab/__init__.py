@@ -1,16 +1,14 @@
-"""Machines out of Linux namespaces, with faults on demand and witnesses who cannot be fooled.
+"""A test lab of machines built from Linux namespaces, with fault injection and independent measurement.
 
-Used by ``hasys demo``, by tests/lab and by bench/. Nothing here touches the host's own network: switch, machines and
-client live in namespaces of their own, named after the lab. Everything needs root.
+``hasys demo``, tests/lab and bench/ use the lab. It never touches the host's own network: the switch, the machines and
+the client each have their own namespaces, named after the lab. Everything requires root.
 
-========================  ==============================================================================
-:mod:`hasys.lab.lab`      a lab: the switch, its machines, the client, and their removal
-:mod:`hasys.lab.machine`  one machine: power, processes, freezing, usage
-:mod:`hasys.lab.switch`   two networks, cables, silent drops, partitions
-:mod:`hasys.lab.probe`    what a client sees: one question each 5 ms (a process of its own)
-:mod:`hasys.lab.watch`    who holds an address: each machine asked by its MAC address (a process of its own)
-:mod:`hasys.lab.verdict`  pure: outage and two-holder judgement over what those two recorded
-:mod:`hasys.lab.cluster`  a hasys cluster in a lab
-:mod:`hasys.lab.forward`  a loopback port of the host that leads into a lab
-========================  ==============================================================================
+- :mod:`hasys.lab.lab` creates and removes a lab with its switch, machines and client.
+- :mod:`hasys.lab.machine` controls one machine: power, processes, freezing and resource usage.
+- :mod:`hasys.lab.switch` provides two networks, with cables, silent packet loss and partitions.
+- :mod:`hasys.lab.probe` measures a service as a client sees it, with a request every 5 ms (a separate process).
+- :mod:`hasys.lab.watch` finds the holders of an address by querying each machine's MAC address (a separate process).
+- :mod:`hasys.lab.verdict` finds outages and simultaneous holders in the recordings of those two, without I/O.
+- :mod:`hasys.lab.cluster` runs a hasys cluster in a lab.
+- :mod:`hasys.lab.forward` forwards a loopback port of the host into a lab.
 """

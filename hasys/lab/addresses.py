@@ -1,6 +1,7 @@
-"""What each machine's kernel says about its addresses: every addition and removal, as rtnetlink announces it.
+"""Record every addition and removal of an address that a machine's kernel announces through rtnetlink.
 
-This shows *presence* on an interface, muted or not; whether a machine answers is what :mod:`hasys.lab.watch` asks.
+The log shows whether an address is *present* on an interface, even if it is blocked. :mod:`hasys.lab.watch` tests
+whether a machine answers for it.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _MULTICAST_GROUPS = 0x10 | 0x100  # RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR
 
 @dataclass(frozen=True, slots=True)
 class AddressEvent:
-    """An address came to or left an interface of a machine; ``time`` in seconds, monotonic, of when we read it."""
+    """The addition or removal of an address on a machine. ``time`` is when the event was read, in monotonic seconds."""
 
     time: float
     machine: str
@@ -33,7 +34,7 @@ class AddressEvent:
 
 
 class AddressLog:
-    """Collects events of all machines in one thread."""
+    """Collects the address events of all machines in one thread."""
 
     def __init__(self) -> None:
         self._events: list[AddressEvent] = []
@@ -45,13 +46,13 @@ class AddressLog:
         self._thread.start()
 
     def follow(self, machine: str, netns: str) -> None:
-        """From now on also this machine; a namespace that goes away ends it by itself."""
+        """Start recording the events of a machine. Recording ends by itself if the namespace disappears."""
         sock = in_netns(netns, _subscribe)
         self._machines[sock.fileno()] = (machine, sock)
         self._poll.register(sock, select.EPOLLIN)
 
     def unfollow(self, machine: str) -> None:
-        """Let go of a machine's namespace: a socket left open would keep it alive."""
+        """Stop recording a machine. An open socket would keep its namespace alive."""
         for fd, (name, sock) in list(self._machines.items()):
             if name == machine:
                 self._poll.unregister(fd)
@@ -59,7 +60,7 @@ class AddressLog:
                 sock.close()
 
     def events(self, address: str, since: float = 0.0) -> list[AddressEvent]:
-        """Events about an address (without prefix length) since an instant."""
+        """Return the events for ``address`` (without a prefix length) from the time ``since`` onward."""
         return [e for e in list(self._events) if e.address == address and e.time >= since]
 
     def close(self) -> None:
@@ -85,7 +86,7 @@ class AddressLog:
         machine, sock = entry
         try:
             data = sock.recv(65536)
-        except OSError:  # closed by unfollow(), or nothing left
+        except OSError:  # closed by unfollow(), or no data
             return
         now = time.monotonic()
         self._events += [AddressEvent(now, machine, a, present) for a, present in parse(data)]
@@ -98,7 +99,7 @@ def _subscribe() -> socket.socket:
 
 
 def parse(data: bytes) -> Iterator[tuple[str, bool]]:
-    """(address, present) of each address message in a netlink datagram."""
+    """Yield the address, and whether it is now present, for each address message in a netlink datagram."""
     offset = 0
     while offset + 24 <= len(data):
         length, kind = struct.unpack_from("=IH", data, offset)

@@ -1,10 +1,10 @@
-"""Machines of the lab that systemd runs, as it runs the machines of operators: the real one, as process 1.
+"""Lab machines that run a real systemd as PID 1, like production servers.
 
-It has none of the units of this computer, only empty targets of the names that hasys's units mention, and what is
-installed there. Its folder of units is on the machine's disk, so it outlives a boot.
+Such a machine has none of the host's units. It has empty targets with the names that the hasys units refer to, and the
+units that are installed on it. Its unit directory is on the machine's disk and survives a reboot.
 
-A ``whole`` machine is like a server of its own, on which the packages of this computer have just been installed: their
-services are there and wait to be enabled, and whatever is written below /etc, /srv or /var/lib stays on its disk.
+A ``whole`` machine resembles a separate server on which the host's packages have just been installed. Their services
+are present but not enabled, and files written below /etc, /srv or /var/lib stay on the machine's disk.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from hasys.lab.shell import LabError, until
 
 SYSTEMD = "/usr/lib/systemd/systemd"
 UNIT = "LAB_UNIT"
-"""Variable with the name of the service in every service of such a machine."""
+"""The environment variable that holds the unit's name in every service of such a machine."""
 DOWN = "down.target"
-"""Isolated, it stops every service in the order of a shutdown; the machine itself stays."""
+"""Isolating this target stops all services in shutdown order, while the machine stays on."""
 
 _BOOT_SCRIPT = f"""
 set -e
@@ -59,20 +59,23 @@ mount -t tmpfs tmpfs /usr/lib/systemd/system-generators
 [ ! -d /run/generators ] || cp -a /run/generators/. /usr/lib/systemd/system-generators
 exec env -i container=lab PATH="$PATH" {SYSTEMD} --log-target=console --show-status=no
 """
-"""PID 1 of a machine, after what the lab itself mounts. Arguments: the folder of all machines' disks, and ``whole``."""
+"""The script that a machine runs as PID 1 after the lab's own mounts.
+
+Its arguments are the directory of all machines' disks and, optionally, ``whole``.
+"""
 
 
 class NoSystemd(LabError):
-    """This computer lets no systemd be process 1 of a namespace."""
+    """This host does not allow systemd to run as PID 1 of a namespace."""
 
 
 def boot(disks: str, *, whole: bool = False) -> tuple[str, ...]:
-    """The command that is PID 1 of a machine; words after it mean nothing."""
+    """Return the command that boots systemd as PID 1 of a machine. Arguments appended to it are ignored."""
     return ("sh", "-c", _BOOT_SCRIPT, "boot", disks, "whole" if whole else "")
 
 
 def start(cluster: Cluster, *, whole: bool = False) -> None:
-    """Switch every machine of a cluster on, and make its member a service there. Raises :class:`LabError`."""
+    """Power on every machine of a cluster and install its member as a service. Raises :class:`LabError`."""
     cluster.start(pid1=True, prefix=boot(str(cluster.lab.record.data), whole=whole))
     for name in cluster.members:
         machine = cluster.machine(name)
@@ -84,7 +87,7 @@ def start(cluster: Cluster, *, whole: bool = False) -> None:
 
 
 def bare(lab: Lab, name: str, host: int, *, whole: bool = False) -> Machine:
-    """A machine on which hasys is installed and nothing else was done: with an /etc/hasys of its own, on its disk."""
+    """Boot a machine that has hasys installed but not configured, with its own /etc/hasys on its disk."""
     machine = lab.machine(name, host, boot(str(lab.record.data), whole=whole), pid1=True)
     wait_booted(machine)
     config_dir = machine.disk / "hasys"
@@ -93,15 +96,17 @@ def bare(lab: Lab, name: str, host: int, *, whole: bool = False) -> Machine:
 
 
 def disk_at(machine: Machine, path: str) -> None:
-    """A folder of a ``whole`` machine becomes a disk of its own, with the files that are there: what keeps data has a
-    real file system below it, not the layers that the machine's other folders are made of."""
+    """Turn a directory of a ``whole`` machine into a separate disk, keeping its files.
+
+    Data then lives on a real file system and not on the overlay that backs the machine's other directories.
+    """
     backing_dir = machine.disk / "own" / f"{path.replace('/', '-')}.disk"
     script = 'mkdir -p "$1" "$2" && cp -a "$1/." "$2" && mount --bind "$2" "$1" && echo "$1" >>"$3"'
     machine.run("sh", "-ec", script, "disk", path, str(backing_dir), str(machine.disk / "folders"), timeout=120)
 
 
 def wait_booted(machine: Machine, timeout: float = 20.0) -> None:
-    """Wait until systemd takes orders. Raises :class:`NoSystemd` where this computer lets none run."""
+    """Wait until systemd accepts commands. Raises :class:`NoSystemd` if this host cannot run it."""
     try:
         until(lambda: _is_systemd_responding(machine), timeout, f"systemd of {machine.name}")
     except TimeoutError:

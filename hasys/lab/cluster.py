@@ -1,6 +1,6 @@
-"""A hasys cluster in a lab: made by ``hasys init``, run by ``hasys node run``, driven by commands from the client.
+"""A hasys cluster in a lab, created by ``hasys init``, run by ``hasys node run`` and controlled from the client.
 
-Nothing here knows the inside of hasys: a cluster is used as its operators use it.
+This module uses no internals of hasys. It uses a cluster in the same way as an operator.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, run, until
 
 READY = 30.0
-"""Seconds within which a whole cluster must be ready; far above what it takes, so that only a fault reaches it."""
+"""The seconds within which a cluster must become ready. This is far more than needed, so only a fault exceeds it."""
 
 
 class CommandFailed(LabError):
-    """A hasys command ended with another exit status than 0."""
+    """A hasys command exited with a non-zero status. ``said`` holds its error output."""
 
     def __init__(self, argv: Sequence[str], status: int, said: str) -> None:
         super().__init__(f"hasys {' '.join(argv)}: exit {status}: {said.strip()}")
@@ -33,7 +33,7 @@ class CommandFailed(LabError):
 
 
 class Cluster:
-    """Nodes, a witness, and the command line."""
+    """The nodes and the witness of a cluster, and the command line that controls them."""
 
     def __init__(
         self,
@@ -45,7 +45,10 @@ class Cluster:
         profile: str = "default",
         options: Sequence[str] = (),
     ) -> None:
-        """``observers`` are nodes that do not vote; ``options``: more words for ``hasys init``."""
+        """Generate the cluster's configuration.
+
+        ``observers`` are non-voting nodes. ``options`` are additional arguments for ``hasys init``.
+        """
         self.lab = lab
         self.nodes = (*nodes, *observers)
         self.witness = witness
@@ -64,22 +67,24 @@ class Cluster:
     def machine(self, name: str) -> Machine:
         return self.lab.machines[name]
 
-    # ------------------------------------------------------------------ life
+    # ------------------------------------------------------------------ lifecycle
 
     def start(self, *, pid1: bool = False, prefix: Sequence[str] = ()) -> None:
-        """Switch every machine on; ``pid1``: ``hasys node run`` is PID 1 of its machine; ``prefix``: words before its
-        command, as of env."""
+        """Power on every machine.
+
+        With ``pid1``, ``hasys node run`` is PID 1 of its machine. ``prefix`` is a wrapper command, such as ``env``.
+        """
         for name, host in self._hosts.items():
             role = "witness" if name == self.witness else "node"
             config = str(self.folder / name / "node.yaml")
             self.lab.machine(name, host, (*prefix, *hasys_command(), role, "run", "--config", config), pid1=pid1)
 
     def wait_ready(self, timeout: float = READY) -> Status:
-        """Wait until there is a quorum and every member is ready; returns that status."""
+        """Wait until there is a quorum and every member is ready, and return that status."""
         return self.wait(is_ready, timeout, "every member to be ready")
 
     def restore(self, timeout: float = READY) -> None:
-        """After a fault: end silent losses, plug in cables, switch on what is off, and wait for every member."""
+        """Undo all faults and wait for every member: end packet loss, plug in cables, and power on stopped machines."""
         self._undo_faults()
         self.wait_ready(timeout)
 
@@ -107,7 +112,7 @@ class Cluster:
         """Return whether every voter's store is reachable and up to date."""
         try:
             members = json.loads(self.hasys("member", "list", "-o", "json"))["members"]
-        except CommandFailed:  # there is no majority at the moment
+        except CommandFailed:  # there is currently no quorum
             return False
         return all(m["state"] in ("Leader", "Follower") for m in members if m["role"] != "Observer")
 
@@ -149,11 +154,14 @@ class Cluster:
         return self.folder / "client" / "client.yaml"
 
     def command(self, *argv: str) -> list[str]:
-        """A hasys command line for use on the client machine."""
+        """Return a hasys command line to run on the client machine."""
         return [*hasys_command(), "--context", str(self.client_settings), *argv]
 
     def hasys(self, *argv: str, feed: str | None = None, timeout: float = 30.0) -> str:
-        """Run a command on the client machine. Raises :class:`CommandFailed` with exit status and message."""
+        """Run a hasys command on the client machine and return its output. Raises :class:`CommandFailed`.
+
+        ``feed`` is passed as standard input.
+        """
         command = self.lab.client.command(*self.command(*argv))
         try:
             result = subprocess.run(command, input=feed, capture_output=True, text=True, timeout=timeout, check=False)
@@ -175,36 +183,39 @@ class Cluster:
         return group_of(self.status(), name)
 
     def status(self) -> dict[str, Any]:
-        """``hasys status -o json``."""
+        """Return the parsed output of ``hasys status -o json``."""
         status: dict[str, Any] = json.loads(self.hasys("status", "-o", "json"))
         return status
 
     def apply(self, manifest: str) -> str:
-        """Apply manifests; returns what was printed."""
+        """Apply manifests and return the command's output."""
         return self.hasys("apply", "-f", "-", feed=manifest)
 
     def retime(self, figures: Mapping[str, str]) -> None:
-        """Lay timings over the cluster's profile: ``{"ttl": "400ms"}``. Raises :class:`CommandFailed` when refused."""
+        """Override timings of the cluster's profile, as in ``{"ttl": "400ms"}``.
+
+        Raises :class:`CommandFailed` if refused.
+        """
         spec = {"profile": self._profile, "timing": dict(figures)}
         self.apply(
             json.dumps({"apiVersion": "hasys/v1", "kind": "Cluster", "metadata": {"name": "demo"}, "spec": spec})
         )
 
     def wait_running(self, group: str, active: str | None = None, timeout: float = READY) -> str:
-        """Wait until a group runs (on ``active``, if given) with all its resources; returns its Active node."""
+        """Wait until a group and all its resources run (on ``active``, if given), and return its Active node."""
         description = f"group {group} to run" + (f" on {active}" if active else "")
         status = self.wait_now(lambda s: runs(s, group, active), timeout, description)
         return str(group_of(status, group)["active"])
 
     def wait_redundant(self, group: str, timeout: float = READY) -> str:
-        """Wait until a group runs and another node could take over; returns its Active node."""
+        """Wait until a group runs and another node could take it over, and return its Active node."""
         description = f"group {group} to run and to be redundant"
         status = self.wait_now(lambda s: runs(s, group) and group_of(s, group)["redundant"], timeout, description)
         return str(group_of(status, group)["active"])
 
     @property
     def feed(self) -> StatusFeed:
-        """The status as it changes."""
+        """The stream of status updates, started on first use."""
         if self._feed is None:
             self._feed = StatusFeed(self.lab.client, self.command("status", "-w", "-o", "json", "--repeat"))
             self.lab.on_close(self._feed.close)
@@ -219,15 +230,15 @@ class Cluster:
             raise TimeoutError(f"{e}\n{logs}") from None
 
     def wait_now(self, condition: Callable[[Status], object], timeout: float, what: str) -> Status:
-        """As :meth:`wait`, and the status is no older than the call.
+        """Wait like :meth:`wait`, but return a status that is no older than this call.
 
-        What the feed says is as old as a busy computer takes to hand it on, and what held before a fault may be what is
-        waited for after it. So the feed only tells when to ask.
+        On a busy host the feed lags, and the state from before a fault may be the very state that is awaited after it.
+        The feed therefore only determines when to query the status directly.
         """
         deadline = time.monotonic() + timeout
         while True:
             self.wait(condition, deadline - time.monotonic(), what)
-            with suppress(CommandFailed):  # no majority just now
+            with suppress(CommandFailed):  # there is currently no quorum
                 status = self.status()
                 if holds(condition, status):
                     return status
@@ -239,23 +250,23 @@ class Cluster:
         self._run_offline(*argv)
 
     def _run_offline(self, *argv: str) -> None:
-        """A command that needs no cluster yet."""
+        """Run a hasys command that does not need a running cluster."""
         run(*hasys_command(), *argv)
 
 
 def hasys_command() -> list[str]:
-    """How to start hasys with this very installation."""
+    """Return the command that starts hasys from the current installation."""
     script = Path(sys.executable).with_name("hasys")
     return [str(script)] if script.exists() else [sys.executable, "-m", "hasys"]
 
 
 def is_ready(status: Status) -> bool:
-    """There is a majority, and every member is ready."""
+    """Return whether there is a quorum and every member is ready."""
     return bool(status["cluster"]["quorum"] and status["nodes"] and all(n["state"] == "Ready" for n in status["nodes"]))
 
 
 def runs(status: Status, group: str, active: str | None = None) -> bool:
-    """The group runs (on ``active``, if given) with all its resources. Raises :class:`KeyError`."""
+    """Return whether a group and all its resources run (on ``active``, if given). Raises :class:`KeyError`."""
     view = group_of(status, group)
     node = view.get("active")
     is_on_expected_node = bool(node) and active in (None, node)
@@ -265,7 +276,7 @@ def runs(status: Status, group: str, active: str | None = None) -> bool:
 
 
 def group_of(status: Mapping[str, Any], name: str) -> dict[str, Any]:
-    """One group of a status. Raises :class:`KeyError`."""
+    """Return one group of a status. Raises :class:`KeyError`."""
     for group in status["groups"]:
         if group["name"] == name:
             view: dict[str, Any] = group
@@ -276,14 +287,17 @@ def group_of(status: Mapping[str, Any], name: str) -> dict[str, Any]:
 def group_manifest(
     name: str = "web", nodes: Mapping[str, int] | None = None, failover: Mapping[str, Any] | None = None
 ) -> str:
-    """A Mirror group; ``nodes`` is name -> priority, ``failover`` its settings of that name."""
+    """Return the manifest of a Mirror group.
+
+    ``nodes`` maps names to priorities, and ``failover`` is its ``spec.failover``.
+    """
     entries = ", ".join(f"{{name: {n}, priority: {p}}}" for n, p in (nodes or {"n1": 100, "n2": 50}).items())
     policy = f", failover: {json.dumps(failover)}" if failover else ""
     return f"---\napiVersion: hasys/v1\nkind: Group\nmetadata: {{name: {name}}}\nspec: {{nodes: [{entries}]{policy}}}\n"
 
 
 def address_manifest(address: str, name: str = "web-ip", group: str = "web") -> str:
-    """A virtual IP on the public network; ``address`` with prefix length."""
+    """Return the manifest of a virtual IP on the public network. ``address`` includes the prefix length."""
     return (
         f"---\napiVersion: hasys/v1\nkind: VirtualIP\nmetadata: {{name: {name}, group: {group}}}\n"
         f"spec: {{address: {address}, interface: eth0}}\n"
@@ -293,7 +307,10 @@ def address_manifest(address: str, name: str = "web-ip", group: str = "web") -> 
 def application_manifest(
     command: Sequence[str], name: str = "web-app", group: str = "web", extra: Mapping[str, Any] | None = None
 ) -> str:
-    """A supervised program that starts after the group's address ``<group>-ip``; ``extra`` adds fields of its spec."""
+    """Return the manifest of a supervised program that starts after ``<group>-ip``.
+
+    ``extra`` adds fields to its spec.
+    """
     spec = {"after": [f"{group}-ip"], "run": {"command": list(command), "stopTimeout": "2s"}, **(extra or {})}
     return (
         f"---\napiVersion: hasys/v1\nkind: Application\nmetadata: {{name: {name}, group: {group}}}\n"

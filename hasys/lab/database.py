@@ -1,4 +1,4 @@
-"""A PostgreSQL on machines of a lab, as Debian's packages leave it, and a client that writes into it all the time."""
+"""Install PostgreSQL on lab machines as Debian's packages do, and write to it continuously from a client."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ FOLDERS = ("/etc/postgresql", "/var/lib/postgresql", "/var/log/postgresql")
 
 
 def version() -> str:
-    """The newest that is installed here; "" when none is."""
+    """Return the newest PostgreSQL version installed on this host, or "" if there is none."""
     versions = [
         p.parents[1].name for p in PROGRAMS.glob("*/bin/postgres") if Path("/usr/bin/pg_createcluster").exists()
     ]
@@ -21,11 +21,10 @@ def version() -> str:
 
 
 def install(machine: Machine, *, starts: bool = True) -> None:
-    """What ``apt install postgresql`` leaves on a machine of its own: an empty database that runs, unless ``starts`` is
-    false."""
+    """Give a machine the empty database that ``apt install postgresql`` creates, and start it if ``starts`` is true."""
     for path in FOLDERS:
         backing_dir = machine.disk / path.strip("/").replace("/", "-")
-        backing_dir.mkdir(exist_ok=True)  # it may be a disk of its own
+        backing_dir.mkdir(exist_ok=True)  # it may already be a separate disk
         machine.devices[path] = str(backing_dir)
         machine.run("mount", "--bind", str(backing_dir), path)
     machine.run("chown", "postgres:postgres", *FOLDERS)
@@ -35,7 +34,7 @@ def install(machine: Machine, *, starts: bool = True) -> None:
 
 
 class Writer(Instrument):
-    """Writes a row each few milliseconds (:mod:`hasys.lab.writer`); answered are those that the database confirmed."""
+    """Inserts a row every few milliseconds (:mod:`hasys.lab.writer`). A row counts as answered once it is committed."""
 
     def __init__(self, lab: Lab, address: str, passwords: Path) -> None:
         self._lab, self._address, self._passwords = lab, address, passwords
@@ -44,15 +43,15 @@ class Writer(Instrument):
         lab.on_close(self.close)
 
     def ask(self, statement: str) -> str:
-        """What the database answers to the client."""
+        """Run an SQL statement from the client and return its output."""
         connection = f"host={self._address} user=postgres passfile={self._passwords}"
         return self._lab.client.run("psql", "-qXtA", connection, "-c", statement)
 
     def confirmed(self) -> set[int]:
-        """The rows that the database said to be committed, until now."""
+        """Return the numbers of the rows whose commit the database has acknowledged so far."""
         return {number for number, request in enumerate(self.questions()) if request.received}
 
     def lost(self) -> int:
-        """How many of them are missing."""
+        """Return the number of acknowledged rows that are missing from the database."""
         confirmed = self.confirmed()
         return len(confirmed - {int(line) for line in self.ask("select n from t").split()})

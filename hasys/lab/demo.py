@@ -1,4 +1,4 @@
-"""``hasys demo``: three machines, a service behind a virtual IP, a power cut, and what the client saw of it."""
+"""``hasys demo``: run a service behind a virtual IP on three machines, cut the power, and show the client's outage."""
 
 from __future__ import annotations
 
@@ -23,12 +23,15 @@ from hasys.lab.verdict import Outage
 
 VIP, PORT, GROUP = "10.77.0.100", 8080, "web"
 _PAUSE_SECONDS = 2.0
-"""Seconds given to a spectator between two acts."""
+"""The pause between two steps, which gives the viewer time to read."""
 
 
 def run(keep: bool = False, data: bool = False, manager: bool = False) -> int:
-    """Play the demo; returns the exit status: 0 when everything went as promised. ``data``: with a database;
-    ``manager``: whoever opens the page plays it."""
+    """Run the demo and return the exit status, which is 0 if the cluster behaved as expected.
+
+    ``keep`` leaves the lab running afterwards, and ``data`` uses a database as the service. With ``manager``, the user
+    triggers the faults from the web manager.
+    """
     unmet = missing()
     if data and not unmet and not database.version():
         unmet = "--data needs PostgreSQL: apt install postgresql"
@@ -63,7 +66,7 @@ def _run_scripted(keep: bool, demo_class: type[_WebDemo]) -> int:
 
 
 def _run_with_manager(demo_class: type[_WebDemo]) -> int:
-    """Until Ctrl-C."""
+    """Start the service and the web manager, and run until the user presses Ctrl-C."""
     with Lab() as lab:
         with open_screen() as screen:
             demo = demo_class(lab, screen)
@@ -78,7 +81,7 @@ def _run_with_manager(demo_class: type[_WebDemo]) -> int:
 
 
 class _WebDemo:
-    """The acts, in their order, with a web server."""
+    """The steps of the demo, in order, with a web server as the service."""
 
     group, served = GROUP, "the web server"
 
@@ -93,6 +96,7 @@ class _WebDemo:
         self._url = ""
 
     def build(self) -> None:
+        """Start the cluster."""
         self._screen.say("three machines (n1, n2, witness w) and a client, made of namespaces on two networks")
         self._cluster.start()
         self._cluster.wait_ready()
@@ -100,9 +104,10 @@ class _WebDemo:
         self._screen.follow(self._cluster.feed)
 
     def serve(self) -> None:
+        """Start the service and the client's measurements."""
         site = self._lab.record.data / "site"
         site.mkdir()
-        (site / "index.html").symlink_to("/run/hostname")  # each machine has its own, so the page names the Active
+        (site / "index.html").symlink_to("/run/hostname")  # per machine, so the page names the Active
         self._cluster.apply(
             group_manifest(self.group)
             + address_manifest(f"{VIP}/24")
@@ -124,6 +129,7 @@ class _WebDemo:
         self._pause()
 
     def power_cut(self) -> None:
+        """Power off the Active and report the outage."""
         active = self._wait_for_active()
         self._screen.say(f"pulling the plug of {active} ...")
         fault_time = time.monotonic()
@@ -135,6 +141,7 @@ class _WebDemo:
         self._pause()
 
     def return_of_the_lost(self) -> None:
+        """Power the lost machine on again, and check that the group does not move."""
         before = self._wait_for_active()
         start_time = time.monotonic()
         self._cluster.restore()
@@ -144,6 +151,7 @@ class _WebDemo:
         self._report_outage(f"the lost machine is back as Standby, {after} keeps the service", start_time)
 
     def switchover(self) -> None:
+        """Switch the group over and report the outage."""
         start_time = time.monotonic()
         self._cluster.hasys("switchover", self.group, "--reason", "demo")
         new_active = self._cluster.wait_running(self.group)
@@ -152,16 +160,17 @@ class _WebDemo:
         self._pause()
 
     def verdict(self) -> None:
+        """Check that two machines never held the address at the same time."""
         self._watch.assert_never_two()
         self._screen.say("never did two machines hold the address (each was asked every 4 ms)")
         self._screen.say(f"done in {time.monotonic() - self._started_at:.0f} s")
 
     def page(self) -> Playground:
-        """The web manager beside the cluster."""
+        """Start the web manager for the cluster."""
         return Playground(self._lab, self._cluster, self._service_probe, self._url or self.served)
 
     def environment(self) -> dict[str, str]:
-        """What a kept lab's script sets, so that ``hasys`` works as typed."""
+        """Return the environment with which ``hasys`` works without options in a kept lab."""
         path = f"{Path(hasys_command()[0]).parent}:{os.environ.get('PATH', '')}"
         return {"PATH": path, "HASYS_CONTEXT": str(self._cluster.client_settings)}
 
@@ -183,13 +192,13 @@ def _format_outage(outage: Outage) -> str:
 
 
 class _DatabaseDemo(_WebDemo):
-    """The same with a PostgreSQL that has its data on both servers; at the end its rows are counted."""
+    """The same demo with a PostgreSQL that is replicated to both servers. Its rows are verified at the end."""
 
     group, served = "db", "the database"
 
     def build(self) -> None:
         super().build()
-        self._lab.record.data.chmod(0o711)  # the database's user must get there
+        self._lab.record.data.chmod(0o711)  # the postgres user needs access
         for name in self._cluster.nodes:
             database.install(self._cluster.machine(name))
         self._screen.say("apt install postgresql, on n1 and n2")
@@ -219,7 +228,7 @@ class _DatabaseDemo(_WebDemo):
 
 
 def _keep_lab(lab: Lab, demo: _WebDemo) -> str:
-    """Leave the lab to the user, with commands to try."""
+    """Leave the lab running, and return a message with commands to try."""
     script = lab.keep(demo.environment())
     return "\n".join(
         [
@@ -236,5 +245,5 @@ def _keep_lab(lab: Lab, demo: _WebDemo) -> str:
 
 
 def _on_sigterm(signum: int, frame: FrameType | None) -> None:
-    """SIGTERM cleans up like Ctrl-C."""
+    """Make SIGTERM clean up in the same way as Ctrl-C."""
     raise KeyboardInterrupt

@@ -1,7 +1,7 @@
 """A disk that every machine of a lab can reach, and a watcher that records which machines have it mounted.
 
-The disk is a loop device on the host. All machines share one kernel, so a second mount does not damage the file
-system: only the watcher reveals it.
+The disk is a loop device on the host. All machines share one kernel, so a second mount does not damage the file system,
+and only the watcher reveals it.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class SharedDisk:
         run("mkfs.ext4", "-q", str(image))
         self.device = run("losetup", "--find", "--show", str(image)).strip()
         self._fd = os.open(self.device, os.O_RDONLY | os.O_CLOEXEC)
-        run("losetup", "--detach", self.device)  # in use: the kernel does it at the last close
+        run("losetup", "--detach", self.device)  # deferred by the kernel until the last close
 
     def close(self) -> None:
         os.close(self._fd)
@@ -39,7 +39,10 @@ class SharedDisk:
 
 @dataclass
 class MountWatch:
-    """Polls the mount tables of machines. ``held`` lists each change with its monotonic time."""
+    """Polls the mount tables of machines.
+
+    ``held`` lists each change with its monotonic time; ``looks`` counts polls.
+    """
 
     machines: Sequence[Machine]
     device: str

@@ -1,4 +1,6 @@
-"""The status as it changes: ``hasys status -w -o json --repeat`` on the client machine, started again when it ends."""
+"""Follow the cluster status by running ``hasys status -w -o json --repeat`` on the client, restarting it if it
+exits.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +16,11 @@ from hasys.lab.machine import Machine
 Status = Mapping[str, Any]
 
 _RESTART_SECONDS = 0.3
-"""Seconds before a command that ended (no server reached) is started again."""
+"""The delay before the command is restarted after it has exited, as it does when no server is reachable."""
 
 
 class StatusFeed:
-    """The latest status and when it came. A thread reads; anybody may wait."""
+    """Holds the latest status and its arrival time. One thread reads the updates, and any thread can wait for them."""
 
     def __init__(self, client: Machine, command: Sequence[str]) -> None:
         self._client = client
@@ -34,7 +36,7 @@ class StatusFeed:
 
     @property
     def latest(self) -> Status | None:
-        """The newest status; None before the first one."""
+        """The latest status, or None before the first one arrives."""
         with self._changed:
             return self._latest
 
@@ -43,9 +45,10 @@ class StatusFeed:
         self._listener = listener
 
     def wait(self, condition: Callable[[Status], object], timeout: float, what: str) -> Status:
-        """The first status that arrives from now on and meets ``condition``; ``timeout`` in seconds.
+        """Return the first status that arrives after this call and meets ``condition``.
 
-        A condition that raises :class:`KeyError` (no such group yet) is not met. Raises :class:`TimeoutError`.
+        A condition that raises :class:`KeyError` (the group does not exist yet) is not met. Raises
+        :class:`TimeoutError`, with ``what`` in its message, after ``timeout`` seconds.
         """
         started = time.monotonic()
         with self._changed:
@@ -61,7 +64,7 @@ class StatusFeed:
                 self._changed.wait(remaining)
 
     def close(self) -> None:
-        """End the command and the thread."""
+        """Stop the command and the thread."""
         self._closing.set()
         if self._process is not None:
             self._client.kill_all("status", "-w")
@@ -79,7 +82,7 @@ class StatusFeed:
     def _handle_line(self, line: bytes) -> None:
         try:
             status = json.loads(line)
-        except ValueError:  # cut off in the middle of a line
+        except ValueError:  # a truncated line
             return
         with self._changed:
             self._latest, self._arrived_at = status, time.monotonic()
@@ -89,7 +92,10 @@ class StatusFeed:
 
 
 def holds(condition: Callable[[Status], object], status: Status) -> bool:
-    """The condition is met; one that raises :class:`KeyError` (no such group yet) is not."""
+    """Return whether ``status`` meets ``condition``.
+
+    A :class:`KeyError` (the group does not exist yet) counts as no.
+    """
     try:
         return bool(condition(status))
     except KeyError:
@@ -97,7 +103,7 @@ def holds(condition: Callable[[Status], object], status: Status) -> bool:
 
 
 def brief(status: Status) -> str:
-    """A status in one line."""
+    """Return a one-line summary of a status."""
     cluster = status["cluster"]
     nodes = " ".join(f"{n['name']}:{n['state']}" for n in status["nodes"])
     groups = " ".join(

@@ -13,9 +13,9 @@ from contextlib import suppress
 from hasys.lab.shell import in_netns
 
 _CONNECT_TIMEOUT = 10.0
-"""Seconds. A connection that is opened during a failover waits for the new Active."""
+"""The timeout for connecting, in seconds. A connection that is opened during a failover waits for the new Active."""
 _IDLE_TIMEOUT = 30.0
-"""Seconds. A machine that loses power never closes its connections."""
+"""The seconds after which an idle connection is closed. A machine that loses power never closes its connections."""
 
 
 class PortForward:

@@ -1,4 +1,4 @@
-"""Ethernet frames that ask one machine, by its MAC address, whether it holds an IP address; how to read its answers."""
+"""Build Ethernet frames that ask one machine, by MAC address, whether it holds an IP address, and parse its replies."""
 
 from __future__ import annotations
 
@@ -11,24 +11,30 @@ from hasys.model.icmp import build_echo_request, checksum
 
 ARP, IPV4, IPV6 = 0x0806, 0x0800, 0x86DD
 ARP_TAGS = 8
-"""An ARP answer carries no payload; the sender address of the request, one of this many, tells which one it answers."""
+"""The number of distinct ARP tags.
+
+An ARP reply has no payload, so the sender address of the request encodes the tag that matches the reply to it.
+"""
 _ECHO_FIELDS = struct.Struct("!HHQ")
 
 
 @dataclass(frozen=True, slots=True)
 class Asker:
-    """Who asks: MAC and addresses of the observer's interface. Frames are kept: it asks a thousand times a second."""
+    """Builds request frames from the MAC and IP addresses of the observer's interface, and parses the replies.
+
+    Frames are cached, because about a thousand are sent per second.
+    """
 
     mac: bytes
     ipv4: ipaddress.IPv4Address
     ipv6: ipaddress.IPv6Address
     ident: int
     _heads: dict[tuple[bytes, str], tuple[bytes, int, int]] = field(default_factory=dict, compare=False)
-    """By MAC and address: what comes before an echo request, its type, and the sum of its pseudo header."""
+    """The headers that precede an echo request, its ICMP type, and the sum of its pseudo header, by MAC and address."""
     _arps: dict[tuple[bytes, str, int], bytes] = field(default_factory=dict, compare=False)
 
     def echo(self, target: bytes, address: str, number: int) -> bytes:
-        """ICMP or ICMPv6 echo request to ``address`` in a frame to ``target``'s MAC."""
+        """Return a frame for the MAC address ``target`` with an ICMP or ICMPv6 echo request for ``address``."""
         cached = self._heads.get((target, address))
         if cached is None:
             cached = self._heads[target, address] = self._build_headers(target, address)
@@ -49,7 +55,9 @@ class Asker:
         return target + self.mac + struct.pack("!H", IPV6) + header, 128, ~checksum(pseudo) & 0xFFFF
 
     def who_has(self, target: bytes, address: str, number: int) -> bytes:
-        """ARP request for ``address`` in a frame to ``target``'s MAC alone, tagged with ``number`` modulo ARP_TAGS."""
+        """Return an ARP request for ``address``, unicast to ``target`` and tagged with ``number`` modulo
+        ``ARP_TAGS``.
+        """
         tag = number % ARP_TAGS
         frame = self._arps.get((target, address, tag))
         if frame is None:
@@ -59,7 +67,9 @@ class Asker:
         return frame
 
     def echo_answer(self, frame: bytes) -> tuple[str, int] | None:
-        """(address that answers, number of the question) when this is an echo reply to us."""
+        """Return the sender address and the request number if ``frame`` is a reply to one of this object's echo
+        requests.
+        """
         ethertype = int.from_bytes(frame[12:14], "big")
         if ethertype == IPV4 and frame[23] == socket.IPPROTO_ICMP and frame[34] == 0:
             family, sender, start = socket.AF_INET, frame[26:30], 38
@@ -71,7 +81,9 @@ class Asker:
         return (socket.inet_ntop(family, sender), number) if ident == self.ident else None
 
     def arp_answer(self, frame: bytes) -> tuple[str, int] | None:
-        """(address that answers, tag of the question) when this is an ARP reply to us."""
+        """Return the sender address and the request tag if ``frame`` is a reply to one of this object's ARP
+        requests.
+        """
         if int.from_bytes(frame[12:14], "big") != ARP or frame[20:22] != b"\0\2" or frame[32:38] != self.mac:
             return None
         tag = int(self.ipv4) - 1 - int.from_bytes(frame[38:42], "big")

@@ -1,4 +1,6 @@
-"""A lab: one switch, its machines, a client, an observer; made on entry, gone on exit, whatever happens in between.
+"""A lab with one switch, its machines, a client and an observer.
+
+The lab is a context manager that creates everything on entry and always removes it on exit.
 
 >>> with Lab() as lab:                                    # doctest: +SKIP
 ...     n1 = lab.machine("n1", 1)
@@ -32,7 +34,9 @@ _OBSERVER = Spec(OBSERVER, host=250, networks=1)
 
 
 def missing() -> str | None:
-    """What this machine lacks for a lab, in one line; None when nothing."""
+    """Return a one-line description of a requirement for a lab that this host does not meet, or None if it meets
+    all.
+    """
     if os.geteuid() != 0:
         return "needs root: it makes network namespaces; try sudo"
     for program in ("ip", "nft", "nsenter", "unshare"):
@@ -46,7 +50,7 @@ def missing() -> str | None:
 
 
 class Lab:
-    """Machines and instruments of one lab."""
+    """The machines and measuring instruments of one lab."""
 
     def __init__(self) -> None:
         unmet = missing()
@@ -89,16 +93,18 @@ class Lab:
         self._instruments.clear()
 
     def on_close(self, action: Callable[[], None]) -> None:
-        """Call ``action`` before the machines go."""
+        """Register ``action`` to be called before the machines are removed."""
         self._close_callbacks.append(action)
 
     def _run_close_callbacks(self) -> None:
-        """Stop what runs in this process."""
+        """Stop the parts of the lab that run in this process."""
         while self._close_callbacks:
             self._close_callbacks.pop()()
 
     def keep(self, environment: Mapping[str, str] | None = None) -> Path:
-        """Leave the lab running after this process; returns the script that enters its machines and removes it."""
+        """Leave the lab running after this process exits, and return the script that enters its machines and removes
+        it.
+        """
         (self.record.folder / "keep").touch()
         self._kept = True
         self._run_close_callbacks()
@@ -112,23 +118,23 @@ class Lab:
     # --------------------------------------------------------------- machines
 
     def machine(self, name: str, host: int, boot: Sequence[str] = (), *, pid1: bool = False) -> Machine:
-        """A new machine, switched on. ``host`` ends its addresses; ``boot`` starts with it (see :class:`Spec`)."""
+        """Create and power on a machine. See :class:`Spec` for ``host``, ``boot`` and ``pid1``."""
         machine = self._add_machine(Spec(name, host, len(self.switch.networks), boot=tuple(boot), pid1=pid1))
         self.power_on(name)
         return machine
 
     def power_on(self, name: str) -> None:
-        """Switch a machine on, and log the address events of its kernel."""
+        """Power on a machine and record the address events of its kernel."""
         self.machines[name].power_on()
         self.addresses.follow(name, self.machines[name].netns)
 
     def power_off(self, name: str) -> None:
-        """Pull a machine's plug."""
+        """Cut the power of a machine."""
         self.machines[name].power_off()
         self.addresses.unfollow(name)
 
     def shutdown(self, name: str, role: str, timeout: float = 30.0) -> None:
-        """Shut a machine down in order; see :meth:`Machine.shutdown`."""
+        """Shut a machine down gracefully; see :meth:`Machine.shutdown`."""
         self.machines[name].shutdown(role, timeout)
         self.addresses.unfollow(name)
 
@@ -137,7 +143,7 @@ class Lab:
         return self.machines[CLIENT.name]
 
     def partition(self, *sides: Iterable[str], networks: Sequence[int] = ()) -> None:
-        """Cut machines of different sides from each other, silently, in both directions; default: on every network."""
+        """Silently drop all traffic between machines on different sides, on ``networks`` (default: all)."""
         groups = [list(side) for side in sides]
         self.switch.cut(
             (port_name(a, n), port_name(b, n))
@@ -148,21 +154,21 @@ class Lab:
         )
 
     def heal(self) -> None:
-        """End every silent loss."""
+        """End all partitions and silent packet loss."""
         self.switch.heal()
 
     # ------------------------------------------------------------ instruments
 
     def probe(self, address: str, period: float = 0.005) -> Probe:
-        """Ask ``address`` by ICMP echo from the client every ``period`` seconds, from now on."""
+        """Start sending an ICMP echo request from the client to ``address`` every ``period`` seconds."""
         return self._register(Probe(self.client, "icmp", address, period))
 
     def http_probe(self, address: str, port: int, period: float = 0.05) -> Probe:
-        """GET / from a web server every ``period`` seconds, from now on."""
+        """Start sending ``GET /`` from the client to a web server every ``period`` seconds."""
         return self._register(Probe(self.client, "http", f"{address}/{port}", period))
 
     def watch(self, addresses: Sequence[str], machines: Sequence[str]) -> Watch:
-        """Record from now on who of ``machines`` holds which of ``addresses``."""
+        """Start recording which of ``machines`` hold which of ``addresses``."""
         return self._register(Watch(self.machines[OBSERVER], addresses, [self.machines[name] for name in machines]))
 
     def _register(self, instrument: AnyInstrument) -> AnyInstrument:
@@ -177,7 +183,7 @@ class Lab:
         return machine
 
     def _control_script(self, environment: Mapping[str, str]) -> str:
-        """A shell script: ``lab NAME [COMMAND...]`` enters a machine, ``lab off NAME`` pulls its plug."""
+        """Return a shell script: ``lab NAME [COMMAND...]`` enters a machine, and ``lab off NAME`` cuts its power."""
         cases = "\n".join(
             f'  {m.name}) shift; exec {shlex.join(m.command())} "$@" ;;' for m in self.machines.values() if m.on
         )

@@ -1,8 +1,8 @@
-"""One machine: network, process, mount, host name and cgroup namespaces around an init process.
+"""A lab machine: network, PID, mount, UTS and cgroup namespaces around an init process.
 
-``power_off`` is what a pulled plug is: carrier gone, every process gone in the same instant, network namespace
-(addresses, nftables, neighbours) thrown away; only the disk folder stays. ``power_on`` boots the same disk with all
-else new.
+``power_off`` simulates a power cut. The carrier drops, all processes die at once, and the network namespace is
+discarded with its addresses, nftables rules and neighbors. Only the disk directory remains. ``power_on`` boots from the
+same disk with everything else new.
 """
 
 from __future__ import annotations
@@ -42,51 +42,56 @@ set +e
 while [ $# -gt 0 ] && [ ! -e /run/halt ]; do "$@"; sleep 0.2; done
 while :; do sleep 3600; done
 """
-"""PID 1 of a machine: private /sys, /run and cgroup tree; then the boot command, restarted as systemd would."""
+"""PID 1 of a machine. It mounts a private /sys, /run and cgroup tree, then runs the boot command and restarts it as
+systemd would.
+"""
 
 _SYSCTL = {
     "net/ipv6/conf/all/accept_dad": "0",
     "net/ipv6/conf/default/accept_dad": "0",
     "net/ipv6/conf/default/router_solicitations": "0",
 }
-"""Addresses of the machines themselves are usable at once; what a product adds is its own affair."""
+"""Makes the machines' own IPv6 addresses usable at once.
+
+The software under test must handle the addresses that it adds.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Spec:
-    """What a machine is before it is switched on."""
+    """The configuration of a machine."""
 
     name: str
     host: int
-    """Last part of each of its addresses: 10.77.0.<host>, 10.78.0.<host>, fd77::<host>, fd78::<host>."""
+    """The last part of each of its addresses: 10.77.0.<host>, 10.78.0.<host>, fd77::<host> and fd78::<host>."""
     networks: int = len(NETWORKS)
     boot: tuple[str, ...] = ()
-    """Command that starts with the machine; restarted 0.2 s after it ends, unless the machine halts."""
+    """The command that runs at boot. It is restarted 0.2 s after it exits, unless the machine is shutting down."""
     pid1: bool = False
-    """The boot command is PID 1 itself: when it ends, so does the machine."""
+    """Whether the boot command itself is PID 1, so that the machine stops when the command exits."""
 
 
 @dataclass(slots=True)
 class Usage:
-    """What a machine's processes cost: processor seconds so far, and bytes resident now (summed over processes)."""
+    """The resource usage of a machine: CPU seconds so far, and currently resident bytes summed over its processes."""
 
     cpu: float
     resident: int
     proportional: int
-    """Like resident, with pages that several processes share counted once (PSS)."""
+    """The proportional set size (PSS) in bytes, in which shared pages count only once."""
 
 
 @dataclass
 class Machine:
-    """Handle of one machine of a lab. Made by :class:`hasys.lab.lab.Lab`."""
+    """A handle for one machine of a lab. :class:`hasys.lab.lab.Lab` creates it."""
 
     spec: Spec
     record: Record
     switch: Switch
     devices: dict[str, str] = field(default_factory=dict, init=False)
-    """By the path of a disk that several machines reach: the device that stands there on this one."""
+    """The device or directory that this machine has at a path that several machines use, by that path."""
     struck: list[float] = field(default_factory=list, init=False)
-    """When its guard was killed or frozen: no promise is made of what ran then."""
+    """The times at which the machine's guard was killed or frozen. No guarantee applies to what was running then."""
     _unshare: subprocess.Popen[bytes] | None = field(default=None, init=False)
     _init_pid: int = field(default=0, init=False)
     _children: list[subprocess.Popen[bytes]] = field(default_factory=list, init=False)
@@ -105,12 +110,12 @@ class Machine:
 
     @property
     def disk(self) -> Path:
-        """The folder (same path inside and outside) that survives a power loss."""
+        """The directory that survives a power loss. It has the same path inside and outside the machine."""
         return self.record.data / self.name
 
     @property
     def log(self) -> Path:
-        """What the boot command wrote."""
+        """The file with the output of the boot command."""
         return self.record.data / f"{self.name}.log"
 
     @property
@@ -119,7 +124,7 @@ class Machine:
 
     @property
     def on(self) -> bool:
-        unshare = self._unshare  # another thread may pull the plug meanwhile
+        unshare = self._unshare  # another thread may power off meanwhile
         return unshare is not None and unshare.poll() is None
 
     def address(self, network: int = 0) -> str:
@@ -135,7 +140,10 @@ class Machine:
     # ------------------------------------------------------------------ power
 
     def power_on(self) -> None:
-        """Boot: fresh namespaces, same disk. Returns when init runs (not when a product in it is ready)."""
+        """Boot with new namespaces and the same disk.
+
+        Returns once init runs, which may be before its software is ready.
+        """
         if self.on:
             raise LabError(f"{self.name} is on already")
         self.disk.mkdir(exist_ok=True)
@@ -158,7 +166,7 @@ class Machine:
         self._init_pid = _only_child(self._unshare.pid)
 
     def power_off(self) -> None:
-        """Pull the plug: links down first, then every process gone, then the network namespace thrown away."""
+        """Cut the power: take the links down, kill every process, then discard the network namespace."""
         if self._unshare is None:
             raise LabError(f"{self.name} is off already")
         self.switch.carrier(self.ports, up=False)
@@ -168,14 +176,17 @@ class Machine:
         run("ip", "netns", "del", self.netns)
 
     def shutdown(self, role: str, timeout: float = 30.0) -> None:
-        """Orderly: SIGTERM to the process of that role, wait for its end (seconds), then the power goes off."""
+        """Shut down gracefully: send SIGTERM to the processes of ``role``, wait for them to exit, then power off.
+
+        ``timeout`` is in seconds.
+        """
         (self.root / "run/halt").touch()
         pids = self.kill(role, signal.SIGTERM)
         until(lambda: not any(Path(f"/proc/{pid}").exists() for pid in pids), timeout, f"{role} of {self.name} to end")
         self.power_off()
 
     def reap(self) -> None:
-        """Collect the exit states of what ran in a machine that is gone."""
+        """Collect the exit statuses of the processes of a machine that has stopped."""
         for child in (self._unshare, *self._children):
             if child is not None:
                 child.wait()
@@ -203,36 +214,43 @@ class Machine:
 
     @property
     def init(self) -> int:
-        """Host pid of its PID 1."""
+        """The host pid of the machine's PID 1."""
         return self._init_pid
 
     @property
     def root(self) -> Path:
-        """The machine's file system as seen from outside."""
+        """The machine's root directory as seen from the host."""
         return Path(f"/proc/{self._init_pid}/root")
 
     def command(self, *argv: str) -> list[str]:
-        """The command line that runs ``argv`` inside, for a person or for Popen."""
+        """Return the command line that runs ``argv`` inside the machine, for a user or for ``Popen``."""
         return ["nsenter", "-t", str(self._init_pid), "--all", "--", *argv]
 
     def run(self, *argv: str, feed: str | None = None, timeout: float = 30.0) -> str:
-        """Run a program inside, with ``feed`` as its input, and return its output. Raises :class:`LabError`."""
+        """Run a program inside the machine with ``feed`` as its input, and return its output.
+
+        Raises :class:`LabError`.
+        """
         return run(*self._in_cgroup(self.command(*argv)), feed=feed, timeout=timeout)
 
     def spawn(
         self, *argv: str, output: int = subprocess.DEVNULL, pass_fds: tuple[int, ...] = ()
     ) -> subprocess.Popen[bytes]:
-        """Start a program inside that runs until it ends, is ended, or the machine goes off."""
+        """Start a program inside the machine. It runs until it exits, is killed, or the machine powers off."""
         child = self._popen(self.command(*argv), output, pass_fds=pass_fds)
         self._children = [c for c in self._children if c.poll() is None] + [child]
         return child
 
     def processes(self, role: str | None = None) -> list[int]:
-        """Host pids of the machine's processes of a role: ``node``, ``store``, ``guard``, ``agent`` or ``witness`` of
-        hasys, or the name of any program, or a word of its command line, or how the title that a daemon gave itself
-        begins (``nginx: master``). None: all but PID 1 and the lab's helpers.
+        """Return the host pids of the machine's processes that match ``role``.
 
-        A program of a role counts once: between fork and exec, each child that it starts has its command line."""
+        ``role`` is a hasys role (``node``, ``store``, ``guard``, ``agent`` or ``witness``), a program name, an argument
+        in the command line, or the start of a title that a daemon gave itself (``nginx: master``). None selects all
+        processes except PID 1 and the lab's helpers.
+
+        A matching program counts only once. Its children have the same command line between fork and exec and are
+        omitted.
+        """
         argv_by_pid = self._find_processes(role)
         if role is None:
             return list(argv_by_pid)
@@ -252,7 +270,7 @@ class Machine:
         return {pid: argv for pid, argv in argv_by_pid.items() if matches(argv)}
 
     def kill(self, role: str, signum: int = signal.SIGKILL) -> list[int]:
-        """Send a signal to every process of a role; returns their host pids. Raises :class:`LabError` if none runs."""
+        """Signal every process of a role and return their host pids. Raises :class:`LabError` if there is none."""
         pids = list(self._find_processes(role))
         if not pids:
             raise LabError(f"{self.name} runs no {role}")
@@ -260,11 +278,11 @@ class Machine:
         return pids
 
     def kill_all(self, *words: str) -> None:
-        """SIGKILL every process inside (but PID 1) whose command line has all these words; none is fine."""
+        """Send SIGKILL to every process except PID 1 whose command line contains all ``words``. There may be none."""
         self._send_signal([pid for pid in self.processes() if set(words) <= set(_read_argv(pid))], signal.SIGKILL)
 
     def freeze(self, *roles: str) -> list[int]:
-        """SIGSTOP every hasys process, or those of the roles; returns what to hand to :meth:`thaw`."""
+        """Send SIGSTOP to the processes of ``roles`` (default: all of hasys), and return the pids for :meth:`thaw`."""
         pids = [pid for role in roles or ("hasys",) for pid in self._find_processes(role)]
         if not pids:
             raise LabError(f"{self.name} runs no {' or '.join(roles) or 'hasys'}")
@@ -275,12 +293,14 @@ class Machine:
         if any(_is_hasys(_read_argv(pid), "guard") for pid in pids):
             self.struck.append(time.monotonic())
         for pid in pids:
-            with suppress(ProcessLookupError):  # the end of one may be that of the next
+            with suppress(ProcessLookupError):  # one exit can cause the next
                 os.kill(pid, signum)
 
     @staticmethod
     def thaw(pids: Iterable[int]) -> None:
-        """SIGCONT what :meth:`freeze` stopped; what died in between (fenced) is left out."""
+        """Send SIGCONT to the processes that :meth:`freeze` stopped, skipping those that have died, for example by
+        fencing.
+        """
         for pid in pids:
             try:
                 os.kill(pid, signal.SIGCONT)
@@ -288,7 +308,10 @@ class Machine:
                 continue
 
     def usage(self) -> Usage:
-        """Cost of everything in the machine but its init; two readings give a load."""
+        """Return the resource usage of the machine, excluding the memory of its init.
+
+        Two readings give the CPU load.
+        """
         cpu = re.search(r"usage_usec (\d+)", (self.cgroup / "cpu.stat").read_text())
         if cpu is None:
             raise LabError(f"{self.cgroup}: no usage_usec in cpu.stat")
@@ -296,27 +319,27 @@ class Machine:
         return Usage(int(cpu[1]) / 1e6, sum(r for r, _ in memory), sum(p for _, p in memory))
 
     def tail(self, lines: int = 20) -> str:
-        """The end of the machine's log."""
+        """Return the last ``lines`` lines of the machine's log."""
         text = self.log.read_text(errors="replace") if self.log.exists() else ""
         return "\n".join(text.splitlines()[-lines:])
 
     # ----------------------------------------------------------------- faults
 
     def cable(self, plugged: bool, networks: Sequence[int] | None = None) -> None:
-        """Pull the cables of some networks (default: all) or plug them in again."""
+        """Plug in or unplug the cables of ``networks`` (default: all)."""
         self.switch.carrier(self._select_ports(networks), up=plugged)
 
     def drop(self, direction: Direction = Direction.BOTH, networks: Sequence[int] | None = None) -> None:
-        """Lose its frames silently; :meth:`Switch.heal` ends it."""
+        """Silently drop the machine's frames until :meth:`Switch.heal` is called."""
         self.switch.drop(self._select_ports(networks), direction)
 
     def _select_ports(self, networks: Sequence[int] | None) -> list[str]:
         return self.ports if networks is None else [port_name(self.name, n) for n in networks]
 
-    # --------------------------------------------------------------- plumbing
+    # --------------------------------------------------------------- helpers
 
     def _in_cgroup(self, argv: Sequence[str]) -> list[str]:
-        """``argv`` as a member of the machine's cgroup: whatever it starts dies with the machine."""
+        """Wrap ``argv`` to run in the machine's cgroup, so that everything it starts dies with the machine."""
         return ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(self.cgroup / "cgroup.procs"), *argv]
 
     def _popen(
@@ -348,7 +371,7 @@ def _role_matcher(role: str | None) -> Callable[[list[str]], bool]:
 
 
 def _is_hasys(argv: list[str], role: str) -> bool:
-    """``hasys <role> run ...``, however Python was started for it."""
+    """Return whether ``argv`` is ``hasys <role> run ...``, however Python was invoked."""
     return any(a == role and b == "run" for a, b in pairwise(argv)) and "hasys" in " ".join(argv)
 
 
@@ -360,7 +383,7 @@ def _read_argv(pid: int) -> list[str]:
 
 
 def _is_inside_machine(pid: int) -> bool:
-    """The process lives in a pid namespace of its own, so it is no helper (nsenter, unshare) of the lab."""
+    """Return whether a process is in a nested PID namespace, unlike the lab's helpers (nsenter, unshare)."""
     try:
         status = Path(f"/proc/{pid}/status").read_text()
     except OSError:
@@ -375,7 +398,7 @@ def _own_namespace_pids() -> list[str]:
 
 
 def _read_memory(pid: int) -> tuple[int, int]:
-    """(RSS, PSS) of a process in bytes; zeros when it has just ended."""
+    """Return the RSS and PSS of a process in bytes, or zeros if it has just exited."""
     try:
         text = Path(f"/proc/{pid}/smaps_rollup").read_text()
     except OSError:

@@ -1,5 +1,7 @@
-"""A module played as its own test says: two servers with the program, one command that protects it, a client that
-writes all the time, and faults. Nothing that the client was told to be safe may ever be missing."""
+"""Run a module's test: install the module on two servers, then inject faults while a client writes continuously.
+
+No write that was acknowledged to the client may ever be lost.
+"""
 
 from __future__ import annotations
 
@@ -23,13 +25,13 @@ from hasys.modules.trial import ModuleTest, values_for_test
 
 FAULTS = ("kill", "move", "power")
 PROGRESS = 180.0
-"""Seconds within which the client must be served again after a fault, also on a busy computer; told is how long."""
+"""The seconds within which service must resume after a fault, even on a busy host. The actual time is reported."""
 LATE = 30.0
-"""Seconds in which everything that was acknowledged must be there."""
+"""The seconds within which all acknowledged writes must become readable."""
 READ = 300.0
-"""Seconds for reading all that is there: thousands of mails."""
+"""The timeout in seconds for reading all stored data, which can be thousands of mails."""
 INSTALL = 600.0
-"""Seconds for what is typed on a server, and for the module."""
+"""The timeout in seconds for a server's setup commands, and for installing the module."""
 
 _CLIENT_SCRIPT = """
 n=0
@@ -44,34 +46,33 @@ while :; do
   fi
 done
 """
-"""One number after the other; noted is which was acknowledged, and when."""
+"""Writes consecutive numbers, and logs each acknowledged number with the time."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What the client saw of one fault."""
+    """The effect of one fault on the client."""
 
     fault: str
     lost: int
-    """Numbers that had been acknowledged and are missing."""
+    """How many acknowledged numbers are missing."""
     outage: float
-    """Seconds: the longest time between two acknowledged ones."""
+    """The longest time between two acknowledged writes, in seconds."""
 
 
 class Play:
-    """One module on one cluster that is not started yet."""
+    """One run of a module's test, on a cluster that has not been started yet."""
 
     def __init__(self, cluster: Cluster, module: Module, source: str, trial: ModuleTest) -> None:
-        """``source``: what ``hasys module install`` is told."""
+        """Prepare the run. ``source`` is the module argument for ``hasys module install``."""
         self.cluster = cluster
         self.group = module.name
         self._source, self._test = source, trial
         self.answers = values_for_test(module, trial)
         defaults = {parameter.name: parameter.default for parameter in module.parameters if parameter.default}
         self._variables = filling.display_values(module, {**defaults, **self.answers}, self.group)
-        is_replicated_directory = (
-            self._variables.get("data", "directory") == "directory"
-        )  # else a volume or a shared disk is mounted there
+        # else a disk is mounted there
+        is_replicated_directory = self._variables.get("data", "directory") == "directory"
         self._data_dirs = [
             self._variables[parameter.name]
             for parameter in module.parameters
@@ -79,21 +80,21 @@ class Play:
         ]
         self._ack_log = cluster.lab.record.data / "acknowledged"
         self.active = ""
-        """The node that has the service, or answers for a farm."""
+        """The node that runs the service, or that answers for a farm."""
 
     def prepare(self) -> None:
-        """Two servers on which the service runs, each for itself. Raises :class:`LabError`."""
+        """Boot the servers and set up the service independently on each. Raises :class:`LabError`."""
         missing = missing_packages(self._test.packages)
         if missing:
             raise LabError(f"the test needs programs that are not here: apt install {' '.join(missing)}")
-        self.cluster.lab.record.data.chmod(0o711)  # the service's user must get there
+        self.cluster.lab.record.data.chmod(0o711)  # the service's user needs access
         booted.start(self.cluster, whole=True)
         with ThreadPoolExecutor() as executor:
             list(executor.map(self._set_up_server, self.cluster.nodes))
         self.cluster.wait_ready()
 
     def _set_up_server(self, node: str) -> None:
-        """What somebody types on a new server."""
+        """Run the commands that an administrator would run on a new server."""
         machine = self.cluster.machine(node)
         for directory in self._data_dirs:
             booted.disk_at(machine, directory)
@@ -103,7 +104,7 @@ class Play:
             raise LabError(f"server: {e}\n{machine.tail()}") from None
 
     def install(self, *options: str) -> str:
-        """The one command, typed on the first server; returns what it printed. Raises :class:`LabError`."""
+        """Run ``hasys module install`` on the first server and return its output. Raises :class:`LabError`."""
         settings = [argument for name, value in self.answers.items() for argument in ("--set", f"{name}={value}")]
         command = self.cluster.command("module", "install", self._source, "--group", self.group, *settings, *options)
         first = self.cluster.machine(self.cluster.nodes[0])
@@ -113,7 +114,7 @@ class Play:
             raise LabError(f"{e}\n{first.tail(40)}") from None
 
     def begin(self) -> None:
-        """The client comes, and stays."""
+        """Start the client, and wait until it is served and the group is redundant."""
         client = self.cluster.lab.client
         if self._test.client:
             client.spawn("sh", "-c", self._substitute(self._test.client))
@@ -122,8 +123,10 @@ class Play:
         self.whole()
 
     def strike(self, fault: str) -> Outcome:
-        """Do one thing to the server that has the service, and undo it. Raises :class:`TimeoutError` when the client is
-        not served again."""
+        """Inject a fault on the server that runs the service, recover from it, and return its effect on the client.
+
+        Raises :class:`TimeoutError` if service does not resume.
+        """
         fault_time = time.clock_gettime(time.CLOCK_BOOTTIME)
         match fault:
             case "kill":
@@ -141,17 +144,17 @@ class Play:
         return Outcome(fault, len(self._find_lost(set(acknowledged))), _longest_gap(acknowledged, fault_time))
 
     def acknowledged(self) -> Mapping[int, float]:
-        """Number -> when the client was told that it is safe."""
+        """Return the time at which each number was acknowledged to the client."""
         lines = self._ack_log.read_text().splitlines() if self._ack_log.exists() else []
         return {int(number): float(timestamp) for number, timestamp in (line.split() for line in lines)}
 
     def there(self) -> set[int]:
-        """Every number that the service has."""
+        """Return all numbers that the service has stored."""
         output = self.cluster.lab.client.run("sh", "-c", self._substitute(self._test.read), timeout=READ)
         return {int(word) for word in output.split()}
 
     def whole(self) -> None:
-        """Wait until the next fault can come."""
+        """Wait until the group runs and is redundant, so that the next fault can be injected."""
 
         def is_recovered(status: Status) -> bool:
             group = group_of(status, self.group)
@@ -165,13 +168,16 @@ class Play:
         self.active = str(group_of(status, self.group)["active"])
 
     def served(self) -> None:
-        """Wait until the client gets answers."""
+        """Wait until more of the client's writes are acknowledged."""
         before = len(self.acknowledged())
         until(lambda: len(self.acknowledged()) > before + 2, PROGRESS, "the client to be served", every=0.1)
 
     def _find_lost(self, acknowledged: set[int]) -> set[int]:
-        """What does not come in a while either: mail waits in a queue before it is delivered. Raises :class:`LabError`
-        when nothing can be read then."""
+        """Return the acknowledged numbers that do not appear within :data:`LATE` seconds.
+
+        The wait is needed because mail is queued before delivery. Raises :class:`LabError` if reading still fails by
+        then.
+        """
         missing: set[int] = acknowledged if self._test.read else set()
         deadline = time.monotonic() + LATE
         while missing:
@@ -191,13 +197,13 @@ class Play:
 
 @contextmanager
 def staged(module: Module, source: str, trial: ModuleTest) -> Iterator[Play]:
-    """A lab for it, gone afterwards."""
+    """Yield a :class:`Play` in a new lab, and remove the lab afterwards."""
     with Lab() as lab:
         yield Play(Cluster(lab), module, source, trial)
 
 
 def missing_packages(packages: Sequence[str]) -> list[str]:
-    """Those of Debian's packages that this computer does not have; none where there is no dpkg."""
+    """Return those of the Debian ``packages`` that this host lacks. Without dpkg the list is empty."""
     if shutil.which("dpkg-query") is None:
         return []
     query = ["dpkg-query", "-W", "-f=${db:Status-Status}"]
@@ -206,7 +212,7 @@ def missing_packages(packages: Sequence[str]) -> list[str]:
 
 
 def _longest_gap(acknowledged: Mapping[int, float], since: float) -> float:
-    """Seconds between two answers, the last one before ``since`` included."""
+    """Return the longest time between two acknowledgments in seconds, starting with the last one before ``since``."""
     times = sorted(acknowledged.values())
     before = [timestamp for timestamp in times if timestamp <= since][-1:]
     return max(

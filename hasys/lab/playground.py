@@ -1,7 +1,7 @@
-"""``hasys demo --manager``: the demo's cluster with the web page open, and plugs that the page can pull.
+"""``hasys demo --manager``: run the web manager for the demo cluster, with controls that power machines off and on.
 
-The manager runs on the client's machine of the lab, where it reaches the cluster; the socket on which it listens is
-made outside, where the browser is.
+The manager runs on the lab's client machine, from which it can reach the cluster. Its listening socket is created on
+the host, where the browser can reach it.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from hasys.lab.shell import LabError
 
 PORT = 7443
 _UPDATE_SECONDS = 0.1
-"""Seconds between looks at what the client sees."""
+"""The interval at which the client's measurements are sent to the manager."""
 _OUTAGE_THRESHOLD_SECONDS = 0.25
-"""Seconds without an answer that the page calls a silence."""
+"""The time without a response after which the page shows an outage."""
 
 _DEMO_ACCESS_MANIFEST = """
 apiVersion: hasys/v1
@@ -39,10 +39,10 @@ spec: {person: demo, role: Administrator}
 
 
 class Playground:
-    """A manager beside a running cluster of the lab."""
+    """A web manager for a running lab cluster."""
 
     def __init__(self, lab: Lab, cluster: Cluster, service: Instrument, asked: str) -> None:
-        """``service``: a client that asks at the address ``asked`` all the time."""
+        """Start the manager. ``service`` is a client that continuously sends requests to the address ``asked``."""
         self._lab = lab
         self._cluster = cluster
         self._service_probe = service
@@ -58,7 +58,7 @@ class Playground:
         data_dir = lab.record.data / "manager"
         shutil.copytree(cluster.client_settings.parent, data_dir / "clusters" / "demo")
         page_fd, control_fd = (fcntl.fcntl(sock.fileno(), fcntl.F_DUPFD, 20) for sock in (listener, manager_control))
-        # Descriptors that are handed over begin with number 3: see sd_listen_fds(3).
+        # Inherited descriptors start at number 3; see sd_listen_fds(3).
         renumber_fds = f'exec "$@" 3<&{page_fd} 4<&{control_fd} {page_fd}<&- {control_fd}<&-'
         environment = ("LISTEN_FDS=2", "LISTEN_FDNAMES=page:demo", f"HASYS_DEMO={token}")
         self._manager = lab.client.spawn(
@@ -71,7 +71,7 @@ class Playground:
         listener.close()
 
     def play(self, until: Callable[[], bool]) -> None:
-        """Do what the page asks for until ``until`` says so. Raises :class:`LabError` when the manager ends."""
+        """Execute the page's requests until ``until`` returns true. Raises :class:`LabError` if the manager exits."""
         while not until():
             if self._manager.poll() is not None:
                 raise LabError(f"the manager ended with {self._manager.returncode}")
@@ -83,11 +83,14 @@ class Playground:
                     self._set_power(**json.loads(line))
 
     def close(self) -> None:
-        """The manager ends with its machine."""
+        """Close the control socket. The manager exits with its machine."""
         self._control.close()
 
     def _set_power(self, machine: str, on: bool) -> None:
-        """Typed twice is done once."""
+        """Power a machine on or off, ignoring a repeated request.
+
+        The parameter names are the keys of the JSON request.
+        """
         if self._cluster.machine(machine).on == on:
             return
         if on:
@@ -101,11 +104,11 @@ class Playground:
             "machines": {name: self._cluster.machine(name).on for name in self._cluster.members},
             **self._client_view(),
         }
-        with suppress(BlockingIOError):  # the manager starts, or is busy: it hears the next one
+        with suppress(BlockingIOError):  # the manager is starting or busy; skip this update
             self._control.send(json.dumps(update).encode() + b"\n")
 
     def _client_view(self) -> dict[str, Any]:
-        """What the client sees. Seconds."""
+        """Return the state of the service as the client sees it, with times in seconds."""
         now = time.monotonic()
         response_times = [q.received for q in self._service_probe.questions(now - 60) if q.received is not None]
         response_age = now - max(response_times, default=now - 60)
@@ -120,7 +123,10 @@ class Playground:
 
 
 def _listen() -> socket.socket:
-    """The usual port, or another one where it is taken. A browser that is early waits for the manager."""
+    """Listen on the usual port, or on any free one if that is taken.
+
+    An early browser waits for the manager to start.
+    """
     sock = socket.socket()
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     try:

@@ -1,7 +1,8 @@
-"""A power switch for lab machines, and the fence agent that speaks to it.
+"""A simulated power switch for lab machines, and a fence agent that controls it.
 
-The agent is a small program of its own, as every agent of Debian's fence-agents is: options on standard input, the
-answer as exit status. It asks over a Unix socket, which machines of the lab share with this process.
+Like the agents in Debian's fence-agents package, the agent is a separate program that reads options from standard input
+and reports through its exit status. It sends requests over a Unix socket that the lab's machines share with this
+process.
 """
 
 from __future__ import annotations
@@ -40,7 +41,11 @@ sys.exit(answer["code"])
 
 
 class PowerSwitch:
-    """``power`` switches a plug on or off, ``is_on`` tells; ``asked`` keeps every request as (action, plug)."""
+    """Serves the requests of the fence agent.
+
+    ``power`` switches a plug on or off, and ``is_on`` returns its state. ``asked`` records each request as (action,
+    plug).
+    """
 
     def __init__(
         self,
@@ -73,7 +78,7 @@ class PowerSwitch:
         self._server.server_close()
 
     def _handle_request(self, request: dict[str, str]) -> tuple[int, str]:
-        """Exit status and text, as the protocol has them."""
+        """Execute a request, and return the exit status and message that the fence agent protocol specifies."""
         action, plug = request["action"], request["plug"]
         if request["password"] != self._password:
             return 1, f"login to the power switch failed with {request['password']}"

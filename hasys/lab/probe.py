@@ -1,7 +1,7 @@
-"""What a client sees: one question per period to an address (ICMP echo) or a web server (GET), each recorded.
+"""Measure a service from the client: send one ICMP echo or HTTP GET request per period and record each.
 
-A process of its own with real-time priority, so that a busy test does not blur it. It runs in the client machine, whose
-kernel is a real client: it learns a moved address from gratuitous ARP like any other.
+The probe is a separate process with real-time priority, so that a busy test does not distort its timing. It runs on the
+client machine, whose kernel learns of a moved address from gratuitous ARP like any real client.
 
 Usage: ``python -m hasys.lab.probe RECORD (icmp|http) ADDRESS[/PORT] --period SECONDS``
 """
@@ -21,10 +21,10 @@ from hasys.lab.records import Pacer, Recorder, be_punctual
 from hasys.lab.shell import in_netns
 from hasys.model import icmp
 
-checksum, echo_request = icmp.checksum, icmp.build_echo_request  # earlier versions defined them here
+checksum, echo_request = icmp.checksum, icmp.build_echo_request  # re-exported for compatibility
 
 _HTTP_TIMEOUT_SECONDS = 1.0
-"""Seconds after which a GET without an answer is abandoned."""
+"""The time after which an unanswered GET request is abandoned."""
 
 
 def reach(netns: str, address: str, timeout: float) -> bool:
@@ -45,7 +45,7 @@ def reach(netns: str, address: str, timeout: float) -> bool:
 
 
 class EchoProbe:
-    """ICMP echo through a raw socket; IPv4 or IPv6."""
+    """Sends ICMP or ICMPv6 echo requests through a raw socket."""
 
     def __init__(self, address: str, recorder: Recorder) -> None:
         self._is_ipv6 = ipaddress.ip_address(address).version == 6
@@ -60,13 +60,14 @@ class EchoProbe:
         self._pending: set[int] = set()
 
     def ask(self) -> None:
+        """Send and record one request."""
         number = self._recorder.asked(time.monotonic_ns())
         self._pending.add(number)
-        with suppress(OSError):  # no neighbour, no buffer: a question that stays without an answer
+        with suppress(OSError):  # no neighbor or no buffer: stays unanswered
             self._socket.sendto(echo_request(self._request_type, self._ident, number), self._destination)
 
     def listen(self, timeout: float) -> None:
-        """Take answers for at most ``timeout`` seconds."""
+        """Receive and record replies, waiting at most ``timeout`` seconds."""
         if not select.select([self._socket], [], [], timeout)[0]:
             return
         with suppress(OSError):
@@ -86,7 +87,7 @@ class EchoProbe:
 
 
 class HttpProbe:
-    """One GET per period, each over a connection of its own, all in one thread."""
+    """Sends GET requests, each over its own connection, from a single thread."""
 
     def __init__(self, address: str, port: int, recorder: Recorder) -> None:
         self._destination = (address, port)
@@ -96,6 +97,7 @@ class HttpProbe:
         self._poll = select.epoll()
 
     def ask(self) -> None:
+        """Abandon the requests that have timed out, then start and record a new one."""
         now = time.monotonic_ns()
         number = self._recorder.asked(now)
         for fd, (_, _, sent_at) in list(self._pending.items()):
@@ -107,7 +109,7 @@ class HttpProbe:
         self._poll.register(sock, select.EPOLLOUT)
 
     def listen(self, timeout: float) -> None:
-        """Move connections on for at most ``timeout`` seconds."""
+        """Advance the pending connections, waiting at most ``timeout`` seconds."""
         for fd, events in self._poll.poll(timeout):
             sock, number, _ = self._pending[fd]
             try:
@@ -132,7 +134,7 @@ class HttpProbe:
 
 
 def main() -> None:
-    """Ask until killed."""
+    """Send requests until killed."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("record", type=int, help="number of the open file to record in")
     parser.add_argument("mode", choices=("icmp", "http"))

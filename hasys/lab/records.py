@@ -1,7 +1,8 @@
-"""Where a probe or a watcher notes each question, and later its answer.
+"""The recording in which a probe or watcher stores each request and, later, its response.
 
-Fixed-size records in an anonymous file in memory (no disk may delay the asker), written in place: the lab may look at
-any time, and a killed writer loses nothing. Times are nanoseconds of CLOCK_MONOTONIC, which all namespaces share.
+Records have a fixed size and are updated in place in an anonymous in-memory file, so no disk can delay the sender. The
+lab can read the file at any time, and killing the writer loses nothing. Times are in nanoseconds of CLOCK_MONOTONIC,
+which all namespaces share.
 """
 
 from __future__ import annotations
@@ -18,38 +19,41 @@ _RECEIVED_FIELD = struct.Struct("<q")
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """One question, and its answer if one came. Times in seconds of the monotonic clock."""
+    """One request, with the arrival time of its response if there was one. Times are in monotonic seconds."""
 
     sent: float
     received: float | None
     target: int = 0
-    """Which of several addressees."""
+    """Identifies the destination, if there are several."""
     kind: int = 0
-    """Which of several kinds of question."""
+    """Identifies the type of request, if there are several."""
 
 
 class Recorder:
-    """The writing side: one process, one open file."""
+    """Writes a recording. Only one process may write to the file."""
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
         self.count = 0
 
     def asked(self, sent: int, target: int = 0, kind: int = 0) -> int:
-        """Note a question sent at ``sent`` (ns) and return its number."""
+        """Record a request sent at ``sent`` (in nanoseconds), and return its number."""
         number = self.count
         os.pwrite(self._fd, _RECORD.pack(sent, 0, target, kind, 0), number * _RECORD.size)
         self.count += 1
         return number
 
     def answered(self, number: int, received: int) -> None:
-        """Note the answer to a question; of several answers the last counts, so callers pass only the first."""
+        """Record the response to a request.
+
+        A later call overwrites the time, so callers pass only the first response.
+        """
         if 0 <= number < self.count:
             os.pwrite(self._fd, _RECEIVED_FIELD.pack(received), number * _RECORD.size + 8)
 
 
 def read(fd: int, since: float = 0.0) -> list[Question]:
-    """What was asked since an instant, up to now, in the order of asking."""
+    """Return the requests sent from the time ``since`` onward, in the order in which they were sent."""
     count = os.fstat(fd).st_size // _RECORD.size
     first = bisect_left(range(count), since, key=lambda i: _sent_at(fd, i))
     data = os.pread(fd, (count - first) * _RECORD.size, first * _RECORD.size)
@@ -60,20 +64,23 @@ def read(fd: int, since: float = 0.0) -> list[Question]:
 
 
 def _sent_at(fd: int, number: int) -> float:
-    """When a question was sent; records are in that order."""
+    """Return the time at which a request was sent. The records are sorted by this time."""
     nanoseconds: int = _RECORD.unpack(os.pread(fd, _RECORD.size, number * _RECORD.size))[0]
     return nanoseconds / 1e9
 
 
 class Pacer:
-    """Ticks at a fixed period without drift; after an oversleep it goes on from now instead of catching up."""
+    """Ticks at a fixed period without drift.
+
+    After a delay it continues from the current time instead of catching up.
+    """
 
     def __init__(self, period: float) -> None:
         self._period_ns = round(period * 1e9)
         self._next_tick_ns = time.monotonic_ns()
 
     def due(self) -> bool:
-        """Is it time for the next tick? If so, that tick is used up."""
+        """Return whether the next tick is due, and consume it if so."""
         now = time.monotonic_ns()
         if now < self._next_tick_ns:
             return False
@@ -83,12 +90,12 @@ class Pacer:
         return True
 
     def remaining(self) -> float:
-        """Seconds until the next tick."""
+        """Return the number of seconds until the next tick."""
         return max(0, self._next_tick_ns - time.monotonic_ns()) / 1e9
 
 
 def be_punctual(priority: int) -> None:
-    """Real-time scheduling and locked pages where the machine allows it; else as punctual as it happens to be."""
+    """Switch this process to real-time scheduling with ``priority``, if the host permits it."""
     try:
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(priority))
     except PermissionError:

@@ -1,7 +1,7 @@
-"""Who made what: every lab leaves a record on the host, so that the next one can clear away what a killed one left.
+"""Register each lab on the host, so that a later lab can remove the remains of one that was killed.
 
-A lab owns exactly: its folder ``/run/hasys-lab/<id>``, network namespaces ``hl-<id>-*``, the cgroup ``hasys-lab.<id>``
-and the folder ``/var/tmp/hasys-lab.<id>``. Nothing else is ever removed.
+A lab owns exactly the directory ``/run/hasys-lab/<id>``, the network namespaces ``hl-<id>-*``, the cgroup
+``hasys-lab.<id>`` and the directory ``/var/tmp/hasys-lab.<id>``. Nothing else is ever removed.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from hasys.procfs import started_at
 ROOT = Path("/run/hasys-lab")
 NETNS = Path("/run/netns")
 DIES = 5.0
-"""Seconds within which a killed cgroup is empty."""
+"""The seconds within which a killed cgroup must become empty."""
 
 start_time = started_at
 """An earlier name of :func:`hasys.procfs.started_at`."""
@@ -36,7 +36,7 @@ def pids_below(path: Path) -> list[int]:
 
 
 def cgroup_mount() -> Path:
-    """Where this host has its cgroup v2 tree. Raises :class:`LabError` when there is none."""
+    """Return the mount point of the host's cgroup v2 tree. Raises :class:`LabError` if there is none."""
     if mount_point := cgroup.mount_point():
         return mount_point
     raise LabError("no cgroup v2 tree is mounted: mount -t cgroup2 none /sys/fs/cgroup/unified")
@@ -44,7 +44,7 @@ def cgroup_mount() -> Path:
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """One lab's claim to its things."""
+    """Identifies one lab and the host resources that it owns."""
 
     id: str
 
@@ -58,31 +58,31 @@ class Record:
 
     @property
     def data(self) -> Path:
-        """Machines' disks: on a real file system, and kept while a machine is off."""
-        return Path("/var/tmp") / f"hasys-lab.{self.id}"  # noqa: S108  claimed with mkdir, mode 0700, by root
+        """The directory of the machines' disks. It is on a real file system and persists while a machine is off."""
+        return Path("/var/tmp") / f"hasys-lab.{self.id}"  # noqa: S108  # root claims it with mkdir, mode 0700
 
     def netns(self, name: str) -> str:
         return f"hl-{self.id}-{name}"
 
     def orphaned(self) -> bool:
-        """Its owner is gone and did not ask to keep it."""
+        """Return whether the owning process has exited without asking to keep the lab."""
         if (self.folder / "keep").exists():
             return False
         try:
             pid, started = map(int, (self.folder / "owner").read_text().split())
         except (OSError, ValueError):
-            return self._age_seconds() > 60  # half made: the owner died within claim()
+            return self._age_seconds() > 60  # incomplete: the owner died in claim()
         return started_at(pid) != started
 
     def _age_seconds(self) -> float:
-        """Seconds since the folder changed; 0 when it has just been removed."""
+        """Return the time since the lab's directory was modified, or 0 if it has just been removed."""
         try:
             return time.time() - self.folder.stat().st_mtime
         except FileNotFoundError:
             return 0.0
 
     def remove(self) -> None:
-        """Remove everything this lab owns. Repeating it is harmless."""
+        """Remove everything that this lab owns. The call is idempotent."""
         kill_cgroup(self.cgroup)
         if NETNS.is_dir():
             for path in NETNS.glob(f"hl-{self.id}-*"):
@@ -100,7 +100,7 @@ def remove_tree(path: Path) -> None:
 
 
 def claim() -> Record:
-    """Make a new lab's record, owned by this process."""
+    """Register a new lab that this process owns."""
     ROOT.mkdir(mode=0o700, parents=True, exist_ok=True)
     while True:
         record = Record(secrets.token_hex(2))
@@ -115,7 +115,7 @@ def claim() -> Record:
 
 
 def clear_stale() -> list[str]:
-    """Remove what labs of dead processes left behind; returns their ids."""
+    """Remove the labs of dead processes, and return their ids."""
     if not ROOT.is_dir():
         return []
     with _cleanup_lock():
@@ -127,7 +127,7 @@ def clear_stale() -> list[str]:
 
 @contextmanager
 def _cleanup_lock() -> Iterator[None]:
-    """One process at a time: labs that start together would remove the same things under each other's hands."""
+    """Hold an exclusive lock, so that labs that start together do not remove the same remains concurrently."""
     fd = os.open(ROOT, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX)
@@ -137,7 +137,7 @@ def _cleanup_lock() -> Iterator[None]:
 
 
 def kill_cgroup(path: Path) -> None:
-    """Kill every process below ``path`` and remove the tree. Raises :class:`LabError` when something does not die."""
+    """Kill every process below the cgroup ``path`` and remove it. Raises :class:`LabError` if a process survives."""
     cgroup.kill(path)
     deadline = time.monotonic() + DIES
     while cgroup.is_populated(path):
@@ -147,6 +147,6 @@ def kill_cgroup(path: Path) -> None:
     cgroup.remove(path)
 
 
-if __name__ == "__main__":  # how a kept lab's script removes it
+if __name__ == "__main__":  # used by the script of a kept lab
     for lab_id in sys.argv[1:]:
         Record(lab_id).remove()

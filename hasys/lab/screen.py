@@ -1,4 +1,4 @@
-"""What the spectator of the demo sees: a live page on a terminal, plain lines with times everywhere else."""
+"""The output of the demo: a live display on a terminal, and plain timestamped lines elsewhere."""
 
 from __future__ import annotations
 
@@ -19,13 +19,15 @@ if TYPE_CHECKING:
     from rich.live import Live
 
 _CELL_SECONDS = 0.2
-"""Seconds per cell of the client's strip."""
+"""The time that one cell of the client's timeline covers."""
 _CELL_COUNT = 72
 
 
 class Screen:
-    """Narration, status and what the client sees: lines, for logs and pipes. The status is one whenever it reads
-    differently."""
+    """Prints the demo's narration and status as plain lines, for logs and pipes.
+
+    The status is printed whenever its summary changes.
+    """
 
     def __init__(self) -> None:
         self._started_at = time.monotonic()
@@ -37,18 +39,18 @@ class Screen:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Let go of the terminal."""
+        """Release the terminal."""
 
     def say(self, text: str) -> None:
-        """One step of the story."""
+        """Show one line of narration."""
         click.echo(f"{self._timestamp()}  {text}")
 
     def follow(self, feed: StatusFeed) -> None:
-        """From now on show the cluster's status."""
+        """Start showing the cluster's status."""
         feed.on_change(self._print_status)
 
     def listen(self, probe: Instrument) -> None:
-        """From now on show what the client sees, where that can be drawn."""
+        """Start showing the client's measurements, if this screen can draw them."""
 
     def _timestamp(self) -> str:
         return f"{time.monotonic() - self._started_at:5.1f} s"
@@ -65,7 +67,7 @@ Plain = Screen
 
 
 class Terminal(Screen):
-    """A page that rich redraws: status, the client's strip, the story so far."""
+    """A live display, drawn by rich, of the status, the client's timeline and the narration so far."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -138,7 +140,7 @@ def _styled(state: str) -> str:
 
 
 def _timeline(probe: Instrument) -> RenderableType:
-    """The client's last seconds: a cell is green when every question of its time was answered, red when none was."""
+    """Draw the client's last seconds. A cell is green if all its requests were answered, and red if none was."""
     from rich.text import Text
 
     end = time.monotonic() - _CELL_SECONDS
@@ -155,7 +157,9 @@ def _timeline(probe: Instrument) -> RenderableType:
 
 
 def answered_share(questions: Sequence[Question], start: float, cell: float, cells: int) -> list[float | None]:
-    """For each of ``cells`` slices of time, the share of its questions that was answered; None: none was asked."""
+    """Return the fraction of answered requests in each of ``cells`` time slices, or None for a slice without
+    requests.
+    """
     sent, answered = [0] * cells, [0] * cells
     for q in questions:
         i = int((q.sent - start) / cell)
@@ -166,5 +170,5 @@ def answered_share(questions: Sequence[Question], start: float, cell: float, cel
 
 
 def open_screen() -> Screen:
-    """The terminal's page when there is a terminal, lines otherwise."""
+    """Return a live display if standard output is a terminal, otherwise a screen that prints lines."""
     return Terminal() if sys.stdout.isatty() else Screen()

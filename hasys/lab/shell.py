@@ -1,4 +1,4 @@
-"""Running other programs, and waiting with a deadline and a name for what is awaited."""
+"""Run programs, enter network namespaces, and wait for conditions with a deadline and a descriptive error."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ T = TypeVar("T")
 _CLONE_NEWNET = 0x40000000
 
 TELLERS: list[Callable[[], str]] = []
-"""Asked how things stand when somebody waited in vain. A teller waits for nothing itself."""
+"""Callbacks that describe the current state for the error message when a wait times out. They must not wait."""
 
 
 class LabError(Exception):
-    """The lab itself failed (not the product in it): one line, with what the failed program said."""
+    """The lab itself failed, not the software under test. The message is one line with the failed program's output."""
 
 
 def run(*argv: str, feed: str | None = None, timeout: float = 30.0) -> str:
@@ -38,9 +38,9 @@ def run(*argv: str, feed: str | None = None, timeout: float = 30.0) -> str:
 
 
 def until(condition: Callable[[], T | None], timeout: float, what: str, every: float = 0.02) -> T:
-    """Wait until ``condition`` returns something true and return that; ``timeout`` and ``every`` in seconds.
+    """Call ``condition`` every ``every`` seconds until it returns a true value, and return that value.
 
-    Raises :class:`TimeoutError` naming ``what`` was awaited, with what all :data:`TELLERS` say.
+    After ``timeout`` seconds, raises :class:`TimeoutError` with ``what`` and the output of all :data:`TELLERS`.
     """
     deadline = time.monotonic() + timeout
     while True:
@@ -53,9 +53,10 @@ def until(condition: Callable[[], T | None], timeout: float, what: str, every: f
 
 
 def in_netns(name: str, function: Callable[[], T]) -> T:
-    """Call ``function`` in a thread that entered the network namespace ``name``.
+    """Call ``function`` in a thread that has entered the network namespace ``name``.
 
-    A socket keeps the namespace it was made in, so one made here serves any thread afterwards.
+    A socket stays in the namespace in which it was created, so any thread can then use a socket that ``function``
+    returns.
     """
     result: list[T] = []
     failure: list[BaseException] = []
@@ -64,7 +65,7 @@ def in_netns(name: str, function: Callable[[], T]) -> T:
         try:
             enter_netns(name)
             result.append(function())
-        except BaseException as e:  # handed to the caller's thread below
+        except BaseException as e:  # re-raised in the caller's thread below
             failure.append(e)
 
     thread = threading.Thread(target=thread_main, name=f"netns-{name}")

@@ -1,8 +1,8 @@
-"""The switch: two networks and the faults that happen on the way. It lives in a network namespace of its own.
+"""The lab's switch: two networks and their faults, in a separate network namespace.
 
-Ports are named ``<machine>.<network number>``. Silent loss is one nftables table of the *bridge* family: a frame is
-dropped between two ports, so neither end notices anything but silence. The observer's port is exempt from every drop:
-it is how the lab sees a cut-off machine.
+Ports are named ``<machine>.<network number>``. Silent packet loss is implemented by one nftables table of the *bridge*
+family. It drops frames between two ports, so neither end gets any indication. The observer's port is exempt from all
+drops, which lets the lab observe an isolated machine.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from enum import Enum
 from hasys.lab.shell import run
 
 NETWORKS = ("public", "heartbeat")
-"""Network 0 is eth0 of every machine, network 1 is eth1."""
+"""Network 0 is eth0 of every machine, and network 1 is eth1."""
 
 OBSERVER = "observer"
 
@@ -35,7 +35,7 @@ table bridge lab {{
 
 
 class Direction(Enum):
-    """Seen from the machine: what it says gets lost, what it should hear gets lost, or both."""
+    """Which frames are lost, as seen from the machine: outgoing, incoming, or both."""
 
     OUT = ("from",)
     IN = ("to",)
@@ -43,12 +43,12 @@ class Direction(Enum):
 
 
 class Switch:
-    """Two bridges and their ports."""
+    """One bridge for each network, and the ports of those bridges."""
 
     def __init__(self, netns: str) -> None:
         self.netns = netns
         self.networks: Sequence[str] = NETWORKS
-        """More may be added before :meth:`create`."""
+        """The names of the networks. More can be added before :meth:`create` is called."""
 
     def create(self) -> None:
         run("ip", "netns", "add", self.netns)
@@ -62,7 +62,7 @@ class Switch:
         self._run_nft(_RULES)
 
     def connect(self, machine: str, network: int, netns: str, mac: str) -> None:
-        """Lay a cable from a new port to ``eth<network>`` of the machine in ``netns``."""
+        """Connect a new port to ``eth<network>`` of the machine in ``netns``."""
         port = port_name(machine, network)
         self._run_ip(
             [
@@ -73,25 +73,25 @@ class Switch:
         )
 
     def disconnect(self, ports: Iterable[str]) -> None:
-        """Take ports away, cables and all."""
+        """Delete ports together with their veth peers."""
         self._run_ip([f"link del {port}" for port in ports])
 
     def carrier(self, ports: Iterable[str], up: bool) -> None:
-        """Plug in or pull out the cables of these ports (all in one go): the machine sees its carrier come or go."""
+        """Plug in or unplug the cables of these ports in one batch. The machines see their carrier change."""
         self._run_ip([f"link set {port} {'up' if up else 'down'}" for port in ports])
 
     def drop(self, ports: Sequence[str], direction: Direction) -> None:
-        """Lose every frame of these ports in that direction, from one instant on, without a sign of it."""
+        """Silently drop all frames of these ports in ``direction``. The change is atomic."""
         elements = ", ".join(f'"{p}"' for p in ports)
         self._run_nft("".join(f"add element bridge lab {s} {{ {elements} }}\n" for s in direction.value))
 
     def cut(self, pairs: Iterable[tuple[str, str]]) -> None:
-        """Lose every frame that goes from the first port of a pair to the second."""
+        """Drop every frame that travels from the first port of a pair to the second."""
         elements = ", ".join(f'"{a}" . "{b}"' for a, b in pairs)
         self._run_nft(f"add element bridge lab cut {{ {elements} }}")
 
     def heal(self) -> None:
-        """End every drop and cut. Pulled cables stay pulled."""
+        """End all drops and cuts. Unplugged cables stay unplugged."""
         self._run_nft("".join(f"flush set bridge lab {s}\n" for s in ("from", "to", "cut")))
 
     def _run_ip(self, lines: list[str]) -> None:

@@ -1,20 +1,20 @@
-"""Pure judgement over recorded questions: how long was a service away, and did two machines ever hold one thing?
+"""Analyze recorded requests: measure outages, and detect two machines holding the same address. No I/O.
 
-**Outage.** The longest time between two consecutive answers *received* by the client, over the window looked at; the
-last answer before and the first after the window's ends count. In quiet times it equals the probe period (5 ms), so
-an outage is overstated by at most one period. ``blind`` is the longest pause of the probe itself between two
-questions (a busy machine): an outage of that length cannot be told from it.
+**Outage.** An outage is the longest time between two consecutive responses *received* by the client in a time window.
+The last response before the window and the first one after it are included. Without a fault the outage equals the probe
+period (5 ms), so it is overstated by at most one period. ``blind`` is the longest pause of the probe itself between two
+requests, as happens on a busy host. An outage of that length cannot be distinguished from such a pause.
 
-**Two holders.** Every machine is asked, by MAC address, every few milliseconds. An answered question proves that the
-machine held the address at some instant between asking and answer. Answers that follow each other within
-``CONTINUOUS`` are one *hold*: it lasts at least from the first answer's arrival to the sending of the last answered
-question. Two machines held the address at once if such holds of theirs intersect.
+**Two holders.** Every machine is queried by MAC address every few milliseconds. A response proves that the machine held
+the address at some instant between the request and the response. Responses that follow each other within ``CONTINUOUS``
+form one *hold*, which lasts at least from the arrival of the first response to the sending of the last answered
+request. Two machines held the address simultaneously if their holds intersect.
 
-- No false alarm: a hold is wrong only if a machine lost the address and had it back within ``CONTINUOUS``; an
-  intersecting hold of another machine would then take two changes of hands in 20 ms.
-- No miss: an overlap of at least twice the asking period plus the answer time (together below 10 ms) contains two
-  answered questions of both machines, and these holds intersect. Only times when the watcher itself paused are dark;
-  :func:`pauses` lists them.
+- There are no false positives. A hold is wrong only if a machine lost the address and regained it within
+  ``CONTINUOUS``. An intersecting hold of another machine would then require two moves of the address within 20 ms.
+- There are no false negatives. An overlap of at least twice the request period plus the response time (together less
+  than 10 ms) contains two answered requests of both machines, and those holds intersect. The only gaps are the times
+  when the watcher itself paused, which :func:`pauses` lists.
 """
 
 from __future__ import annotations
@@ -26,34 +26,39 @@ from dataclasses import dataclass
 from hasys.lab.records import Question
 
 CONTINUOUS = 0.020
-"""Seconds between two answers of one machine that still count as one hold."""
+"""The longest time in seconds between two responses of one machine that belong to the same hold."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outage:
-    """What a client saw in a window of time; seconds, monotonic."""
+    """The longest interruption that a client saw in a time window. Times are in monotonic seconds."""
 
     longest: float
     begin: float
-    """Arrival of the last answer before the longest silence."""
+    """The arrival time of the last response before the longest interruption."""
     end: float
-    """Arrival of the first answer after it (or the window's end when none came)."""
+    """The arrival time of the first response after the interruption, or the end of the window if there was none."""
     asked: int
     lost: int
-    """Questions never answered."""
+    """The number of requests that were never answered."""
     blind: float
-    """Longest pause of the probe itself."""
+    """The longest pause of the probe itself."""
     recovered: bool = True
-    """Whether an answer arrived after the longest silence."""
+    """Whether a response arrived after the longest interruption."""
 
     @property
     def felt(self) -> float:
-        """The longest silence without the probe's own longest pause: what the product is to blame for at least."""
+        """The longest interruption minus the probe's longest pause: a lower bound on the outage that the service
+        caused.
+        """
         return max(0.0, self.longest - self.blind)
 
 
 def outage(questions: Sequence[Question], start: float, end: float) -> Outage:
-    """Judge the window [start, end] of a probe's record. Raises :class:`ValueError` without an answer before."""
+    """Measure the outage in the window [start, end] of a recording.
+
+    Raises :class:`ValueError` if no response precedes it.
+    """
     arrivals = sorted(q.received for q in questions if q.received is not None)
     before = [t for t in arrivals if t <= start]
     if not before:
@@ -77,7 +82,7 @@ def outage(questions: Sequence[Question], start: float, end: float) -> Outage:
 
 @dataclass(frozen=True, slots=True)
 class Hold:
-    """A machine held something at least from ``start`` to ``end``."""
+    """An interval, from ``start`` to ``end``, throughout which a machine is known to have held a resource."""
 
     start: float
     end: float
@@ -85,7 +90,9 @@ class Hold:
 
 @dataclass(frozen=True, slots=True)
 class Overlap:
-    """Two machines held the same at once, at least from ``start`` to ``end``."""
+    """An interval, from ``start`` to ``end``, throughout which two machines are known to have held the same
+    resource.
+    """
 
     first: str
     second: str
@@ -97,7 +104,7 @@ class Overlap:
 
 
 def holds(questions: Iterable[Question]) -> list[Hold]:
-    """One machine's holds, from its answered questions (of one kind or of all kinds)."""
+    """Return the holds of one machine, derived from its answered requests of one kind or of all kinds."""
     answered = sorted(((q.sent, q.received) for q in questions if q.received is not None), key=lambda p: p[1])
     intervals: list[Hold] = []
     last_arrival = 0.0
@@ -111,12 +118,15 @@ def holds(questions: Iterable[Question]) -> list[Hold]:
 
 
 def overlaps(questions: Mapping[str, Sequence[Question]]) -> list[Overlap]:
-    """Every time two machines held the address at once, by machine name."""
+    """Return every interval in which two machines held the address, given the requests by machine name."""
     return together({name: holds(requests) for name, requests in questions.items()})
 
 
 def together(held: Mapping[str, Sequence[Hold]]) -> list[Overlap]:
-    """Every time two machines held the same thing at once. Each one's holds are in order and apart."""
+    """Return every interval in which two machines held the same resource.
+
+    Each machine's holds must be sorted and disjoint.
+    """
     intervals = [
         Overlap(a, b, max(x.start, y.start), min(x.end, y.end))
         for a, b in itertools.combinations(sorted(held), 2)
@@ -126,7 +136,7 @@ def together(held: Mapping[str, Sequence[Hold]]) -> list[Overlap]:
 
 
 def _intersecting(left: Sequence[Hold], right: Sequence[Hold]) -> Iterable[tuple[Hold, Hold]]:
-    """Pairs that share more than an instant; both lists are in order and free of overlaps among themselves."""
+    """Yield the pairs of holds that share more than an instant. Each list must be sorted and disjoint."""
     i = j = 0
     while i < len(left) and j < len(right):
         if max(left[i].start, right[j].start) < min(left[i].end, right[j].end):
@@ -138,5 +148,8 @@ def _intersecting(left: Sequence[Hold], right: Sequence[Hold]) -> Iterable[tuple
 
 
 def pauses(questions: Sequence[Question], longer_than: float) -> list[tuple[float, float]]:
-    """When the asking itself paused for more than ``longer_than`` seconds: nothing is known of those times."""
+    """Return the intervals of more than ``longer_than`` seconds without a request.
+
+    Nothing is known about those times.
+    """
     return [(a.sent, b.sent) for a, b in itertools.pairwise(questions) if b.sent - a.sent > longer_than]

@@ -1,11 +1,13 @@
-"""Who holds the addresses: every machine asked by its own MAC address, every few milliseconds, all of it recorded.
+"""Record which machines hold which addresses, by querying each machine's MAC address every few milliseconds.
 
-Asked are ICMP echo in every round and, for IPv4, ARP in every second one: a machine that answers either has the
-address on an interface and does not mute it. An answer is credited to the MAC that sent it. It runs at the observer's
-port, which no silent drop affects: a machine that everybody else has lost is still seen.
+The watcher sends an ICMP echo request in every round and, for IPv4, an ARP request in every second round. A machine
+that answers either has the address on an interface and does not block it. A response is credited to the MAC address
+that sent it. The watcher runs on the observer's port, which silent packet loss does not affect, so it still sees a
+machine that all others have lost.
 
 Usage: ``python -m hasys.lab.watch RECORD INTERFACE IPV4 IPV6 --address A... --machine MAC...``
-The record's ``target`` is address number x 256 + machine number, its ``kind`` is ECHO or WHO_HAS.
+
+In the recording, ``target`` is the address index x 256 + the machine index, and ``kind`` is ECHO or WHO_HAS.
 """
 
 from __future__ import annotations
@@ -23,14 +25,14 @@ from hasys.lab.records import Pacer, Recorder, be_punctual
 
 ECHO, WHO_HAS = 0, 1
 PERIOD = 0.004
-"""Seconds between rounds: two rounds and an answer fit into 10 ms."""
+"""The seconds between rounds. Two rounds and a response fit into 10 ms."""
 
 _ETH_P_ALL = 3
 _SOL_PACKET, _PACKET_IGNORE_OUTGOING = 263, 23
 
 
 class Watcher:
-    """Asks all machines about all addresses; keeps what is still open for ``_PENDING_ROUNDS`` rounds."""
+    """Queries all machines for all addresses, and remembers unanswered requests for ``_PENDING_ROUNDS`` rounds."""
 
     _PENDING_ROUNDS = 64
 
@@ -41,12 +43,12 @@ class Watcher:
         self._recorder = recorder
         self._round = 0
         self._pending_echoes: dict[int, int] = {}
-        """Open echo questions: number -> target."""
+        """The target of each unanswered echo request, by request number."""
         self._pending_arps: dict[tuple[int, int], int] = {}
-        """Open ARP questions: (target, tag) -> number."""
+        """The number of each unanswered ARP request, by target and tag."""
 
     def frames(self) -> list[bytes]:
-        """The next round's questions, noted as sent now."""
+        """Return the request frames of the next round, and record them as sent now."""
         self._round += 1
         frames = []
         for address_index, address in enumerate(self._addresses):
@@ -63,7 +65,7 @@ class Watcher:
         return frames
 
     def take(self, frame: bytes, received: int) -> None:
-        """Note the answer in a frame, if it is one to us."""
+        """Record the response in ``frame``, if it answers one of this watcher's requests."""
         if len(frame) < 42 or frame[6:12] not in self._macs:
             return
         machine = self._macs.index(frame[6:12])
@@ -92,7 +94,7 @@ class Watcher:
 
 
 def main() -> None:
-    """Ask until killed."""
+    """Send requests until killed."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("record", type=int, help="number of the open file to record in")
     parser.add_argument("interface")
@@ -111,7 +113,7 @@ def main() -> None:
     while True:
         if pacer.due():
             for frame in watcher.frames():
-                with suppress(OSError):  # the queue is full: a question without an answer
+                with suppress(OSError):  # full queue: the request stays unanswered
                     link.send(frame)
         if select.select([link], [], [], pacer.remaining())[0]:
             with suppress(BlockingIOError):

@@ -1,7 +1,7 @@
-"""A client that writes a row each few milliseconds, and notes which of them the database confirmed.
+"""A client that inserts a row every few milliseconds and records which rows the database acknowledged.
 
-Twenty connections take turns. One that gets no answer within half a second is given up for a new one, so a database
-that is back is found within 25 ms. A row's value is the number of its question in the record, used once.
+Twenty connections take turns. A connection that gets no response within half a second is replaced, so a recovered
+database is detected within 25 ms. Each row holds the unique number of its request in the recording.
 
 Usage: ``python -m hasys.lab.writer RECORD ADDRESS PASSWORDS``
 """
@@ -18,14 +18,14 @@ from hasys.lab.records import Recorder, be_punctual
 
 CONNECTIONS = 20
 PERIOD = 0.005
-"""Seconds between two rows, of all connections together."""
+"""The seconds between two rows, across all connections."""
 PATIENCE = 0.5
-"""Seconds that a connection waits for an answer."""
+"""The seconds for which a connection waits for a response."""
 _CONNECTION_ERRORS = (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
 
 
 async def write(address: str, passwords: str, recorder: Recorder) -> None:
-    """One connection after another."""
+    """Insert rows over one connection forever, reconnecting after each failure."""
     while True:
         number = recorder.asked(time.monotonic_ns())
         try:

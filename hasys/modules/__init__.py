@@ -1,5 +1,6 @@
-"""Modules: a service, its data and its address protected by a few answers instead of many objects.
+"""Modules: templates that make a service, its data and its address highly available from a few parameters.
 
-A module is a folder: ``module.yaml`` says what it asks, ``objects.yaml`` what it makes of the answers, ``scripts`` what
-those objects run. docs/reference/modules.md is the manual, ``library`` has the modules that come with hasys.
+A module is a directory. ``module.yaml`` declares its parameters, ``objects.yaml`` is the template of its objects, and
+``scripts`` holds the scripts that those objects run. The manual is docs/reference/modules.md, and ``library`` contains
+the modules that ship with hasys.
 """

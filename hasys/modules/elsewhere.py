@@ -1,4 +1,4 @@
-"""A module's address where some servers stand in another network: each site gets one of its own."""
+"""Give each site its own virtual IP in a module's manifest, when some servers are in other networks."""
 
 from __future__ import annotations
 
@@ -12,10 +12,13 @@ _DOCUMENT_SEPARATOR = "---\n"
 def add_site_addresses(
     text: str, address: str, local_nodes: Sequence[str], remote_sites: Mapping[str, tuple[str, Sequence[str]]]
 ) -> str:
-    """The manifest ``text``, in which a virtual IP with ``address`` gets only the nodes ``local_nodes``, and is followed by
-    one for each other site: the address there, and its nodes."""
+    """Return the manifest ``text`` with one virtual IP for each site.
+
+    The virtual IP with ``address`` is restricted to ``local_nodes``. A copy follows it for each entry of
+    ``remote_sites``, which maps a site to its address and its nodes.
+    """
     documents = text.split(_DOCUMENT_SEPARATOR)
-    if any(_is_farm(document) for document in documents):  # each of its nodes has the address
+    if any(_is_farm(document) for document in documents):  # every node of a farm holds the address
         return text
     expansions = (_expand_document(document, address, local_nodes, remote_sites) for document in documents)
     return _DOCUMENT_SEPARATOR.join(part for expansion in expansions for part in expansion)
@@ -29,6 +32,7 @@ def _is_farm(text: str) -> bool:
 def _expand_document(
     text: str, address: str, local_nodes: Sequence[str], remote_sites: Mapping[str, tuple[str, Sequence[str]]]
 ) -> Iterator[str]:
+    """Yield the document unchanged or, if it is the virtual IP with ``address``, one variant for each site."""
     fields = _mapping_fields(yaml.compose(text, Loader=yaml.SafeLoader))
     spec = fields.get("spec")
     address_node = _mapping_fields(spec).get("address") if fields["kind"].value == "VirtualIP" else None
@@ -49,7 +53,7 @@ def _mapping_fields(node: yaml.Node | None) -> dict[str, yaml.Node]:
 
 
 def _replace_nodes(text: str, replacements: Mapping[yaml.Node, str]) -> str:
-    """With other values in these places."""
+    """Return ``text`` with the source of each given YAML node replaced."""
     for node in sorted(replacements, key=lambda item: -item.start_mark.index):
         text = text[: node.start_mark.index] + replacements[node] + text[node.end_mark.index :]
     return text

@@ -1,9 +1,15 @@
-"""Answers into a module's objects. ``<name>`` in a value stands for an answer, in quotes for its text, and
-``<file:check.sh>`` for the text of a script, ``<escaped:name>`` for the answer as systemd writes it in names of units
-and control groups; the field ``when`` of an object keeps it out unless the answers are so.
+"""Substitute parameter values into the object templates of a module.
 
-Values are replaced in the text, so comments and order stay, and whoever reads the manifest finds what its maker wrote.
-A value never becomes more than one value, whatever was answered.
+The following placeholders can appear in a YAML value:
+
+- ``<name>`` is the value of a parameter. In quotes, it is that value as a string.
+- ``<file:check.sh>`` is the text of a script.
+- ``<escaped:name>`` is the value as systemd escapes it in the names of units and cgroups.
+
+An object with a ``when`` field is included only if the parameters have the given values.
+
+Substitution works on the source text, so the manifest keeps the author's comments and order. A value never expands to
+more than one YAML value, whatever the user entered.
 """
 
 from __future__ import annotations
@@ -20,12 +26,12 @@ from hasys.modules.module import BUILTIN_VARIABLES, OBJECTS_FILE, SCRIPTS_PREFIX
 
 _PLACEHOLDER = re.compile(r"<((?:escaped:)?[a-z][a-z0-9-]*|file:[\w.-]+)>")
 _NEEDS_ESCAPE = re.compile(rb"[^A-Za-z0-9:_.]|^\.")
-"""What systemd.unit(5) writes in another way in a part of a unit's name."""
+"""The characters that systemd.unit(5) escapes in a component of a unit name."""
 _DOCUMENT_SEPARATOR = re.compile(r"^---[ \t]*(?:#.*)?\n", re.MULTILINE)
 
 
 def render_manifest(module: Module, answers: Mapping[str, str], group: str, nodes: Sequence[str]) -> str:
-    """The text that ``hasys apply`` takes. ``answers`` are whole and checked. Raises ``Refused``."""
+    """Return the manifest for ``hasys apply``. ``answers`` must be complete and valid. Raises ``Refused``."""
     values: dict[str, Any] = {
         parameter.name: parameter.parse(answers[parameter.name])
         for parameter in module.parameters
@@ -38,30 +44,33 @@ def render_manifest(module: Module, answers: Mapping[str, str], group: str, node
 
 
 def substitute(text: str, values: Mapping[str, str]) -> str:
-    """A text for people, or a word of a command, with the answers in it."""
+    """Replace the placeholders in a message or a command argument. Unknown placeholders are left as they are."""
     return _PLACEHOLDER.sub(lambda match: values.get(match[1], match[0]), text)
 
 
 def render_notes(module: Module, answers: Mapping[str, str], group: str) -> dict[str, str]:
-    """By language, what people should know when it runs."""
+    """Return the notes to show after the installation, by language."""
     return {
         language: substitute(text, display_values(module, answers, group)) for language, text in module.notes.items()
     }
 
 
 def display_values(module: Module, answers: Mapping[str, str], group: str) -> dict[str, str]:
-    """The answers as people use them: an address as clients type it."""
+    """Return the group name and the parameter values as clients use them: addresses have no prefix length."""
     addresses = {parameter.name for parameter in module.parameters if parameter.type == "address"}
     return {"group": group} | {n: text.partition("/")[0] if n in addresses else text for n, text in answers.items()}
 
 
 def needs_new_volume(answers: Mapping[str, str]) -> bool:
-    """Whether the data are to lie on a volume that is made for them: the device is a plain disk yet (parts/storage)."""
+    """Return whether a volume must be created for the data, because the device is still a plain disk.
+
+    The parameters involved are those of the library's ``parts/storage``.
+    """
     return answers.get("data") == "volume" and not answers["device"].startswith("/dev/drbd")
 
 
 def systemd_escape(text: str) -> str:
-    """As ``systemd-escape`` writes it."""
+    """Escape ``text`` as ``systemd-escape`` does."""
     return _NEEDS_ESCAPE.sub(
         lambda match: b"-" if match[0] == b"/" else b"\\x%02x" % match[0][0], text.encode()
     ).decode()
@@ -81,14 +90,14 @@ def _render_objects(module: Module, values: Mapping[str, Any], answers: Mapping[
 
 
 class _ObjectTemplate:
-    """One object of the text, and what is to be put in its places."""
+    """One YAML document of the template, and the edits to apply to its text."""
 
     def __init__(self, module: Module, text: str, first_line: int, values: Mapping[str, Any]) -> None:
         self._module, self._text, self._first_line, self._values = module, text, first_line, values
         self._edits: list[tuple[int, int, str]] = []
 
     def parse(self) -> yaml.MappingNode | None:
-        """None: nothing but comments."""
+        """Return the document's root node, or None if the document contains only comments."""
         try:
             node = yaml.compose(self._text, Loader=yaml.SafeLoader)
         except yaml.MarkedYAMLError as e:
@@ -108,7 +117,7 @@ class _ObjectTemplate:
         return "".join([*parts, self._text[position:]])
 
     def remove_field(self, node: yaml.MappingNode, name: str) -> dict[str, str] | None:
-        """The value of a top field, which is none of the object's."""
+        """Remove a top-level field that belongs to the template and not to the object, and return its value."""
         for key, value in node.value:
             if key.value == name:
                 if not isinstance(value, yaml.MappingNode) or node.flow_style:
@@ -157,7 +166,7 @@ class _ObjectTemplate:
             return self._values[name]
         names = [*BUILTIN_VARIABLES, *(parameter.name for parameter in self._module.parameters)]
         if name in names:
-            return ""  # it was not asked, for its condition does not hold
+            return ""  # the parameter's condition does not hold
         return self.fail(node.start_mark.line, f"there is no parameter <{name}>{suggest_name(name, names)}")
 
     def fail(self, line: int, reason: str) -> NoReturn:
@@ -165,6 +174,6 @@ class _ObjectTemplate:
 
 
 def _to_flow_yaml(value: object) -> str:
-    """As YAML that can stand anywhere, also within a list on one line."""
+    """Return ``value`` as YAML that is valid anywhere, including inside a flow sequence."""
     text = yaml.safe_dump([value], default_flow_style=True, width=1 << 30, allow_unicode=True, sort_keys=False)
     return text.strip()[1:-1]

@@ -1,4 +1,7 @@
-"""A module as its folder describes it: read as a whole before anything is used, with all faults named at once."""
+"""Parse and validate a module's definition.
+
+The whole module is read before use, and all errors are reported together.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +20,9 @@ from hasys.modules.values import PARSERS, Value
 
 MODULE_FILE, OBJECTS_FILE, TEST_FILE, SCRIPTS_PREFIX = "module.yaml", "objects.yaml", "test.yaml", "scripts/"
 BUILTIN_VARIABLES = ("group", "nodes", "here", "module")
-"""What every module may use beside its parameters: the group's name, its nodes, the first of them, and what the
-group was made from."""
+"""The variables that every module can use in addition to its parameters: the group's name, its nodes, the first of
+those nodes, and the module from which the group was created.
+"""
 _NAME_PATTERN = re.compile(r"[a-z][a-z0-9-]{0,40}")
 _VERSION_PATTERN = re.compile(r"[0-9A-Za-z][0-9A-Za-z.+~-]{0,40}")
 _ALLOWED_FIELDS = {
@@ -31,25 +35,25 @@ _ALLOWED_FIELDS = {
 
 @dataclass(frozen=True, slots=True)
 class Parameter:
-    """One question."""
+    """One parameter of a module."""
 
     name: str
     type: str
     title: Mapping[str, str]
-    """By language: the question."""
+    """The prompt, by language."""
     help: Mapping[str, str] = field(default_factory=dict)
     default: str = ""
     choices: tuple[str, ...] = ()
-    """Of type choice."""
+    """The allowed values of a parameter of type ``choice``."""
     find: tuple[str, ...] = ()
-    """A command that prints the answer on the server where it is typed."""
+    """A command that prints the value when it runs on the server where the module is being installed."""
     when: Mapping[str, str] = field(default_factory=dict)
-    """Asked only if these others have these answers."""
+    """The values that other parameters must have for this parameter to apply."""
     optional: bool = False
-    """No answer is one too."""
+    """Whether the value may be empty."""
 
     def parse(self, text: str) -> Value:
-        """Raises ``Refused`` with what is wrong and how to write it."""
+        """Parse a value. Raises ``Refused`` with the problem and the expected format."""
         if not text and self.optional:
             return ""
         if not text:
@@ -63,7 +67,7 @@ class Parameter:
 
 @dataclass(frozen=True, slots=True)
 class Requirement:
-    """What must hold on every node before anything changes."""
+    """A command that must succeed on every node before anything changes, and the message to show if it fails."""
 
     test: tuple[str, ...]
     message: str
@@ -72,7 +76,7 @@ class Requirement:
 
 @dataclass(frozen=True, slots=True)
 class PrepareStep:
-    """A command on every node, right before the objects are applied. ``<name>`` stands for an answer."""
+    """A command that runs on every node just before the objects are applied. ``<name>`` stands for a parameter."""
 
     run: tuple[str, ...]
     when: Mapping[str, str] = field(default_factory=dict)
@@ -80,6 +84,8 @@ class PrepareStep:
 
 @dataclass(frozen=True, slots=True)
 class Module:
+    """A parsed module, merged with the parts that it includes."""
+
     name: str
     version: str
     title: Mapping[str, str]
@@ -88,15 +94,21 @@ class Module:
     requirements: tuple[Requirement, ...]
     prepare: tuple[PrepareStep, ...]
     notes: Mapping[str, str]
-    """Said after it was installed; may name parameters."""
+    """The text to show after the installation, by language. It can contain placeholders."""
     proven: bool
-    """Played with the real program by the makers of hasys; False: written from its makers' documents."""
+    """Whether the hasys project has tested the module with the real software.
+
+    If not, it was written from that software's documentation.
+    """
     files: Mapping[str, str]
-    """Name -> text."""
+    """The text of each file, by name."""
 
 
 def is_condition_met(when: Mapping[str, str], values: Mapping[str, str]) -> bool:
-    """Whether a part with this condition counts. Several values are separated by a comma, ``*`` is any answer."""
+    """Return whether the parameter values satisfy a ``when`` condition.
+
+    Alternatives are separated by commas, and ``*`` matches any value that is not empty.
+    """
     actual = {name: values.get(name, "") for name in when}
     return all(
         actual[name] in accepted.split(",") or (accepted == "*" and actual[name]) for name, accepted in when.items()
@@ -106,8 +118,11 @@ def is_condition_met(when: Mapping[str, str], values: Mapping[str, str]) -> bool
 def parse_module(
     files: Mapping[str, str], source: str, find_part: Callable[[str], Module | None] = lambda name: None
 ) -> Module:
-    """From the texts of its folder; ``source`` names that in messages. ``find_part``: modules that it may include, whose
-    questions and objects come after its own. Raises ``Refused`` with all faults."""
+    """Parse a module from the texts of its files. Raises ``Refused`` with all errors.
+
+    ``source`` names the module in messages. ``find_part`` looks up the modules that it includes, whose parameters and
+    objects follow its own.
+    """
     for name in (MODULE_FILE, OBJECTS_FILE):
         if name not in files:
             raise Refused(f"{source} is no module: {name} is missing; 'hasys module new' makes an example")
@@ -123,6 +138,8 @@ def parse_module(
 
 
 class _ModuleParser:
+    """Parses ``parse_module.yaml``, collecting all errors in ``errors`` instead of stopping at the first."""
+
     def __init__(self, find_part: Callable[[str], Module | None]) -> None:
         self.errors: list[str] = []
         self._find_part = find_part
@@ -135,7 +152,7 @@ class _ModuleParser:
             part for key in self.expect_list(fields.get("include", []), "include") if (part := self.load_part(str(key)))
         ]
         parameters = tuple(self.parse_parameters(fields.get("parameters", [])))
-        own = {parameter.name for parameter in parameters}  # in place of the part's question of that name
+        own = {parameter.name for parameter in parameters}  # these override included parameters
         parameters += tuple(
             inherited for part in included for inherited in part.parameters if inherited.name not in own
         )
@@ -248,11 +265,11 @@ class _ModuleParser:
         return {str(name): scalar_to_text(value) for name, value in raw.items()}
 
     def parse_localized(self, fields: Mapping[str, Any], name: str) -> dict[str, str]:
-        """One text, or one for each language."""
+        """Return a field's text by language. A plain string counts as English."""
         raw = fields.get(name, "")
         return {str(k): str(v) for k, v in raw.items()} if isinstance(raw, dict) else {"en": str(raw)} if raw else {}
 
 
 def scalar_to_text(value: object) -> str:
-    """As somebody would type it."""
+    """Return a YAML scalar as a user would type it."""
     return {True: "yes", False: "no"}[value] if isinstance(value, bool) else str(value)

@@ -1,7 +1,7 @@
-"""A module as one file: a first line with its maker's key and signature, then a tar archive.
+"""The signed archive format of a module: one line with the author's key and signature, followed by a tar archive.
 
-Whoever installs it sees whose it is. The signature (Ed25519, RFC 8032) covers every byte of the archive, and nothing
-of it is read before that was checked.
+The key shows the user who wrote the module. The signature (Ed25519, RFC 8032) covers every byte of the archive, and the
+archive is not read before the signature has been verified.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from hasys.modules.module import MODULE_FILE, OBJECTS_FILE, SCRIPTS_PREFIX, TEST
 
 MAGIC = "hasys-module-1"
 MAX_MODULE_BYTES = 1 << 20
-"""Bytes of a module: text, no programs."""
+"""The maximum size of a module. A module contains only text, no binaries."""
 _MAX_FILES = 100
 
 
 def read_directory(directory: Path) -> dict[str, str]:
-    """The texts of a module; other files in the folder are none of it. Raises ``Refused``."""
+    """Return the texts of a module's files, ignoring all other files in the directory. Raises ``Refused``."""
     paths = [
         directory / MODULE_FILE,
         directory / OBJECTS_FILE,
@@ -42,7 +42,7 @@ def read_directory(directory: Path) -> dict[str, str]:
 
 
 def pack(files: Mapping[str, str], key: Ed25519PrivateKey) -> bytes:
-    """The same bytes for the same files and key."""
+    """Return the signed archive of ``files``. The same files and key always produce the same bytes."""
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w", format=tarfile.PAX_FORMAT) as tar:
         for name, text in sorted(files.items()):
@@ -55,7 +55,7 @@ def pack(files: Mapping[str, str], key: Ed25519PrivateKey) -> bytes:
 
 
 def unpack(data: bytes, source: str) -> tuple[dict[str, str], str]:
-    """The texts, and the fingerprint of the key that signed them. Raises ``Refused``."""
+    """Verify a signed archive, and return its texts and the fingerprint of the signing key. Raises ``Refused``."""
     header_line, _, archive = data.partition(b"\n")
     try:
         header = json.loads(header_line) if len(data) <= 2 * MAX_MODULE_BYTES else {}
@@ -83,13 +83,13 @@ def unpack(data: bytes, source: str) -> tuple[dict[str, str], str]:
 
 
 def fingerprint(public: bytes) -> str:
-    """Of a key, as people compare it."""
+    """Return the fingerprint of a public key, in groups of four digits that are easy to compare."""
     digest = hashlib.sha256(public).hexdigest()[:32]
     return " ".join(digest[n : n + 4] for n in range(0, 32, 4))
 
 
 def load_or_create_key(file: Path) -> Ed25519PrivateKey:
-    """The key with which somebody signs his modules; made when there is none. Raises ``Refused``."""
+    """Return the user's key for signing modules, creating it if it does not exist. Raises ``Refused``."""
     try:
         key = serialization.load_pem_private_key(file.read_bytes(), None)
         if isinstance(key, Ed25519PrivateKey):

@@ -1,4 +1,4 @@
-"""The modules that come with this version, and the parts that any module may include."""
+"""The modules that ship with this version of hasys, and the parts that any module can include."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ LIBRARY_DIR = Path(__file__).parent / "library"
 
 @cache
 def builtin_modules() -> Mapping[str, Module]:
-    """By name."""
+    """Return the built-in modules by name."""
     directories = sorted(path for path in LIBRARY_DIR.iterdir() if (path / "module.yaml").exists())
     return {path.name: parse_with_parts(packed.read_directory(path), path.name) for path in directories}
 
 
 @cache
 def find_part(name: str) -> Module | None:
-    """What several modules ask and make alike."""
+    """Return the part called ``name``, or None. A part holds parameters and objects that several modules share."""
     directory = LIBRARY_DIR / "parts" / name
     return (
         parse_module(packed.read_directory(directory), name) if check_label(name) == "" and directory.is_dir() else None
@@ -30,5 +30,5 @@ def find_part(name: str) -> Module | None:
 
 
 def parse_with_parts(files: Mapping[str, str], source: str) -> Module:
-    """The module of these texts with the parts that it includes. Raises ``Refused``."""
+    """Parse a module from the texts of its files, including the parts that it names. Raises ``Refused``."""
     return parse_module(files, source, find_part)

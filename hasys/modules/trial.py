@@ -1,6 +1,6 @@
-"""A module's own test, ``test.yaml``: what one types on a new server, and a client that is told what is safe.
+"""Parse a module's ``test.yaml``: the commands that set up a server, and a client that records acknowledged writes.
 
-``hasys/lab/played.py`` plays it on a cluster of the lab.
+``hasys/lab/played.py`` runs the test on a lab cluster.
 """
 
 from __future__ import annotations
@@ -18,28 +18,31 @@ from hasys.modules.module import TEST_FILE, Module, scalar_to_text
 
 @dataclass(frozen=True, slots=True)
 class ModuleTest:
-    """One program with which the module is tried. ``<name>`` in its commands stands for an answer."""
+    """The test of a module with one program. ``<name>`` in its commands stands for a parameter.
+
+    The field names are the keys of ``test.yaml``.
+    """
 
     write: str
-    """At the client, with a new number in ``$n`` each time: ends well when that number is safe."""
+    """The command that the client runs with a new number in ``$n`` each time. Success acknowledges that number."""
     kill: str
-    """Name of the program's process."""
+    """The name of the process to kill."""
     title: str = ""
-    """Which program, if there are several."""
+    """The name of the program, if the module is tested with several."""
     packages: tuple[str, ...] = ()
-    """Debian's, of the program and of what the client uses."""
+    """The Debian packages of the program and of the client's tools."""
     set: Mapping[str, str] = field(default_factory=dict)
-    """Answers, but for addresses: those are the lab's."""
+    """The parameter values, except for addresses, which the lab assigns."""
     server: str = ""
-    """On every server, before hasys has anything to do with the service."""
+    """The command that runs on every server before hasys manages the service."""
     client: str = ""
-    """Runs at the client all the time, as a server behind a proxy."""
+    """A command that runs on the client throughout the test, for example a backend behind a proxy."""
     read: str = ""
-    """At the client: prints every number that is there. Empty: the service keeps nothing."""
+    """The command with which the client prints all stored numbers, or "" if the service stores nothing."""
 
 
 def parse_tests(module: Module) -> tuple[ModuleTest, ...]:
-    """Of a module; none if it has no test. Raises ``Refused``."""
+    """Return the tests of a module, which may have none. Raises ``Refused``."""
     source = f"{module.name}/{TEST_FILE}"
     try:
         return tuple(_parse_test(document, module, source) for document in _documents(module))
@@ -48,8 +51,11 @@ def parse_tests(module: Module) -> tuple[ModuleTest, ...]:
 
 
 def values_for_test(module: Module, test: ModuleTest) -> dict[str, str]:
-    """Those that the test gives, free addresses of the lab for those that the module asks for, and none where one would
-    be found on this computer that is not needed: the lab is in no cloud."""
+    """Return the parameter values with which a test installs the module.
+
+    These are the values in the test and a free lab address for each required address. Optional parameters that would be
+    detected on this host are left empty, because the lab does not run in a cloud.
+    """
     address_names = [
         parameter.name for parameter in module.parameters if parameter.type == "address" and not parameter.optional
     ]

@@ -1,4 +1,4 @@
-"""What a parameter of a module takes, and how its text is read."""
+"""The types of module parameters, and a parser for each type."""
 
 from __future__ import annotations
 
@@ -14,6 +14,8 @@ TRUE_WORDS, FALSE_WORDS = ("yes", "true", "on", "y", "예"), ("no", "false", "of
 
 
 def _from_validator(validate: Callable[[str], str]) -> Callable[[str], Value]:
+    """Return a parser that accepts any text for which ``validate`` returns no error."""
+
     def parse(text: str) -> Value:
         if fault := validate(text):
             raise Refused(fault)
@@ -71,4 +73,4 @@ PARSERS: Mapping[str, Callable[[str], Value]] = {
     "interface": _from_validator(formats.check_interface),
     "name": _from_validator(formats.check_label),
 }
-"""Each raises ``Refused`` with what is wrong and how to write it."""
+"""The parser of each type. A parser raises ``Refused`` with the problem and the expected format."""

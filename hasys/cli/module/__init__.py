@@ -1,1 +1,1 @@
-"""``hasys module``: services protected by a few answers."""
+"""The ``hasys module`` commands, which make a service highly available from a few parameters."""

@@ -1,4 +1,4 @@
-"""The answers that a module needs: given as options, kept from before, found on this server, or asked."""
+"""Determine a module's parameter values from options, saved values, detection on this host, or prompts."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from hasys.modules import filling
 from hasys.modules.module import Module, Parameter, is_condition_met
 
 DETECT_TIMEOUT_SECONDS = 10.0
-"""Seconds for a command that looks what is there."""
+"""The timeout for a command that detects a parameter's value."""
 
 
 def parse_settings(settings: Sequence[str], module: Module) -> dict[str, str]:
-    """``name=answer`` from the command line. Raises :class:`Refused`."""
+    """Parse the ``name=value`` arguments of ``--set``. Raises :class:`Refused`."""
     values = {}
     names = [parameter.name for parameter in module.parameters]
     for setting in settings:
@@ -36,8 +36,11 @@ def parse_settings(settings: Sequence[str], module: Module) -> dict[str, str]:
 def resolve_values(
     module: Module, explicit: Mapping[str, str], saved: Mapping[str, str], group: str, *, interactive: bool
 ) -> dict[str, str]:
-    """Of every parameter whose condition holds. ``saved``: from the last time, asked no more. Raises :class:`Refused`
-    naming all that is missing."""
+    """Return a value for every parameter whose condition holds.
+
+    ``explicit`` values take precedence over those ``saved`` by the previous installation, and neither are prompted for
+    again. Raises :class:`Refused` with a list of all missing parameters.
+    """
     values: dict[str, str] = {}
     missing = []
     for parameter in module.parameters:
@@ -70,7 +73,7 @@ def resolve_values(
 
 
 def prompt_value(parameter: Parameter, default: str) -> str:
-    """On the terminal, until the answer can be used."""
+    """Prompt on the terminal until the user enters a valid value."""
     if parameter.help:
         click.echo(localized(parameter.help))
 
@@ -86,8 +89,10 @@ def prompt_value(parameter: Parameter, default: str) -> str:
 
 
 def detect_value(parameter: Parameter, values: Mapping[str, str]) -> str:
-    """What the parameter's command prints on this server, if that can be an answer. ``values``: those before it, and
-    the group's name."""
+    """Run the parameter's ``find`` command on this host, and return its first line if that is a valid value, else "".
+
+    ``values`` holds the preceding parameters and the name of the group.
+    """
     if not parameter.find:
         return ""
     try:

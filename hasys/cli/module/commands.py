@@ -1,4 +1,4 @@
-"""``hasys module``: protect a service by a few answers; write, check and share such modules."""
+"""The ``hasys module`` commands: install and upgrade modules, and write, test and distribute them."""
 
 from __future__ import annotations
 
@@ -32,18 +32,21 @@ from hasys.modules.trial import values_for_test as lab_values
 from hasys.v1 import objects_pb2 as pb
 
 READY_TIMEOUT_SECONDS = 60
-"""Seconds for each question whether a server is ready: it may start a daemon that answers."""
+"""The timeout for each readiness command on a server. Such a command may have to start a daemon."""
 SITE_ADDRESS_KEY = "site-address"
-"""With the answers of a group: its addresses at other sites."""
+"""The key under which a group's addresses at other sites are saved with its parameter values."""
 PREPARE_TIMEOUT_SECONDS = 600
-"""Seconds for a command before the first apply: a database that stops writes first."""
+"""The timeout for each preparation command before the first apply. A database must flush its data before it stops."""
 
 _ADDRESS_FREE_COMMAND = (
     "bash", "-c",
     'ip neigh flush to "$0"; echo >"/dev/udp/$0/9"; sleep 1;'
     ' ! { ip -o address show to "$0"; ip neigh show to "$0"; } | grep -E "inet|lladdr"',
 )  # fmt: skip
-"""Fails when a machine has the address that follows: whoever is to get a packet tells its MAC address."""
+"""Fails if a host has the address that is appended as an argument.
+
+Sending a packet makes that host reveal its MAC address.
+"""
 
 
 def _complete_module_name(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
@@ -52,7 +55,7 @@ def _complete_module_name(ctx: click.Context, parameter: click.Parameter, incomp
 
 @click.group("module")
 def module() -> None:
-    """Protect a service with a few answers.
+    """Make a service highly available from a few parameters.
 
     \b
     hasys module list
@@ -63,7 +66,7 @@ def module() -> None:
 
 @module.command("list")
 def list_modules() -> None:
-    """The modules that come with hasys."""
+    """List the modules that ship with hasys."""
     rows = [
         (definition.name, localized(definition.title), "yes" if definition.proven else "no")
         for definition in shelf.builtin_modules().values()
@@ -77,7 +80,7 @@ def list_modules() -> None:
 @module.command()
 @click.argument("name", metavar="MODULE", shell_complete=_complete_module_name)
 def show(name: str) -> None:
-    """What a module asks, and what it needs on every server."""
+    """Show a module's description and parameters."""
     definition = sources.load_module(name, None)
     print_message(f"{definition.name} {definition.version}: {localized(definition.title)}")
     if definition.about:
@@ -117,9 +120,10 @@ def install(
     name: str, settings: Sequence[str], elsewhere: Sequence[str], group: str, nodes: Sequence[str], out: Path | None,
     key: str, yes: bool, timeout: float,
 ) -> None:  # fmt: skip
-    """Protect a service: ask, look whether every server is ready, show what will be made, make it.
+    """Make a service highly available with a module.
 
-    Type it on the server that has the service now.
+    Prompts for missing parameters, checks that every server is ready, shows the objects to be created, and applies
+    them. Run this command on the server that currently has the service.
     """
     definition = sources.load_module(name, partial(_confirm_signer, key))
     _install(
@@ -147,7 +151,10 @@ def install(
 def upgrade(
     group: str, settings: Sequence[str], elsewhere: Sequence[str], name: str, key: str, yes: bool, timeout: float
 ) -> None:
-    """Bring a group to the present version of its module, or change answers. Asks only what is new."""
+    """Upgrade a group to the current version of its module.
+
+    Use --set to change parameters. Only new parameters are prompted for.
+    """
     installed = run_with_client(lambda cluster: _installed_module(cluster, group))
     if not installed.name:
         raise Refused(f"{group} was made from no module: change its manifest, 'hasys get group {group} -o yaml'")
@@ -160,7 +167,7 @@ def upgrade(
 @module.command("new")
 @click.argument("folder", type=click.Path(path_type=Path))
 def new_module(folder: Path) -> None:
-    """An example to begin a module of your own with."""
+    """Create an example module as a starting point for your own."""
     if folder.exists():
         raise Refused(f"{folder} exists: nothing is overwritten")
     shutil.copytree(shelf.LIBRARY_DIR / "mirror", folder)
@@ -178,10 +185,11 @@ def new_module(folder: Path) -> None:
     help="How often each fault is played; 0: only its files are looked at.",
 )  # fmt: skip
 def check(name: str, settings: Sequence[str], times: int) -> int:
-    """Whether a module is right: the objects that it makes, and its test, played.
+    """Validate a module's objects and run its test.
 
-    Two servers of namespaces on this computer (as root) get the service, as test.yaml says. It is killed, moved, and
-    loses its server, while a client writes. Exit status 1: something is wrong, or was lost.
+    The test installs the service on two servers simulated with namespaces on this computer, as described in test.yaml,
+    and needs root. While a client writes, the service is killed, moved, and loses its server. The exit status is 1 if
+    the module is invalid or data was lost.
     """
     definition = sources.load_module(name, None)
     tests = parse_tests(definition)
@@ -195,7 +203,7 @@ def check(name: str, settings: Sequence[str], times: int) -> int:
         print_message(f"{name}: {len(manifests.objects)} objects, nothing wrong")
     if not times or not tests:
         return 0
-    from hasys.cli.module.playing import run_tests  # the lab is of no use to the other commands
+    from hasys.cli.module.playing import run_tests  # only this command needs the lab
 
     source = name if name in shelf.builtin_modules() else str(Path(name).resolve())
     return run_tests(definition, source, [replace(test, set={**test.set, **explicit}) for test in tests], times)
@@ -206,7 +214,7 @@ def check(name: str, settings: Sequence[str], times: int) -> int:
 @click.option("--out", type=click.Path(path_type=Path), metavar="FILE", help="Default: NAME-VERSION.hasys.")
 @context_option
 def pack(folder: Path, out: Path | None) -> None:
-    """Make one signed file of a module, for others."""
+    """Package a module as a signed file for distribution."""
     files = packed.read_directory(folder)
     definition = shelf.parse_with_parts(files, str(folder))
     key = packed.load_or_create_key(current_cluster_dir() / "module.key")
@@ -219,7 +227,10 @@ def pack(folder: Path, out: Path | None) -> None:
 
 
 def _confirm_signer(expected: str, module_name: str, signer: str) -> bool:
-    """Whether who signed it may say what runs here; ``expected``: as the command line names it."""
+    """Return whether the user trusts the signer of a module to run commands here.
+
+    ``expected`` is the fingerprint given with ``--key``. Without one, the user is prompted if possible.
+    """
     if expected or not answering.can_prompt():
         return expected.replace(" ", "") == signer.replace(" ", "")
     return click.confirm(f"{module_name} is signed by {signer}. Is that its maker's key?")
@@ -229,6 +240,7 @@ def _install(
     definition: Module, group: str, settings: Sequence[str], site_addresses: Sequence[str], requested_nodes: Sequence[str],
     out: Path | None, *, yes: bool, timeout: float, is_upgrade: bool,
 ) -> None:  # fmt: skip
+    """Collect the parameters, check and prepare the servers, and apply the manifest or write it to ``out``."""
     if out is not None and out.exists():
         raise Refused(f"{out} exists: nothing is overwritten; choose another --out")
     local_node = "" if requested_nodes or is_upgrade else local_node_name()
@@ -272,7 +284,7 @@ def _install(
         print_message(f"  now: hasys apply -f {out} --wait")
         return
     manifests = _load_manifest(definition, text)
-    # Also with --yes: what the cluster would refuse must be known before anything stops.
+    # Dry-run even with --yes: a rejection by the cluster must be known before any service is stopped.
     run_with_client(
         ApplyRequest(manifests, dry_run=True, prune=is_upgrade, wait=False, timeout=timeout).run_with_text_output
     )
@@ -306,7 +318,10 @@ def _install(
 def _resolve_addresses(
     definition: Module, values: dict[str, str], nodes: Sequence[str], site_addresses: Sequence[str]
 ) -> GroupAddresses | None:
-    """Where clients find it; None: it has no address. What was said of other sites stays with the answers."""
+    """Return the group's client addresses, or None if it has none.
+
+    Also stores ``site_addresses`` in ``values``, so that they are saved with the group.
+    """
     address = next(
         filter(
             None, (values.get(parameter.name) for parameter in definition.parameters if parameter.type == "address")
@@ -325,7 +340,10 @@ def _resolve_addresses(
 def _free_address_checks(
     definition: Module, values: Mapping[str, str], addresses: GroupAddresses | None
 ) -> dict[str, str]:
-    """That no machine has the addresses: it would lose its connections, and clients would reach one or the other."""
+    """Return commands that check that no host uses the group's addresses, each with its error message.
+
+    Such a host would lose its connections, and clients would reach either it or the group.
+    """
     message = "a machine has {} already: choose a free address, or take it away there"
     hosts = [values.get(item.name, "").partition("/")[0] for item in definition.parameters if item.type == "address"]
     hosts += [str(item.ip) for item in addresses.site_addresses.values()] if addresses is not None else []
@@ -343,8 +361,10 @@ def _load_manifest(definition: Module, text: str) -> Manifests:
 async def _select_nodes(
     cluster: ClusterClient, group: str, requested: Sequence[str], local_node: str, *, is_upgrade: bool
 ) -> tuple[list[str], dict[str, str]]:
-    """The nodes that the group gets, ``local_node`` first, whose data count; and the answers of the last time. Raises
-    :class:`Refused`."""
+    """Return the nodes of the group and its saved parameter values. Raises :class:`Refused`.
+
+    By default a new group gets all servers, starting with ``local_node``, which holds the authoritative data.
+    """
     servers = list(await eligible_nodes(cluster))
     unknown = [name for name in (*requested, *filter(None, [local_node])) if name not in servers]
     if unknown:

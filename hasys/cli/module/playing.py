@@ -1,4 +1,4 @@
-"""``hasys module check``: the module's own test, played on a cluster of the lab."""
+"""Run a module's test on a lab cluster, for ``hasys module check``."""
 
 from __future__ import annotations
 
@@ -15,8 +15,10 @@ from hasys.modules.trial import ModuleTest
 
 
 def run_tests(module: Module, source: str, tests: Sequence[ModuleTest], times: int) -> int:
-    """Each fault so often for every program of its test. Returns the exit status: 0 if nothing was lost. Raises
-    :class:`Refused` where no lab can be, or when the service does not come back."""
+    """Inject each fault ``times`` times for each test, and return the exit status: 0 if no write was lost.
+
+    Raises :class:`Refused` if this host cannot run the lab or the service does not recover.
+    """
     unmet = missing()
     if unmet:
         raise Refused(f"its test was not played: the lab {unmet}; --times 0 looks at the files alone")

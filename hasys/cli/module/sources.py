@@ -1,4 +1,4 @@
-"""Where modules come from: hasys itself, a folder, or a file that somebody signed."""
+"""Load a module from the built-in library, a directory, or a signed archive."""
 
 from __future__ import annotations
 
@@ -18,8 +18,11 @@ from hasys.modules.shelf import builtin_modules, parse_with_parts
 
 
 def load_module(name: str, confirm_signer: Callable[[str, str], bool] | None) -> Module:
-    """By name, folder or file. ``confirm_signer`` is asked for each key that was not trusted before, with the module's name and
-    the key's fingerprint; None: the module is only looked at, and no key becomes trusted. Raises :class:`Refused`."""
+    """Return the module with this name, or from this directory or file. Raises :class:`Refused`.
+
+    ``confirm_signer`` is called with the module's name and the key's fingerprint if the signing key is not trusted yet.
+    If it is None, the module is only being inspected and no key becomes trusted.
+    """
     path = Path(name)
     if name in builtin_modules():
         return builtin_modules()[name]
@@ -38,7 +41,7 @@ def load_module(name: str, confirm_signer: Callable[[str, str], bool] | None) ->
 
 
 def localized(texts: Mapping[str, str]) -> str:
-    """In the reader's language, else in English."""
+    """Return the text in the user's language, falling back to English."""
     korean = texts.get("ko", "") if is_korean_selected(sys.stdout, os.environ) else ""
     return korean or texts.get("en") or next(iter(texts.values()), "")
 

@@ -1,4 +1,4 @@
-"""A volume for a module: made of an empty disk of each server, with what the service has had so far."""
+"""Create a replicated volume for a module from an empty disk on each server, and copy the service's data to it."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ from hasys.model.errors import Refused
 
 @dataclass(frozen=True, slots=True)
 class PendingVolume:
-    """What is made once somebody has said yes."""
+    """A volume that is created once the user has confirmed."""
 
     plan: VolumePlan
     nodes: Sequence[str]
-    """The first one has the data."""
+    """The two nodes. The first one has the data."""
     directory: str
     description: str
-    """For the servers' records."""
+    """A description of the operation for the servers' records."""
 
 
 async def plan_volume(
     cluster: ClusterClient, group: str, values: Mapping[str, str], nodes: Sequence[str]
 ) -> PendingVolume:
-    """Looks at both servers, and changes nothing. Raises :class:`Refused`."""
+    """Check both servers and return the volume to create, without changing anything. Raises :class:`Refused`."""
     disk, directory, name = values["device"], values["folder"], values["resource"]
     if len(nodes) != 2:
         raise Refused(f"a volume has two servers, not {len(nodes)}: name them with --node")
@@ -49,12 +49,12 @@ async def plan_volume(
 
 
 async def create_volume(cluster: ClusterClient, volume: PendingVolume) -> None:
-    """Nothing of the service is touched yet. Raises :class:`Refused`."""
+    """Create the volume. The service is not affected yet. Raises :class:`Refused`."""
     await create.provision_replicas(cluster, volume.plan, volume.nodes, volume.nodes[0], volume.description)
 
 
 async def copy_data(cluster: ClusterClient, volume: PendingVolume) -> None:
-    """The service has stopped. Raises :class:`Refused`."""
+    """Copy the service's data to the volume. The service must be stopped. Raises :class:`Refused`."""
     first = volume.nodes[0]
     print_message(f"{first}: what {volume.directory} has is copied to {volume.plan.device}")
     reply = await run_remote_step(

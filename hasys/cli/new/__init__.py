@@ -1,4 +1,4 @@
-"""``hasys new``: a database that survives its server, and the manifest of the group that runs it."""
+"""The ``hasys new`` commands, which prepare a highly available database or directory and write its manifest."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from hasys.cli.new.sites import site_address_option
 from hasys.model.errors import Refused
 
 APPLY_TIMEOUT_SECONDS = 600.0
-"""Seconds until a new database must run: its server restarts, and may have to recover."""
+"""How long to wait for a new database to run. Its server restarts and may have to recover."""
 
 
 @click.group("new")
 def new() -> None:
-    """Prepare a service and print what to apply for it."""
+    """Prepare a service and write the manifest for it."""
 
 
 @new.command()
@@ -51,10 +51,11 @@ def postgresql(
     out: Path | None,
     at_once: bool,
 ) -> None:
-    """A PostgreSQL with its data on every server. Type it as root on the server whose data count.
+    """Set up a PostgreSQL that is replicated to every server.
 
-    The database of this server, empty or not, is copied to the others and kept the same there: no confirmed commit is
-    lost with a server. Writes the manifest; nothing changes before it is applied. What no option says is asked.
+    Run this command as root on the server that has the data to keep. Its database, empty or not, is copied to the other
+    servers and kept in sync, so that the loss of a server loses no acknowledged commit. The command writes a manifest;
+    nothing changes until you apply it. It prompts for values that no option provides.
 
     \b
     hasys new postgresql --address 192.0.2.120/24
@@ -90,7 +91,9 @@ def postgresql(
 @click.option("--out", type=click.Path(path_type=Path), default="mariadb.yaml", show_default=True, metavar="FILE")
 @context_option
 def new_mariadb(volume: str, address: str | None, elsewhere: Sequence[str], group: str, out: Path) -> None:
-    """A MariaDB on a replicated volume. Type it as root on the server that has the volume's group.
+    """Set up a MariaDB on a replicated volume.
+
+    Run this command as root on the server where the volume's group is running.
 
     \b
     hasys volume create data -g shop --mount /srv/shop --disk /dev/sdb1
@@ -116,9 +119,10 @@ def new_mariadb(volume: str, address: str | None, elsewhere: Sequence[str], grou
 def new_directory(
     path: str, unit: str, address: str | None, elsewhere: Sequence[str], group: str, out: Path | None
 ) -> None:
-    """A directory that is the same on every server. Type it as root on the server whose files count.
+    """Set up a directory that is replicated to every server.
 
-    Writes the manifest; nothing changes before it is applied.
+    Run this command as root on the server that has the files to keep. The command writes a manifest; nothing changes
+    until you apply it.
 
     \b
     hasys new directory /var/lib/mysql --unit mariadb.service --address 192.0.2.170/24

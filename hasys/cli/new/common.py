@@ -1,4 +1,4 @@
-"""What every new database needs: its address, its password, and servers that are ready for it."""
+"""Helpers shared by the ``hasys new`` commands: addresses, passwords, and readiness checks on the servers."""
 
 from __future__ import annotations
 
@@ -17,27 +17,27 @@ from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 
 POSTGRES_LIB_DIR = Path("/usr/lib/postgresql")
-"""Where Debian has the versions of PostgreSQL."""
+"""The directory in which Debian installs each version of PostgreSQL."""
 CHECK_TIMEOUT_SECONDS = 10
-"""Seconds for a question to another server."""
+"""The default timeout for a readiness command on another server."""
 MAX_GROUP_NODES = 10
-"""Of a group: more would have no priority above zero."""
+"""The maximum number of nodes in a generated group. Further nodes would have no priority above zero."""
 VirtualAddress = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 
 
 def save_password(host: object, password: str) -> Path:
-    """Where psql looks for it, in the home of who types this."""
+    """Add the password for ``host`` to the current user's ``~/.pgpass``, and return the path of that file."""
     file = Path.home() / ".pgpass"
     prefix = str(host).replace(":", "\\:") + ":*:*:postgres:"
     existing = file.read_text("utf-8").splitlines() if file.exists() else []
-    # An earlier password may still open another database at that address, or a backup of it.
+    # Keep an earlier password as a comment: another database at that address, or a backup, may still need it.
     others = [f"# {line}" if line.startswith(prefix) else line for line in existing]
     replace_file(file, "\n".join([f"{prefix}{password}", *others, ""]).encode())
     return file
 
 
 def parse_virtual_address(text: str, option: str = "--address") -> VirtualAddress:
-    """Raises :class:`Refused`."""
+    """Parse an address with a prefix length, given with ``option``. Raises :class:`Refused`."""
     with suppress(ValueError):
         if "/" in text:
             return ipaddress.ip_interface(text)
@@ -45,7 +45,7 @@ def parse_virtual_address(text: str, option: str = "--address") -> VirtualAddres
 
 
 def newest_postgres_bin() -> Path:
-    """The folder with ``initdb``. Raises :class:`Refused`."""
+    """Return the ``bin`` directory of the newest PostgreSQL that has ``initdb``. Raises :class:`Refused`."""
     candidates = [p for p in POSTGRES_LIB_DIR.glob("*/bin") if (p / "initdb").exists() and p.parent.name.isdecimal()]
     if not candidates:
         raise Refused("PostgreSQL is not installed here: apt install postgresql, on every server")
@@ -53,7 +53,7 @@ def newest_postgres_bin() -> Path:
 
 
 async def eligible_nodes(cluster: ClusterClient) -> Sequence[str]:
-    """Those that run groups, the first site's before all others."""
+    """Return the nodes that can run groups, those of the primary site first, up to :data:`MAX_GROUP_NODES`."""
     primary_site, nodes = (
         (await cluster.status()).cluster.home,
         [obj.node for obj in (await cluster.list("Node")).objects],
@@ -67,8 +67,10 @@ async def eligible_nodes(cluster: ClusterClient) -> Sequence[str]:
 async def check_servers(
     cluster: ClusterClient, names: Sequence[str], requirements: Mapping[str, str], timeout: int = CHECK_TIMEOUT_SECONDS
 ) -> None:
-    """Each command must succeed on each server in so many seconds; else what that means is refused. Raises
-    :class:`Refused`."""
+    """Run each command of ``requirements`` on each server, with ``timeout`` in seconds.
+
+    ``requirements`` maps a command to the message with which :class:`Refused` is raised if the command fails.
+    """
     for name in names:
         for command, message in requirements.items():
             spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=name, command=shlex.split(command))
@@ -81,12 +83,12 @@ async def check_servers(
 
 
 def format_priorities(nodes: Sequence[str]) -> str:
-    """As a manifest has them: the first is preferred."""
+    """Return the nodes as manifest entries in descending priority, so that the first is preferred."""
     return ", ".join(f"{{name: {name}, priority: {100 - 10 * n}}}" for n, name in enumerate(nodes))
 
 
 def run_command(*command: str) -> str:
-    """What it printed. Raises :class:`Refused` with its last words."""
+    """Run a command and return its output. Raises :class:`Refused` with the end of its error output if it fails."""
     if not shutil.which(command[0]):
         raise Refused(f"{command[0]} is not installed on this machine")
     result = subprocess.run(command, capture_output=True, text=True, check=False, cwd="/", stdin=subprocess.DEVNULL)

@@ -1,4 +1,4 @@
-"""A PostgreSQL with a copy of its data on every server: the questions, and the manifest of the group that runs it."""
+"""Set up a PostgreSQL that is replicated to every server: prompt for its settings and write its manifest."""
 
 from __future__ import annotations
 
@@ -76,8 +76,11 @@ def prepare(
     cluster: str | None, address: str | None, read_address: str | None, alone: str | None, group: str, file: Path,
     *, will_apply: bool = False, site_addresses: Sequence[str] = (),
 ) -> None:  # fmt: skip
-    """Ask what is missing, look whether every server is ready, write the manifest. ``will_apply``: it is applied by who
-    asks; ``site_addresses``: addresses at other sites, as they were typed. Raises :class:`Refused`."""
+    """Prompt for missing settings, check that every server is ready, and write the manifest.
+
+    ``will_apply`` means that the caller applies the manifest right away. ``site_addresses`` holds the unparsed
+    ``--site-address`` values. Raises :class:`Refused`.
+    """
     local_node = local_node_name()
     name = cluster or find_single_cluster()
     installation = clusters.find_cluster(name)
@@ -129,7 +132,10 @@ def render_manifest(
     read_ip: VirtualAddress | None = None,
     addresses: sites.GroupAddresses | None = None,
 ) -> str:
-    """The group of that database, and one for ``read_ip``. ``addresses``: where not all nodes can have the address."""
+    """Return the manifest of the database's group, and of a group for readers if ``read_ip`` is given.
+
+    ``addresses`` is needed if some nodes cannot hold ``virtual_ip``.
+    """
     addresses = addresses or sites.GroupAddresses(virtual_ip)
     text = _MANIFEST.format(
         file=file,
@@ -150,7 +156,7 @@ def render_manifest(
 
 
 def prompt_address() -> str:
-    """On a terminal. Raises :class:`Refused`."""
+    """Prompt for the client address. Raises :class:`Refused` if there is no terminal."""
     if not sys.stdin.isatty():
         raise Refused("--address is missing: the virtual IP at which clients find the database, as in 192.0.2.120/24")
     return str(click.prompt("Address for clients, free in the network of the servers, as in 192.0.2.120/24"))
@@ -162,7 +168,7 @@ def _prompt_alone_policy() -> str:
 
 
 def local_node_name() -> str:
-    """As the cluster calls it. Raises :class:`Refused`."""
+    """Return the name of this host in the cluster. Raises :class:`Refused` if the host is not exactly one member."""
     members = load_local_members(current_cluster_dir().glob("*/node.yaml"))
     if len(members) != 1:
         raise Refused("this machine is no member of the cluster: type it on the server whose data count")
@@ -170,7 +176,7 @@ def local_node_name() -> str:
 
 
 def find_single_cluster() -> str:
-    """The cluster on this server. Raises :class:`Refused`."""
+    """Return ``VERSION/NAME`` of the only PostgreSQL cluster on this host. Raises :class:`Refused`."""
     names = sorted(
         f"{path.parent.parent.name}/{path.parent.name}" for path in POSTGRES_CONFIG_DIR.glob("*/*/postgresql.conf")
     )
@@ -182,7 +188,7 @@ def find_single_cluster() -> str:
 
 
 def set_initial_password(cluster: clusters.PostgresCluster) -> str:
-    """A new one for the user postgres if it has none and the server runs; "" else."""
+    """Give the user ``postgres`` a new password and return it. Return "" if it has one or the server is not running."""
     password = secrets.token_urlsafe(12)
     psql = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "--reset-env", "--", "psql", "-XAtqw",
             "-h", str(cluster.socket_dir), "-p", str(cluster.port), "-d", "postgres", "-c")  # fmt: skip

@@ -1,4 +1,4 @@
-"""A directory that is the same on every server, and the manifest of the group that uses it."""
+"""Set up a directory that is replicated to every server, and write the manifest of the group that uses it."""
 
 from __future__ import annotations
 
@@ -56,8 +56,10 @@ spec: {{address: {address}, after: [{last}]{only}}}
 def prepare(
     path: str, unit: str, address: VirtualAddress | None, group: str, file: Path, site_addresses: Sequence[str] = ()
 ) -> None:
-    """Look whether every server has what it takes, write the manifest. ``site_addresses``: addresses at other sites, as they
-    were typed. Raises :class:`Refused`."""
+    """Check that every server has the directory and the unit, and write the manifest.
+
+    ``site_addresses`` holds the unparsed ``--site-address`` values. Raises :class:`Refused`.
+    """
     given_path, path = path, os.path.realpath(path)
     if fault := check_directory(path) or (check_service_unit(unit) if unit else ""):
         raise click.UsageError(fault)
@@ -111,8 +113,11 @@ def render_manifest(
     *,
     both_may_write: bool = False,
 ) -> str:
-    """The group of that directory. ``both_may_write`` may write, of two nodes that do not see each other. ``addresses``: where
-    clients find it."""
+    """Return the manifest of the directory's group.
+
+    ``both_may_write`` lets both of two nodes write while they cannot reach each other. ``addresses`` holds the client
+    addresses, if any.
+    """
     yaml_path = json.dumps(path, ensure_ascii=False) if {":", "#"} & set(path) else path
     text = _MANIFEST.format(
         file=file,

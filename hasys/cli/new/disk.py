@@ -1,4 +1,4 @@
-"""A PostgreSQL on an empty shared disk, and the manifest of the group that runs it."""
+"""Set up a PostgreSQL on an empty shared disk, and write the manifest of its group."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ spec:
 
 
 def prepare(disk: str, virtual_ip: VirtualAddress, group: str, file: Path, *, will_apply: bool = False) -> None:
-    """All of it. Raises :class:`Refused`."""
+    """Check the disk and the servers, create the database, and write the manifest. Raises :class:`Refused`."""
     bin_dir = newest_postgres_bin()
     device = check_disk(disk)
     nodes = run_with_client(lambda cluster: select_servers(cluster, device, bin_dir))
@@ -89,9 +89,12 @@ def prepare(disk: str, virtual_ip: VirtualAddress, group: str, file: Path, *, wi
 
 
 async def select_servers(cluster: ClusterClient, device: str, bin_dir: Path) -> Sequence[str]:
-    """Those that run groups at the first site; each has the disk and the same PostgreSQL. Raises :class:`Refused`."""
+    """Return the eligible nodes of the primary site, after checking that each has the disk and this PostgreSQL version.
+
+    Raises :class:`Refused`.
+    """
     status, eligible = await cluster.status(), await eligible_nodes(cluster)
-    remote = {node.name for node in status.nodes if node.site != status.cluster.home}  # no disk is shared so far
+    remote = {node.name for node in status.nodes if node.site != status.cluster.home}  # no disk is shared across sites
     names = [name for name in eligible if name not in remote]
     await check_servers(cluster, names, {
         f"test -x {bin_dir}/postgres":
@@ -102,7 +105,7 @@ async def select_servers(cluster: ClusterClient, device: str, bin_dir: Path) -> 
 
 
 def render_manifest(file: Path, group: str, nodes: Sequence[str], device: str, address: str, bin_dir: Path) -> str:
-    """The group of that database."""
+    """Return the manifest of the database's group."""
     return _MANIFEST.format(
         version=bin_dir.parent.name, host=address.partition("/")[0], address=address, file=file,
         group=group, device=device, point=f"/srv/{group}", programs=bin_dir,
@@ -111,7 +114,10 @@ def render_manifest(file: Path, group: str, nodes: Sequence[str], device: str, a
 
 
 def check_disk(path: str) -> str:
-    """The disk, empty and unused, by the name that it has on every node. Raises :class:`Refused`."""
+    """Check that a disk is empty and unused, and return a name that is the same on every node.
+
+    Raises :class:`Refused`.
+    """
     number = devices.number_of(path)
     if not number:
         raise Refused(f"--disk {path}: no block device is there (lsblk shows them)")
@@ -136,7 +142,7 @@ def check_disk(path: str) -> str:
 
 @contextmanager
 def new_file_system(device: str) -> Iterator[Path]:
-    """A new file system, mounted for as long as it is filled. What fails leaves the disk empty again."""
+    """Create a file system and mount it while the context is active. After a failure the disk is left empty again."""
     run_command("mkfs.ext4", "-q", device)
     directory = Path(tempfile.mkdtemp(prefix="hasys-new-", dir="/run"))
     try:
@@ -154,7 +160,7 @@ def new_file_system(device: str) -> Iterator[Path]:
 
 
 def init_database(directory: Path, bin_dir: Path, password: str, settings: str) -> None:
-    """A database cluster in ``directory``/data. Raises :class:`Refused`."""
+    """Create a database cluster in the ``data`` subdirectory of ``directory``. Raises :class:`Refused`."""
     owner = pwd.getpwnam("postgres")
     os.chown(directory, owner.pw_uid, owner.pw_gid)
     with tempfile.NamedTemporaryFile("w", dir="/run") as password_file:

@@ -1,4 +1,4 @@
-"""A MariaDB on a replicated volume, and the manifest that lets the volume's group run it."""
+"""Set up a MariaDB on a replicated volume, and write the manifest that adds it to the volume's group."""
 
 from __future__ import annotations
 
@@ -68,8 +68,10 @@ spec:
 
 
 def prepare(name: str, group: str, virtual_ip: VirtualAddress, file: Path, site_addresses: Sequence[str] = ()) -> None:
-    """All of it, on the server that has the volume now. ``site_addresses``: addresses at other sites, as they were typed.
-    Raises :class:`Refused`."""
+    """Create the database, the manifest and a client login file. The volume must be mounted on this host.
+
+    ``site_addresses`` holds the unparsed ``--site-address`` values. Raises :class:`Refused`.
+    """
     if not MARIADBD.exists():
         raise Refused("MariaDB is not installed here: apt install mariadb-server, on both servers")
     volume = run_with_client(lambda cluster: check_volume_nodes(cluster, name, group))
@@ -102,7 +104,7 @@ def prepare(name: str, group: str, virtual_ip: VirtualAddress, file: Path, site_
 
 
 async def check_volume_nodes(cluster: ClusterClient, name: str, group: str) -> VolumeInfo:
-    """Both of its nodes can run the database. Raises :class:`Refused`."""
+    """Return the volume, after checking that both its nodes can run the database. Raises :class:`Refused`."""
     volume = await get_volume(cluster, name, group)
     mysql_uid = pwd.getpwnam("mysql").pw_uid
     await check_servers(cluster, volume.nodes, {
@@ -114,7 +116,7 @@ async def check_volume_nodes(cluster: ClusterClient, name: str, group: str) -> V
 
 
 def render_manifest(file: Path, volume: VolumeInfo, directory: Path, addresses: sites.GroupAddresses) -> str:
-    """What the group gets beside its volume."""
+    """Return the manifest of the resources that are added to the volume's group."""
     text = _MANIFEST.format(
         file=file, volume=volume.name, group=volume.group, folder=directory, host=addresses.address.ip, address=addresses.address,
         only=addresses.nodes_clause(volume.nodes),
@@ -123,8 +125,10 @@ def render_manifest(file: Path, volume: VolumeInfo, directory: Path, addresses: 
 
 
 def init_database(directory: Path, bind_address: str, password: str) -> None:
-    """A new database, whole or not there at all. ``bind_address``: at which address, ``*``: at all. Raises
-    :class:`Refused`."""
+    """Create a database in ``directory`` atomically. Raises :class:`Refused`.
+
+    A ``bind_address`` of ``*`` makes the server listen on all addresses.
+    """
     staging = directory.with_name(f".{directory.name}.new")
     shutil.rmtree(staging, ignore_errors=True)
     staging.mkdir()
@@ -134,7 +138,7 @@ def init_database(directory: Path, bind_address: str, password: str) -> None:
     for path in (staging, staging / "data"):
         shutil.chown(path, "mysql", "mysql")
     install = ["mariadb-install-db", "--no-defaults", f"--datadir={staging}/data", "--user=mysql", "--skip-test-db"]
-    run_command(*install, "--force")  # also where nobody knows this machine by its name
+    run_command(*install, "--force")  # even if the host name does not resolve
     bootstrap = [str(MARIADBD), "--no-defaults", "--bootstrap", f"--datadir={staging}/data", "--user=mysql"]
     result = subprocess.run(
         bootstrap, input=_CREATE_ADMIN_SQL.format(password=password), capture_output=True, text=True, check=False

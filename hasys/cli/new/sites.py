@@ -1,4 +1,4 @@
-"""Where clients find a new group some of whose servers stand at another site, in another network."""
+"""Client addresses for a new group that has servers at other sites, in other networks."""
 
 from __future__ import annotations
 
@@ -44,28 +44,31 @@ _DNS_NAME_EXAMPLE = """\
 
 
 def site_address_option(command: _Command) -> _Command:
-    """Where clients find the group at another site."""
+    """Add the ``--site-address`` option, which gives the group's client address at another site."""
     text = "Where they find it at another site, which has a network of its own."
     return click.option(OPTION, "elsewhere", multiple=True, metavar="SITE=ADDR/PREFIX", help=text)(command)
 
 
 @dataclass(frozen=True, slots=True)
 class GroupAddresses:
-    """The addresses of one group."""
+    """The client addresses of one group, at the primary site and at other sites."""
 
     address: VirtualAddress
     remote_nodes: Mapping[str, str] = field(default_factory=dict)
-    """Node -> its site, of those that cannot have the address."""
+    """The site of each node that cannot hold ``address``, by node name."""
     site_addresses: Mapping[str, VirtualAddress] = field(default_factory=dict)
-    """Site -> the address there, as far as somebody has named one."""
+    """The address at each other site for which the user has given one."""
 
     def nodes_clause(self, nodes: Sequence[str]) -> str:
-        """For the spec of the address: who can have it, where not all can."""
+        """Return the ``nodes`` field for the spec of the main address, or "" if all nodes can hold that address."""
         local = [node for node in nodes if node not in self.remote_nodes]
         return f", nodes: [{', '.join(local)}]" if len(local) < len(nodes) else ""
 
     def render_site_objects(self, group: str, nodes: Sequence[str], after: str = "") -> str:
-        """The end of the manifest: the address of each other site, or an example of one; "" there is none."""
+        """Return the end of the manifest: an address, or a commented example, for each other site.
+
+        It is "" if there is none.
+        """
         text = ""
         for site in self.sites:
             site_nodes = ", ".join(self.nodes_at(site))
@@ -77,7 +80,7 @@ class GroupAddresses:
         return text + _DNS_NAME_EXAMPLE.format(group=group) if text else ""
 
     def nodes_at(self, site: str) -> Sequence[str]:
-        """Its nodes."""
+        """Return the nodes at ``site``."""
         return [node for node, node_site in self.remote_nodes.items() if node_site == site]
 
     @property
@@ -85,7 +88,10 @@ class GroupAddresses:
         return tuple(dict.fromkeys(self.remote_nodes.values()))
 
     def print_hints(self, file: object = "") -> None:
-        """Where clients go, and what is missing for that. ``file``: the manifest, which has an example."""
+        """Print the client address at each other site, or how to add a missing one.
+
+        ``file`` is the manifest that contains an example address.
+        """
         for site in self.sites:
             site_nodes = ", ".join(self.nodes_at(site))
             if site in self.site_addresses:
@@ -100,7 +106,10 @@ class GroupAddresses:
 async def resolve_addresses(
     cluster: ClusterClient, nodes: Sequence[str], address: VirtualAddress, options: Sequence[str]
 ) -> GroupAddresses:
-    """Of the group that gets these nodes; ``options``: what was typed for other sites. Raises :class:`Refused`."""
+    """Return the addresses of a group on ``nodes``, given the unparsed ``--site-address`` values.
+
+    Raises :class:`Refused`.
+    """
     status = await cluster.status()
     remote_nodes = {
         node.name: node.site or "first"
@@ -117,7 +126,7 @@ async def resolve_addresses(
 
 
 def _is_in_network(node_address: str, address: VirtualAddress) -> bool:
-    with suppress(ValueError):  # it may be a name
+    with suppress(ValueError):  # it may be a host name
         return ip_address(node_address) in address.network
     return False
 

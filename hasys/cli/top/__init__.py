@@ -1,1 +1,1 @@
-"""``hasys top``: the cluster on a whole screen, with an operator's commands. Pure views, and the widgets around."""
+"""``hasys top``: a full-screen view of the cluster with operator actions. The views are pure; widgets display them."""

@@ -1,4 +1,4 @@
-"""The widgets of ``hasys top``: tables that follow the picture, keys, questions. What they show is told elsewhere."""
+"""The Textual application of ``hasys top``: its tables, key bindings and dialogs. Other modules supply the content."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ from hasys.model.errors import HasysError
 from hasys.v1 import objects_pb2 as pb
 
 _OPERATION_TIMEOUT_SECONDS = 90.0
-"""Seconds for the end of an action; it goes on afterwards, and is told to be under way."""
+"""How long to wait for an operation. After that it continues and is reported as in progress."""
 _COLORED_COLUMNS = ("PHASE", "STATE", "FAILOVER")
-"""Columns whose words are coloured by what they mean."""
+"""The columns whose values are colored according to their meaning."""
 _HINT = "Tab: next table   Enter: all about a line   Escape: back"
 
 _CSS = """
@@ -52,7 +52,7 @@ OptionList > .option-list--option-highlighted { text-style: reverse; }
 
 
 class PanelTable(DataTable[Text]):
-    """One table; its line stays chosen while the lines around it change."""
+    """The table of one panel. The selected row stays selected while the other rows change."""
 
     BINDINGS = [Binding("enter", "select_cursor", translate("Details"))]  # noqa: RUF012
 
@@ -66,13 +66,13 @@ class PanelTable(DataTable[Text]):
 
     @property
     def selected_key(self) -> str | None:
-        """Key of the chosen line."""
+        """The key of the selected row."""
         index = self.cursor_row
         return self._displayed_rows[index].key if 0 <= index < len(self._displayed_rows) else None
 
     @property
     def truncated_text(self) -> str:
-        """The words of the chosen line, if the screen has no room for all of them; else empty."""
+        """The text of the selected row's last cell if it does not fit on the screen, otherwise ""."""
         index = self.cursor_row
         if not 0 <= index < len(self._displayed_rows) or self.virtual_size.width <= self.size.width:
             return ""
@@ -81,7 +81,7 @@ class PanelTable(DataTable[Text]):
         return text if sum(widths) + cell_len(text) > self.size.width else ""
 
     def set_rows(self, new_rows: list[Row]) -> None:
-        """These lines, from now on."""
+        """Display ``new_rows``, updating the cells in place if the row keys are unchanged."""
         if [row.key for row in new_rows] != [row.key for row in self._displayed_rows]:
             self._rebuild_rows(new_rows)
         else:
@@ -105,7 +105,10 @@ class PanelTable(DataTable[Text]):
 
 
 class TopApp(App[None]):
-    """The whole screen. ``run_async`` ends when the operator leaves; ``failure`` says what ended it otherwise."""
+    """The full-screen application.
+
+    ``run_async`` returns when the user quits or an error, kept in ``failure``, occurs.
+    """
 
     CSS = _CSS
     ENABLE_COMMAND_PALETTE = False
@@ -116,7 +119,7 @@ class TopApp(App[None]):
     ]
 
     def __init__(self, cluster: ClusterClient) -> None:
-        super().__init__(ansi_color=True)  # the terminal's own colours, and with NO_COLOR none
+        super().__init__(ansi_color=True)  # the terminal's colors; none with NO_COLOR
         self.theme = "ansi-dark"
         self.feed = SnapshotFeed(cluster, self._schedule_redraw)
         self._redraw_pending = False
@@ -146,16 +149,16 @@ class TopApp(App[None]):
             self.failure = errors.exceptions[0]
             self.exit()
 
-    # -- showing
+    # -- display
 
     def _schedule_redraw(self) -> None:
-        """Once for everything that is heard until then."""
+        """Schedule a single redraw for all changes that arrive before it runs."""
         if not self._redraw_pending:
             self._redraw_pending = True
             self.call_later(self.redraw)
 
     def redraw(self) -> None:
-        """Show the picture as it is now."""
+        """Update the screen from the current snapshot."""
         self._redraw_pending = False
         if not self.is_running or not self._screen_stack:
             return
@@ -182,18 +185,18 @@ class TopApp(App[None]):
     def _show_note(self, text: str) -> None:
         self.screen_stack[0].query_one("#note", Static).update(translate(text))
 
-    # -- keys
+    # -- key bindings
 
     @property
     def subject(self) -> Subject | None:
-        """What the chosen line is about."""
+        """The object in the selected row."""
         table = self.focused
         if not isinstance(table, PanelTable) or table.selected_key is None:
             return None
         return Subject(table.panel, table.selected_key)
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
-        """Only the keys that say something about the chosen line are shown, and only on the tables' own screen."""
+        """Offer only the keys that apply to the focused table, and only on the main screen."""
         if action not in ("offer", "filter"):
             return True
         if len(self._screen_stack) != 1:
@@ -207,14 +210,14 @@ class TopApp(App[None]):
         self.refresh_bindings()
 
     def on_data_table_row_highlighted(self, event: DataTable.RowHighlighted) -> None:
-        """What does not fit beside a line stands at the foot as a whole."""
+        """Show the full text of a truncated row at the bottom of the screen."""
         table, subject = event.data_table, self.subject
         if isinstance(table, PanelTable) and table is self.focused and subject != self._highlighted_subject:
             self._highlighted_subject = subject
             self._show_note(table.truncated_text or _HINT)
 
     def on_data_table_row_selected(self) -> None:
-        """Enter."""
+        """Open the details of the selected row when the user presses Enter."""
         subject = self.subject
         if subject is not None:
             self.push_screen(DetailScreen(self._headline, lambda: render_details(self.feed.snapshot, subject)))
@@ -245,7 +248,7 @@ class TopApp(App[None]):
     def action_filter(self) -> None:
         filter_input = self.query_one("#filter", Input)
         filter_input.add_class("shown")
-        self.screen.set_focus(filter_input)  # at once: the next key is for it
+        self.screen.set_focus(filter_input)  # immediately, so that it receives the next key
 
     def on_input_changed(self, event: Input.Changed) -> None:
         if event.input.id == "filter":

@@ -1,4 +1,4 @@
-"""``hasys top``."""
+"""The ``hasys top`` command."""
 
 from __future__ import annotations
 
@@ -19,22 +19,23 @@ from hasys.model.errors import Refused
 @click.command()
 @context_option
 def top() -> None:
-    """The cluster on a whole screen, live, with the commands of an operator.
+    """Show a live full-screen view of the cluster, with operator actions.
 
-    Tab goes from table to table, Enter shows all about a line, / looks for words. What changes something asks first;
-    the keys stand at the foot of the screen. When no server answers it says so and goes on trying.
+    Tab switches between tables, Enter shows the details of a row, and / filters the rows. The keys for actions are
+    listed at the bottom of the screen, and every action asks for confirmation. If no server responds, top reports that
+    and keeps retrying.
     """
     if not (sys.stdin.isatty() and sys.stdout.isatty()) or os.environ.get("TERM", "dumb") == "dumb":
         raise Refused("top needs a terminal; in a script or a pipe use 'hasys status -w'")
     with requires_extra("top"):
-        import textual  # noqa: F401  # before the cluster is asked
+        import textual  # noqa: F401  # fail before contacting the cluster
     run_with_client(_run)
 
 
 async def _run(cluster: ClusterClient) -> None:
-    """Raises what keeps it from showing anything before it takes the terminal, so that the line can be read."""
+    """Run the application. The first request precedes taking over the terminal, so that its error stays readable."""
     status = await cluster.status()
-    from hasys.cli.top.app import TopApp  # the library is large: only who asks for it pays
+    from hasys.cli.top.app import TopApp  # imported lazily because Textual is large
 
     app = TopApp(cluster)
     app.feed.snapshot = app.feed.snapshot.with_status(status)

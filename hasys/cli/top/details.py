@@ -1,4 +1,4 @@
-"""The page about one thing: a group with its flow, a node, a monitor, an event. Pure text, one line per fact."""
+"""Render the detail page of a group, node, monitor or event as plain text, with one fact per line."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 _MAX_EVENTS = 8
-"""Shown below a group or a node."""
+"""The number of events shown below a group or a node."""
 _MAX_OUTPUT_LINES = 10
-"""Last lines of a step's output."""
+"""The number of final lines of a step's output that are shown."""
 
 
 def render_details(snapshot: ClusterSnapshot, subject: Subject) -> str:
-    """Everything that is known about it."""
+    """Return the detail page for ``subject``."""
     render = {"groups": _group_lines, "nodes": _node_lines, "monitors": _monitor_lines, "events": _event_lines}[
         subject.panel
     ]
@@ -59,7 +59,7 @@ def _group_lines(snapshot: ClusterSnapshot, name: str) -> Iterator[str]:
 
 
 def _flow_lines(snapshot: ClusterSnapshot, view: api.GroupView) -> Iterator[str]:
-    """The steps in the order of their start, with how each one ended and what it said last."""
+    """Yield the steps of a group in start order, each with its result and its last output."""
     steps = {r.name: s for r in snapshot.objects if r.group == view.name and (s := resource_in(snapshot.objects[r]))}
     order = _start_order(steps)
     views = {r.name: r for r in view.resources}
@@ -78,7 +78,7 @@ def _start_order(steps: dict[str, Resource]) -> list[str]:
     graph = [flow.Step(name, after=frozenset(step.spec.after)) for name, step in steps.items()]
     try:
         return [name for layer in flow.topological_layers(graph) for name in layer]
-    except ValueError:  # a half-told change may look like a circle
+    except ValueError:  # a partly received change can look like a cycle
         return sorted(steps)
 
 

@@ -1,4 +1,4 @@
-"""What the cluster tells, folded into one picture. A lost server is no end: the client goes on to another one."""
+"""Merge the cluster's status stream and object watch into one snapshot. If a server fails, the client uses another."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from hasys.model.errors import Refused, Unavailable, Unknown
 
 _WATCHED_KINDS = ("Group", "Event", *MEMBER_KINDS)
 _RETRY_SECONDS = 1.0
-"""Seconds until a watch that could not begin is tried again: without a majority there is none."""
+"""The delay before retrying a watch that could not start. No watch can start without a quorum."""
 
 
 class SnapshotFeed:
-    """The latest picture; ``on_change`` is called after each change of it."""
+    """Keeps a snapshot of the cluster up to date and calls ``on_change`` after each update."""
 
     def __init__(self, cluster: ClusterClient, on_change: Callable[[], None]) -> None:
         self.snapshot = ClusterSnapshot()
         self.last_response_at = asyncio.get_running_loop().time()
-        """When a server answered last, on the loop's clock."""
+        """The time of the last response from a server, on the event loop's clock."""
         self._cluster = cluster
         self._on_change = on_change
 
     async def follow(self) -> None:
-        """Until cancelled. Raises what trying again cannot mend: a certificate that is refused."""
+        """Follow the cluster until cancelled. Raises errors that a retry cannot fix, such as a rejected certificate."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(_retry_forever(self._follow_status))
             tasks.create_task(_retry_forever(self._follow_objects))
@@ -38,7 +38,7 @@ class SnapshotFeed:
             self._on_change()
 
     async def _follow_objects(self) -> None:
-        self.snapshot = self.snapshot.without_objects()  # what is there comes first, what went meanwhile does not
+        self.snapshot = self.snapshot.without_objects()  # a new watch reports no earlier deletions
         async for response in self._cluster.watch(_WATCHED_KINDS):
             self.snapshot = self.snapshot.with_changes(response.changes)
             self._on_change()

@@ -1,4 +1,4 @@
-"""What an operator may do with a line of ``hasys top``: the question, its danger, and the operation behind it. Pure."""
+"""The actions that ``hasys top`` offers for a row, each with its question, warning and operation. No I/O."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _FENCE_CONFIRM_WARNING = (
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """One way to say yes."""
+    """One way to confirm a prompt, and the operation that it starts."""
 
     label: str
     spec: pb.OperationSpec
@@ -32,25 +32,25 @@ class Choice:
 
 @dataclass(frozen=True, slots=True)
 class ActionPrompt:
-    """A question before anything is done."""
+    """The confirmation that is required before an action runs."""
 
     question: str
     choices: tuple[Choice, ...]
-    """Never empty."""
+    """The choices. There is always at least one."""
     warning: str = ""
     confirmation_text: str = ""
-    """The word that must be typed as a yes, where a slip of the finger could destroy data; empty: a key is enough."""
+    """The text that the user must type to confirm an action that could destroy data, or "" if a key press suffices."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyAction:
-    """A key, and what it is for."""
+    """An action and the key that triggers it in one panel."""
 
     key: str
     label: str
     panel: str
     build_prompt: Callable[[ClusterSnapshot, str], ActionPrompt | None]
-    """Of the line with that name; None: it makes no sense there now."""
+    """Builds the prompt for the row with the given key. Returns None if the action does not currently apply."""
 
 
 def _switchover_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
@@ -144,7 +144,7 @@ KEY_ACTIONS: Sequence[KeyAction] = (
 
 
 def prompt_for_key(snapshot: ClusterSnapshot, key: str, subject: Subject | None) -> ActionPrompt | str:
-    """What a key asks about a line, or why there is nothing to ask."""
+    """Return the prompt for pressing ``key`` on a row, or a message that explains why there is none."""
     action = next(c for c in KEY_ACTIONS if c.key == key)
     if subject is None or subject.panel != action.panel:
         return f"{action.label}: choose a line of the {action.panel} first (Tab)"
@@ -153,7 +153,7 @@ def prompt_for_key(snapshot: ClusterSnapshot, key: str, subject: Subject | None)
 
 
 def _other_nodes(snapshot: ClusterSnapshot, name: str) -> list[str]:
-    """The nodes that could have it instead, ready ones first."""
+    """Return the nodes of a group other than its Active, with the ready ones first."""
     view = snapshot.group(name)
     if view is None:
         return []

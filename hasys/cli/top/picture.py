@@ -1,4 +1,4 @@
-"""What ``hasys top`` knows of the cluster, and the rows that it shows of it. Pure: no terminal, no clock."""
+"""The snapshot of the cluster that ``hasys top`` displays, and its table rows. No terminal or clock is used."""
 
 from __future__ import annotations
 
@@ -14,46 +14,46 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 MAX_EVENTS = 200
-"""Of the latest events; the store keeps more."""
+"""The number of recent events in a snapshot. The store keeps more."""
 STALE_AFTER_SECONDS = 2.5
-"""Seconds without an answer, which otherwise comes each second, after which the screen says so."""
+"""The time without a response after which the headline shows a warning. A response normally arrives every second."""
 
 _NORMAL_MONITOR_STATES = ("Ok", "Waiting")
 
 
 class Row(NamedTuple):
-    """One line of a table."""
+    """One row of a table."""
 
     key: str
-    """Stays the same while the line is about the same thing."""
+    """Identifies the object in the row across updates."""
     cells: tuple[str, ...]
 
     def matches(self, filter_text: str) -> bool:
-        """Is every word of the filter in this line, whatever the case?"""
+        """Return whether the row contains every word of the filter, ignoring case."""
         line = " ".join((*self.cells, *map(translate, self.cells))).lower()
         return all(word in line for word in filter_text.lower().split())
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterSnapshot:
-    """Everything that was heard so far."""
+    """The cluster state received so far."""
 
     status: api.StatusResponse = field(default_factory=api.StatusResponse)
     objects: dict[Ref, pb.Object] = field(default_factory=dict)
-    """Groups with their resources and monitors, as the watch told them."""
+    """The groups, resources and monitors, as reported by the watch."""
     events: tuple[pb.Event, ...] = ()
-    """Oldest first."""
+    """The recent events, oldest first."""
 
     def with_status(self, status: api.StatusResponse) -> ClusterSnapshot:
-        """The cluster looks like this now."""
+        """Return a snapshot with a new cluster status."""
         return replace(self, status=status)
 
     def without_objects(self) -> ClusterSnapshot:
-        """A watch begins anew, with all that there is."""
+        """Return a snapshot without objects or events, for a new watch that sends them all again."""
         return replace(self, objects={}, events=())
 
     def with_changes(self, changes: Sequence[api.Change]) -> ClusterSnapshot:
-        """What a watch said."""
+        """Return a snapshot with the changes from a watch applied."""
         objects, events = dict(self.objects), {e.metadata.name: e for e in self.events}
         for change in changes:
             if not change.object.WhichOneof("kind"):
@@ -73,31 +73,31 @@ class ClusterSnapshot:
         return replace(self, objects=objects, events=tuple(latest))
 
     def time_formatter(self) -> TimeFormatter:
-        """How times are written: briefly, as seen from the last answer."""
+        """Return a function that formats times briefly, relative to the latest timestamp in the snapshot."""
         timestamps = [self.status.cluster.time.seconds, *(event.time.seconds for event in self.events)]
         now = datetime.fromtimestamp(max(timestamps), UTC).astimezone()
         return lambda value: format_short_time(value, now)
 
     def group(self, name: str) -> api.GroupView | None:
-        """The group as the status has it."""
+        """Return the status of a group, or None if it is unknown."""
         return next((g for g in self.status.groups if g.name == name), None)
 
     def node(self, name: str) -> api.NodeView | None:
-        """The node as the status has it."""
+        """Return the status of a node, or None if it is unknown."""
         return next((n for n in self.status.nodes if n.name == name), None)
 
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """What a line is about: ``group web``, ``monitor web/page``."""
+    """The object that a row shows, such as the group ``web`` or the monitor ``web/page``."""
 
     panel: str
-    """``groups``, ``nodes``, ``monitors`` or ``events``."""
+    """One of ``groups``, ``nodes``, ``monitors`` and ``events``."""
     key: str
 
     @property
     def group(self) -> str:
-        """The group that it names; empty for a node or an event."""
+        """The name of the object's group, or "" for a node or an event."""
         return self.key.partition("/")[0] if self.panel in ("groups", "monitors") else ""
 
 
@@ -107,11 +107,11 @@ COLUMNS = {
     "monitors": ("MONITOR", "STATE", "WATCHES", "NODE", "MESSAGE"),
     "events": ("TIME", "EVENT", "MESSAGE"),
 }
-"""The tables from top to bottom."""
+"""The columns of each panel. The panels appear from top to bottom in this order."""
 
 
 def build_rows(snapshot: ClusterSnapshot, panel: str, filter_text: str = "") -> list[Row]:
-    """The lines of a table that the filter lets through."""
+    """Return the rows of a panel that match the filter."""
     all_rows = {"groups": _group_rows, "nodes": _node_rows, "monitors": _monitor_rows, "events": _event_rows}[panel](
         snapshot
     )
@@ -137,7 +137,7 @@ def _node_rows(snapshot: ClusterSnapshot) -> list[Row]:
 
 
 def _node_cells(node: api.NodeView, *, has_leader: bool) -> tuple[str, ...]:
-    """``has_leader``: a leader answers, who hears the guards."""
+    """Return the cells of a node's row. Lease and guard state are known only if there is a leader to receive them."""
     guard_unknown = not has_leader or node.role == "Witness" or node.state == "Lost"
     lease = "-" if guard_unknown else f"epoch {node.lease.epoch}" if node.lease.valid else "none"
     cpu, memory = (f"{node.figures.cpu:.0f}%", f"{node.figures.memory:.0f}%") if node.HasField("figures") else "--"
@@ -159,13 +159,13 @@ def _monitor_rows(snapshot: ClusterSnapshot) -> list[Row]:
 
 
 def _event_rows(snapshot: ClusterSnapshot) -> list[Row]:
-    """The latest first: the screen has room for few."""
+    """Return the event rows, newest first, because only a few fit on the screen."""
     format_time = snapshot.time_formatter()
     return [Row(e.metadata.name, (format_time(e.time), e.reason, e.message)) for e in reversed(snapshot.events)]
 
 
 def format_headline(snapshot: ClusterSnapshot, response_age: float) -> str:
-    """The cluster in one line. ``response_age``: seconds since a server answered."""
+    """Return a one-line summary of the cluster. ``response_age`` is the seconds since a server last responded."""
     cluster = snapshot.status.cluster
     if response_age > STALE_AFTER_SECONDS:
         return (

@@ -1,4 +1,4 @@
-"""The screens above the tables: the page about one thing, and the question before an action."""
+"""The screens that open over the tables: the detail page and the confirmation dialog."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 class DetailScreen(Screen[None]):
-    """Live text about one line; Escape leads back."""
+    """Shows continuously updated details of one row. Escape returns to the tables."""
 
     BINDINGS = [
         Binding("escape,enter", "app.pop_screen", translate("Back")),
@@ -39,7 +39,7 @@ class DetailScreen(Screen[None]):
         self.set_focus(self.query_one(VerticalScroll))
 
     def redraw(self) -> None:
-        """Show what is known now."""
+        """Update the page from the current state."""
         self.query_one("#headline", Static).update(self._get_heading())
         self.query_one("#details", Static).update(
             "\n".join(wrap_lines(translate(self._get_text()), self.size.width - 2))
@@ -47,7 +47,7 @@ class DetailScreen(Screen[None]):
 
 
 class AskScreen(ModalScreen[pb.OperationSpec | None]):
-    """The question before an action: gives the operation, or nothing on a no."""
+    """The confirmation dialog for an action. Its result is the chosen operation, or None if the user declines."""
 
     BINDINGS = [Binding("escape", "no", translate("No, leave it"), priority=True)]  # noqa: RUF012
 
@@ -90,6 +90,6 @@ class AskScreen(ModalScreen[pb.OperationSpec | None]):
         self.set_focus(text_input)
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
-        """Anything but the very word is a no."""
+        """Confirm only if the user typed exactly the required text."""
         event.stop()
         self.dismiss(self._chosen_spec if event.value.strip() == self._prompt.confirmation_text else None)

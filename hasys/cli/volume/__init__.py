@@ -1,1 +1,1 @@
-"""Replicated volumes: commands on any machine, and the steps that they have done on each node."""
+"""The ``hasys volume`` commands, which run on any host and manage replicated volumes through steps on the nodes."""

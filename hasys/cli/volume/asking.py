@@ -1,4 +1,7 @@
-"""Where a volume is, and steps on its nodes: each is an operation of type Run, so the history shows all of them."""
+"""Look up replicated volumes and run steps on their nodes.
+
+Each step is an operation of type ``Run``, so all steps appear in the operation history.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +17,14 @@ from hasys.model.errors import NotFound, Refused
 from hasys.v1 import objects_pb2 as pb
 
 SHORT_STEP_SECONDS = 120.0
-"""Seconds for a step that goes through no disk."""
+"""The timeout for a step that does not read or write a whole disk."""
 MAX_STEP_SECONDS = 3600.0
-"""Seconds that the API lets a step take."""
+"""The longest timeout that the API allows for a step."""
 
 
 @dataclass(frozen=True, slots=True)
 class VolumeInfo:
-    """A ReplicatedVolume of the cluster, and the nodes of its group."""
+    """A ``ReplicatedVolume`` and the nodes of its group, in order of priority."""
 
     name: str
     group: str
@@ -38,7 +41,11 @@ async def run_remote_step(
     /,
     **arguments: Any,
 ) -> Any:
-    """One step on one node; ``description``: the command, for the history. Raises :class:`Refused` with the node's words."""
+    """Run one step on a node and return its decoded JSON reply.
+
+    ``description`` names the user's command in the operation history. Raises :class:`Refused` with the node's error
+    message if the step fails.
+    """
     argv = ["hasys", "node", "volume", step, json.dumps(arguments, separators=(",", ":"))]
     spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=argv, reason=f"hasys volume {description}")
     spec.timeout.FromSeconds(int(timeout))
@@ -51,7 +58,7 @@ async def run_remote_step(
 
 
 async def list_volumes(cluster: ClusterClient, name: str = "", group: str = "") -> Sequence[VolumeInfo]:
-    """All of them, or those of that name or group."""
+    """Return all replicated volumes, or those with the given name or in the given group."""
     groups = {item.group.metadata.name: item.group.spec for item in (await cluster.list("Group")).objects}
     volumes = []
     for obj in (await cluster.list("ReplicatedVolume", group)).objects:
@@ -64,7 +71,7 @@ async def list_volumes(cluster: ClusterClient, name: str = "", group: str = "") 
 
 
 async def get_volume(cluster: ClusterClient, name: str, group: str) -> VolumeInfo:
-    """The one that is meant. Raises :class:`NotFound`, :class:`Refused`."""
+    """Return the volume called ``name``. Raises :class:`NotFound`, or :class:`Refused` if the name is ambiguous."""
     matches = await list_volumes(cluster, name, group)
     if not matches:
         raise NotFound(f"there is no replicated volume {name}: hasys volume status lists them")
@@ -78,5 +85,5 @@ async def get_volume(cluster: ClusterClient, name: str, group: str) -> VolumeInf
 async def with_volume(
     cluster: ClusterClient, name: str, group: str, action: Callable[[VolumeInfo], Awaitable[None]]
 ) -> None:
-    """Act on the one that is meant. Raises as :func:`get_volume`."""
+    """Look up a volume with :func:`get_volume` and pass it to ``action``."""
     await action(await get_volume(cluster, name, group))

@@ -1,4 +1,4 @@
-"""``hasys volume grow`` and ``remove``."""
+"""The implementation of ``hasys volume grow`` and ``hasys volume remove``."""
 
 from __future__ import annotations
 
@@ -18,11 +18,14 @@ from hasys.model.drbd import PRIMARY, UP_TO_DATE
 from hasys.model.errors import NotFound, Refused
 
 RELEASE_TIMEOUT_SECONDS = 90.0
-"""Seconds for a group to let go of its volume."""
+"""How long to wait for a group to release its volume."""
 
 
 async def grow(cluster: ClusterClient, volume: VolumeInfo, size: int) -> None:
-    """More room for the file system, while it is in use. ``size``: what the copies are to have; 0: they have it."""
+    """Grow a volume's file system while it is in use.
+
+    ``size`` is the new size of the backing storage in bytes, or 0 if that storage has already been enlarged.
+    """
     description, by_node = f"grow {volume.name}", await query_states(cluster, volume)
     for state in by_node.values():
         if "down" in state or state["disk"] != UP_TO_DATE or any(p["disk"] != UP_TO_DATE for p in state["peers"]):
@@ -52,7 +55,7 @@ async def grow(cluster: ClusterClient, volume: VolumeInfo, size: int) -> None:
 
 
 async def remove(cluster: ClusterClient, name: str, group: str, *, erase: bool) -> None:
-    """The object, then the resource of DRBD on each node. The data stay unless they are to be erased."""
+    """Delete the volume object, then the DRBD resource on each node. The data is kept unless ``erase`` is set."""
     description, matches = f"remove {name}", await list_volumes(cluster, name, group)
     nodes: Sequence[str] = matches[0].nodes if matches else await eligible_nodes(cluster)
     replies = await asyncio.gather(*(run_remote_step(cluster, node, "known", description, name=name) for node in nodes))

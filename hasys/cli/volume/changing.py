@@ -1,4 +1,4 @@
-"""On its node: a copy gets more room, or is taken apart."""
+"""Enlarge or remove the replica of a volume on this node."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from hasys.model.errors import Refused
 
 
 def check_can_extend(replica: ReplicaPlan, size: int) -> None:
-    """Can this copy have so many bytes? Raises :class:`Refused`."""
+    """Raise :class:`Refused` unless the replica's backing storage can grow to ``size`` bytes."""
     current_size = machine.size_of(replica.image or replica.disk)
     if size < current_size:
         raise Refused(f"it has {format_size(current_size)} already: a volume cannot shrink")
@@ -29,7 +29,7 @@ def check_can_extend(replica: ReplicaPlan, size: int) -> None:
 
 
 def extend_backing_storage(replica: ReplicaPlan, size: int) -> None:
-    """More room below DRBD."""
+    """Grow the image file or logical volume below DRBD to ``size`` bytes."""
     if replica.image:
         making.allocate_image(replica.image, size)
         machine.run("losetup", "--set-capacity", replica.disk)
@@ -38,7 +38,7 @@ def extend_backing_storage(replica: ReplicaPlan, size: int) -> None:
 
 
 def _volume_group_free_bytes(disk: str) -> int | None:
-    """Bytes that its volume group has left; None: it is no logical volume."""
+    """Return the free space of the LVM volume group of ``disk``, or None if ``disk`` is not a logical volume."""
     try:
         code, output = machine.run_unchecked(
             "lvs", "--reportformat", "json", "--units", "b", "--nosuffix", "-o", "vg_free", disk
@@ -49,8 +49,10 @@ def _volume_group_free_bytes(disk: str) -> int | None:
 
 
 def grow_file_system(resource: str, device: str) -> tuple[int, int]:
-    """Use what the disks below have now, then let the file system have it. Returns bytes before and after. Raises
-    :class:`Refused`."""
+    """Resize the DRBD device to its backing storage, then grow the file system.
+
+    Returns the size of the device in bytes before and after. Raises :class:`Refused`.
+    """
     before, mount_point = machine.size_of(device), making.find_mount_point(device)
     if not mount_point:
         raise Refused(f"{device} is not mounted here: start its group first")
@@ -64,7 +66,10 @@ def grow_file_system(resource: str, device: str) -> tuple[int, int]:
 
 
 def remove_replica(plan: VolumePlan, node: str, *, erase: bool) -> str:
-    """This node's copy is no volume any more. Returns where its data stay; "" they are gone. Raises ``Refused``."""
+    """Remove this node's replica from DRBD, and return the path that still holds its data, or "" if erased.
+
+    Raises ``Refused``.
+    """
     replica, file = plan.replica_on(node), machine.DRBD_CONFIG_DIR / f"{plan.name}.res"
     machine.run("drbdadm", "down", plan.name)
     if systemd.is_running():
@@ -77,9 +82,8 @@ def remove_replica(plan: VolumePlan, node: str, *, erase: bool) -> str:
     if erase and replica.image:
         Path(backing_path).unlink(missing_ok=True)
     else:
-        machine.run(
-            "wipefs", "--all", *([] if erase else ["--types", "drbd"]), backing_path
-        )  # mount(8) refuses that type
+        # mount(8) rejects type drbd
+        machine.run("wipefs", "--all", *([] if erase else ["--types", "drbd"]), backing_path)
         if erase:
             with open(backing_path, "r+b") as disk:
                 disk.write(bytes(EMPTY_PREFIX_BYTES))

@@ -1,4 +1,4 @@
-"""``hasys volume``: replicated volumes, from bare disks to a repaired split brain."""
+"""The ``hasys volume`` commands, from creating a replicated volume on empty disks to resolving a split brain."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from hasys.cli.volume.plan import DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS
 
 
 class SizeType(click.ParamType[int]):
-    """``10G``, ``500M``, ``1T``: as lvcreate and truncate have it."""
+    """A size such as ``500M``, ``10G`` or ``1T``, in the binary units of ``lvcreate`` and ``truncate``."""
 
     name = "size"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Bytes."""
+        """Return the size in bytes."""
         text = str(value).upper().removesuffix("B").removesuffix("I")
         unit = "KMGT".find(text[-1:]) + 1
         if not text[:-1].isdecimal() or not unit or not int(text[:-1]):
@@ -30,7 +30,7 @@ class SizeType(click.ParamType[int]):
 
 
 class VolumeNameType(click.ParamType[str]):
-    """Completed from the cluster."""
+    """The name of a volume, with shell completion from the cluster."""
 
     name = "volume"
 
@@ -54,7 +54,7 @@ _GROUP_OPTION = click.option(
 
 
 def _parse_per_node(option: str, arguments: Sequence[str]) -> dict[str, str]:
-    """``n1=/dev/sdb1`` as name and value; without a name it is for every node."""
+    """Parse arguments such as ``n1=/dev/sdb1`` into values by node. The key "" holds a value for every node."""
     values = {}
     for argument in arguments:
         node, equals, value = argument.partition("=")
@@ -66,7 +66,7 @@ def _parse_per_node(option: str, arguments: Sequence[str]) -> dict[str, str]:
 
 @click.group("volume")
 def volume() -> None:
-    """Volumes that DRBD keeps the same on two nodes.
+    """Manage volumes that DRBD replicates between two nodes.
 
     \b
     hasys volume create data -g shop --mount /srv/shop --disk /dev/sdb1
@@ -95,10 +95,10 @@ def create(
     name: str, group: str, mount: str, disks: Sequence[str], size: int | None, fs: str, addresses: Sequence[str],
     reconnect: float,
 ) -> None:  # fmt: skip
-    """Make a volume NAME with a copy on both nodes of GROUP, and let the group mount it.
+    """Create a replicated volume for a group to mount.
 
-    Both nodes are checked before anything changes; a disk with anything on it is refused. If the command is
-    interrupted, type it again: it goes on.
+    The volume NAME gets a replica on both nodes of GROUP. Both nodes are checked before anything changes, and a disk
+    that is not empty is refused. If the command is interrupted, run it again to resume.
 
     \b
     hasys volume create data -g shop --mount /srv/shop --disk /dev/sdb1
@@ -129,9 +129,10 @@ def create(
 @output_option("table", "json")
 @context_option
 def status(name: str, group: str, output: str) -> None:
-    """Role, disk and connection on each node; how much differs, and how long it takes.
+    """Show the state of replicated volumes.
 
-    Without NAME: all volumes.
+    Lists the role, disk state and connection state on each node, the amount of data that is out of sync, and the time
+    left to resync it. Without NAME, shows all volumes.
     """
     from hasys.cli.volume import status as view
 
@@ -147,9 +148,9 @@ def status(name: str, group: str, output: str) -> None:
 )
 @context_option
 def connect(name: str, group: str, tries: int, every: float) -> None:
-    """Let both nodes look for each other again after DRBD gave up (StandAlone).
+    """Reconnect the nodes after DRBD has given up (StandAlone).
 
-    After a lost network DRBD connects by itself: 'hasys volume create --reconnect' says how often it tries.
+    After a network outage DRBD reconnects by itself, at the interval set by 'hasys volume create --reconnect'.
     """
     from hasys.cli.volume import repair
     from hasys.cli.volume.asking import with_volume
@@ -166,9 +167,10 @@ def connect(name: str, group: str, tries: int, every: float) -> None:
 @click.option("--aside", default=DEFAULT_BACKUP_DIR, show_default=True, metavar="FOLDER", help="Where, on that node.")
 @context_option
 def resolve(name: str, group: str, victim: str, aside: str) -> None:
-    """After a split brain: go on with one node's data, and keep those of the other in an image.
+    """Resolve a split brain, saving the victim's data in an image.
 
-    Nothing is thrown away before the image is whole; without room for it nothing happens.
+    The volume continues with the other node's data. Nothing is discarded before the image is complete. If there is not
+    enough space for the image, nothing is discarded at all.
     """
     from hasys.cli.volume import repair
     from hasys.cli.volume.asking import with_volume
@@ -186,7 +188,10 @@ def resolve(name: str, group: str, victim: str, aside: str) -> None:
 @click.option("--repair", is_flag=True, help="Take the blocks that differ from the Active.")
 @context_option
 def verify(name: str, group: str, repair: bool) -> None:
-    """Compare all blocks of both copies, while the volume is in use. Exit status 1: some differ."""
+    """Compare all blocks of both replicas while the volume is in use.
+
+    The exit status is 1 if blocks differ.
+    """
     from hasys.cli.volume import repair as repair_module
     from hasys.cli.volume.asking import with_volume
 
@@ -203,9 +208,9 @@ def verify(name: str, group: str, repair: bool) -> None:
 @click.option("--size", type=SizeType(), metavar="SIZE", help="New size of its files or logical volumes.")
 @context_option
 def grow(name: str, group: str, size: int | None) -> None:
-    """Let the file system have more room, while it is in use.
+    """Grow the file system while it is in use.
 
-    Partitions and disks are made larger first, on both nodes; then leave --size out.
+    If the volume is on partitions or whole disks, enlarge them on both nodes first and omit --size.
     """
     from hasys.cli.volume import change
     from hasys.cli.volume.asking import with_volume
@@ -221,7 +226,9 @@ def grow(name: str, group: str, size: int | None) -> None:
 @click.option("--erase", default="", metavar="NAME", help="Its data too, on both nodes: type its name once more.")
 @context_option
 def remove(name: str, group: str, erase: str) -> None:
-    """Take the volume out of its group and DRBD off both disks. The data stay, and can be mounted.
+    """Remove a volume from its group and from DRBD.
+
+    The data stays on both disks and can be mounted, unless you pass --erase.
 
     \b
     hasys volume remove data

@@ -1,4 +1,8 @@
-"""``hasys volume create``: both nodes are asked first, then made ready, then the first copy, then the object."""
+"""The implementation of ``hasys volume create``.
+
+The command checks both nodes, provisions a replica on each, initializes the first replica, and finally creates the
+volume object.
+"""
 
 from __future__ import annotations
 
@@ -27,29 +31,29 @@ from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 
 SIZE_TOLERANCE_BYTES = 1 << 26
-"""Bytes by which one copy may be larger without a word."""
+"""The difference between the two disk sizes up to which no notice is printed."""
 PLACEHOLDER_MINOR = (1 << 20) - 1
-"""The last number that a device can have, in the place of one that is not chosen yet."""
+"""The highest possible minor number. It stands in for the real one until that is chosen."""
 
 
 @dataclass(frozen=True, slots=True)
 class VolumeRequest:
-    """What was typed."""
+    """The options of ``hasys volume create``."""
 
     name: str
     group: str
     mount: str
     fs: str
     disks: Mapping[str, str]
-    """By node; under "" that of every node."""
+    """The disk of each node, by node name. The key "" holds a disk for every node."""
     size: int
-    """Bytes of a file on each node, where no disks are named."""
+    """The size in bytes of the image file on each node, if no disks are given."""
     addresses: Mapping[str, str]
     reconnect: int
 
 
 async def create(cluster: ClusterClient, request: VolumeRequest) -> None:
-    """All of it; what an interrupted command has done is not done again. Raises ``HasysError``."""
+    """Create the volume, skipping the steps that an interrupted command has completed. Raises ``HasysError``."""
     description = f"create {request.name}"
     group, nodes = await _resolve_group(cluster, request)
     if any(volume.group == request.group for volume in await list_volumes(cluster, request.name)):
@@ -69,7 +73,10 @@ async def create(cluster: ClusterClient, request: VolumeRequest) -> None:
 async def provision_replicas(
     cluster: ClusterClient, plan: VolumePlan, nodes: Sequence[str], source: str, description: str
 ) -> None:
-    """A copy on each node; that of ``source`` counts, and has a file system. Raises :class:`Refused`."""
+    """Create a replica on each node, and a file system on ``source``, whose data is authoritative.
+
+    Raises :class:`Refused`.
+    """
     for node in nodes:
         replica = plan.replica_on(node)
         print_message(f"{node}: {replica.image or replica.disk}")
@@ -86,7 +93,10 @@ async def provision_replicas(
 async def check_nodes(
     cluster: ClusterClient, request: VolumeRequest, nodes: Sequence[str], description: str
 ) -> dict[str, Any]:
-    """What each node says of itself, by node. Raises :class:`Refused` with all that is in the way on either."""
+    """Run the ``check`` step on each node and return the replies by node.
+
+    Raises :class:`Refused` with the problems of all nodes.
+    """
     calls = [
         run_remote_step(
             cluster,
@@ -114,7 +124,7 @@ def requested_disk(request: VolumeRequest, node: str) -> str:
 
 
 def build_plan(request: VolumeRequest, addresses: Mapping[str, str], replies: Mapping[str, Any]) -> VolumePlan:
-    """The plan of an earlier, interrupted command if there is one, else a new one. Raises :class:`Refused`."""
+    """Return the plan left by an interrupted command if there is one, otherwise a new plan. Raises :class:`Refused`."""
     versions = {node: reply["drbd"] for node, reply in replies.items()}
     if len(set(versions.values())) > 1:
         summary = ", ".join(f"{node} has DRBD {version}" for node, version in versions.items())
@@ -156,7 +166,7 @@ def _backing_device(request: VolumeRequest, node: str, minor: int) -> str:
 
 
 def build_objects(request: VolumeRequest, minor: int, group: pb.Group | None) -> Sequence[pb.Object]:
-    """What the cluster gets to know; ``group``: one that is new."""
+    """Return the objects to apply. ``group`` is the group to create, or None if it exists."""
     volume = pb.ReplicatedVolume()
     volume.metadata.name, volume.metadata.group = request.name, request.group
     volume.spec.drbd_resource, volume.spec.device = request.name, f"/dev/drbd{minor}"
@@ -172,7 +182,10 @@ async def _apply(cluster: ClusterClient, objects: Sequence[pb.Object], *, dry_ru
 
 
 async def _resolve_group(cluster: ClusterClient, request: VolumeRequest) -> tuple[pb.Group | None, Sequence[str]]:
-    """The group if it must be made, and the two nodes, the preferred one first. Raises :class:`Refused`."""
+    """Return the group to create (None if it exists) and its two nodes, the preferred one first.
+
+    Raises :class:`Refused`.
+    """
     existing = [
         item.group for item in (await cluster.list("Group")).objects if item.group.metadata.name == request.group
     ]
@@ -198,7 +211,7 @@ async def _resolve_group(cluster: ClusterClient, request: VolumeRequest) -> tupl
 
 
 async def _default_nodes(cluster: ClusterClient) -> Sequence[str]:
-    """The nodes for a new group: of several sites those of the one that has two."""
+    """Return the nodes for a new group: those of the only site that has exactly two, or else all eligible nodes."""
     sites = {item.node.metadata.name: item.node.spec.site for item in (await cluster.list("Node")).objects}
     nodes = await eligible_nodes(cluster)
     by_site = [[node for node in nodes if sites[node] == site] for site in dict.fromkeys(sites.values())]
@@ -209,6 +222,7 @@ async def _default_nodes(cluster: ClusterClient) -> Sequence[str]:
 async def replication_addresses(
     cluster: ClusterClient, request: VolumeRequest, nodes: Sequence[str]
 ) -> Mapping[str, str]:
+    """Return each node's replication address: the requested one, or else the node's first address."""
     node_addresses = {
         item.node.metadata.name: item.node.spec.addresses for item in (await cluster.list("Node")).objects
     }
@@ -216,5 +230,5 @@ async def replication_addresses(
 
 
 async def _active_node(cluster: ClusterClient, group: str) -> str:
-    """The node that runs the group; "" none."""
+    """Return the node on which the group runs, or "" if there is none."""
     return next((view.active for view in (await cluster.status(group)).groups if view.name == group), "")

@@ -1,4 +1,8 @@
-"""``hasys node volume STEP``: one step on this node, for a command that drives both. One line of JSON in and out."""
+"""``hasys node volume STEP``: run one step on this node on behalf of a command that manages both nodes.
+
+A step receives its arguments as a JSON object and prints its reply as one line of JSON. The names of the step functions
+and of their parameters are therefore part of the protocol between nodes.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,10 @@ Reply: TypeAlias = dict[str, Any]
 
 
 def check(name: str, disk: str, size: int, fs: str) -> Reply:
-    """Can this node have a copy? Nothing is changed, but that DRBD is loaded."""
+    """Check that this node can hold a replica, and report its DRBD version and the numbers in use.
+
+    Nothing is changed, except that the DRBD kernel module is loaded.
+    """
     if not shutil.which(making.MKFS_COMMANDS[fs][0]):
         package = "xfsprogs" if fs == "xfs" else "e2fsprogs"
         raise Refused(f"{making.MKFS_COMMANDS[fs][0]} is missing: apt install {package}")
@@ -33,7 +40,7 @@ def check(name: str, disk: str, size: int, fs: str) -> Reply:
     minors, ports = machine.numbers_in_use()
     reply: Reply = {"host": os.uname().nodename, "drbd": version, "minors": minors, "ports": ports}
     if existing is not None:
-        disk_field = {"disk": stable_name(disk, number_of(disk))} if disk else {}  # as the plan has it
+        disk_field = {"disk": stable_name(disk, number_of(disk))} if disk else {}  # the name that the plan uses
         return {**reply, **disk_field, "plan": existing.to_json()}
     if disk:
         reply["disk"], reply["size"] = machine.check_free_disk(disk)
@@ -43,25 +50,29 @@ def check(name: str, disk: str, size: int, fs: str) -> Reply:
 
 
 def make(text: str, node: str) -> Reply:
+    """Provision this node's replica. ``text`` is the plan as JSON."""
     making.provision_replica(plan.from_json(text), node)
     return {}
 
 
 def first(text: str) -> Reply:
+    """Make this node's replica the authoritative one and create the file system. ``text`` is the plan as JSON."""
     making.initialize_first_replica(plan.from_json(text))
     return {}
 
 
 def used(folder: str) -> Reply:
+    """Report the disk usage of a directory."""
     return {"bytes": moving.disk_usage(folder)}
 
 
 def fill(text: str, folder: str) -> Reply:
+    """Copy a directory onto the new volume. ``text`` is the plan as JSON."""
     return {"filled": moving.import_directory(plan.from_json(text), folder)}
 
 
 def state(resource: str, device: str) -> Reply:
-    """As DRBD tells it here."""
+    """Report the state of the volume as DRBD sees it on this node."""
     try:
         volume = machine.read_status(resource, device)
     except VolumeDown as e:
@@ -70,7 +81,7 @@ def state(resource: str, device: str) -> Reply:
 
 
 def serialize_volume(volume: Volume) -> Reply:
-    """A volume in words for the other side; amounts in KiB."""
+    """Return the state of a volume as a reply. Amounts are in KiB."""
     peers = [
         {
             "name": p.name,
@@ -86,15 +97,18 @@ def serialize_volume(volume: Volume) -> Reply:
 
 
 def connect(resource: str, device: str, tries: int, every: float) -> Reply:
+    """Reconnect to the peer, and report the reason if DRBD gives up again."""
     return {"why": mending.connect(resource, device, tries, every)}
 
 
 def let_go(resource: str, device: str) -> Reply:
+    """Disconnect and demote the victim of a split brain."""
     mending.isolate_victim(resource, device)
     return {}
 
 
 def set_aside(resource: str, device: str, folder: str, offset: int) -> Reply:
+    """Copy the next part of the victim's data to a backup image."""
     done, size, image = mending.back_up_replica(resource, device, folder, offset, making.LONG_TIMEOUT_SECONDS)
     return {"done": done, "size": size, "image": image}
 
@@ -106,45 +120,52 @@ def quarantine(group: str, name: str, device: str, image: str) -> Reply:
 
 
 def discard(resource: str) -> Reply:
+    """Reconnect and overwrite this replica with the peer's data."""
     mending.discard_changes(resource)
     return {}
 
 
 def verify(resource: str, device: str) -> Reply:
+    """Start or follow an online comparison of both replicas."""
     return serialize_volume(mending.verify(resource, device, making.LONG_TIMEOUT_SECONDS))
 
 
 def renew(resource: str, device: str) -> Reply:
+    """Resync the blocks that the comparison found to differ."""
     return serialize_volume(mending.resync_differences(resource, device, making.LONG_TIMEOUT_SECONDS))
 
 
 def known(name: str) -> Reply:
-    """The plan of what hasys made here under this name."""
+    """Report the plan of the volume that hasys created on this node under ``name``, if any."""
     existing = machine.read_plan(name) if machine.DRBD_CONFIG_DIR.is_dir() else None
     return {} if existing is None else {"plan": existing.to_json()}
 
 
 def may_extend(name: str, node: str, size: int) -> Reply:
+    """Check that the backing storage can grow to ``size`` bytes."""
     changing.check_can_extend(_require_plan(name).replica_on(node), size)
     return {}
 
 
 def extend(name: str, node: str, size: int) -> Reply:
+    """Grow the backing storage to ``size`` bytes."""
     changing.extend_backing_storage(_require_plan(name).replica_on(node), size)
     return {}
 
 
 def grow(resource: str, device: str) -> Reply:
+    """Grow the DRBD device and its file system, and report the sizes before and after."""
     before, after = changing.grow_file_system(resource, device)
     return {"before": before, "after": after}
 
 
 def unmake(name: str, node: str, erase: bool) -> Reply:
+    """Remove this node's replica from DRBD, and report where its data remains."""
     return {"left": changing.remove_replica(_require_plan(name), node, erase=erase)}
 
 
 def _require_plan(name: str) -> plan.VolumePlan:
-    """Raises :class:`Refused`."""
+    """Return the plan of a volume. Raises :class:`Refused` if hasys did not create the volume."""
     existing = machine.read_plan(name)
     if existing is None:
         raise Refused(f"{name} was not made by hasys: change it with the tools that made it")
@@ -161,7 +182,7 @@ STEPS: dict[str, Callable[..., Reply]] = {
 
 
 def run_step(step: str, arguments: str) -> None:
-    """Do it and print the answer. Raises ``HasysError``."""
+    """Run a step with JSON-encoded ``arguments`` and print its reply. Raises ``HasysError``."""
     if os.geteuid() != 0:
         raise Refused("only root can do this: type it as root, or with sudo")
     if step not in STEPS:

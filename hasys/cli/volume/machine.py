@@ -1,4 +1,4 @@
-"""This machine as a place for a copy: its DRBD, the numbers that are taken, and whether a disk may be overwritten."""
+"""Inspect this host before placing a replica on it: its DRBD version, the numbers in use, and its disks."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from hasys.model.errors import Refused
 DRBD_CONFIG_DIR = Path("/etc/drbd.d")
 PROC_DRBD = Path("/proc/drbd")
 IMAGE_DIR = Path("/var/lib/hasys/volumes")
-"""Where volumes in files lie."""
+"""The directory that holds the image files of file-backed volumes."""
 RESERVE_DIVISOR = 20
-"""The part of a file system that stays free when something large is put on it: one twentieth."""
+"""When a large file is created, one twentieth of the file system must remain free."""
 COMMAND_TIMEOUT_SECONDS = 60.0
-"""Seconds for one program that has nothing large to do."""
+"""The default timeout for a command that does not process much data."""
 POLL_SECONDS = 0.5
 _MINOR_PATTERN = re.compile(r"\bminor (\d+);")
 _PORT_PATTERN = re.compile(r"^\s*address\s.*:(\d+);", re.MULTILINE)
@@ -35,7 +35,7 @@ _C_LOCALE_ENV = {**os.environ, "LC_ALL": "C"}
 
 
 def run(*command: str, timeout: float = COMMAND_TIMEOUT_SECONDS) -> str:
-    """What a program printed. Raises :class:`Refused` with its last words."""
+    """Run a command and return its output. Raises :class:`Refused` with its last message if it fails."""
     code, output = run_unchecked(*command, timeout=timeout)
     if code:
         raise Refused(f"{' '.join(command[:2])} failed: {last_message(output)}")
@@ -43,7 +43,7 @@ def run(*command: str, timeout: float = COMMAND_TIMEOUT_SECONDS) -> str:
 
 
 def run_unchecked(*command: str, timeout: float = COMMAND_TIMEOUT_SECONDS) -> tuple[int, str]:
-    """Exit status of a program, and what it printed; without an input, so that every question gets a no."""
+    """Run a command and return its exit status and output. Its input is empty, so every prompt is declined."""
     try:
         result = subprocess.run(
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=timeout,
@@ -57,14 +57,17 @@ def run_unchecked(*command: str, timeout: float = COMMAND_TIMEOUT_SECONDS) -> tu
 
 
 def last_message(output: str) -> str:
-    """The last line that says something: drbdadm ends with the command that it ran."""
+    """Return the last informative line of ``output``, skipping the line in which drbdadm repeats its command."""
     lines = [line.strip() for line in output.splitlines() if line.strip()]
     return next((line for line in reversed(lines) if not line.startswith("Command '")), "it does not say why")[:300]
 
 
 # ---------------------------------------------------------------- DRBD
 def drbd_version() -> int:
-    """8 or 9: that of DRBD in this kernel, which is loaded if need be. Raises :class:`Refused` with what to install."""
+    """Return the major version (8 or 9) of the kernel's DRBD, loading the module if necessary.
+
+    Raises :class:`Refused` with installation instructions if DRBD is missing.
+    """
     if not shutil.which("drbdadm") and shutil.which("dnf"):
         raise Refused("DRBD is missing: dnf install kmod-drbd9x drbd9x-utils (from elrepo.org)")
     if not shutil.which("drbdadm"):
@@ -78,7 +81,7 @@ def drbd_version() -> int:
 
 
 def numbers_in_use() -> tuple[list[int], list[int]]:
-    """Minor numbers and TCP ports that a new volume cannot have."""
+    """Return the minor numbers and TCP ports that a new volume cannot use."""
     config = run("drbdadm", "dump")
     minors = {int(number) for number in _MINOR_PATTERN.findall(config)}
     minors |= {int(path.name[4:]) for path in Path("/sys/block").glob("drbd[0-9]*")}
@@ -96,7 +99,10 @@ def _tcp_ports_in_use() -> Iterator[int]:
 
 
 def read_plan(name: str) -> VolumePlan | None:
-    """What hasys made under this name; None: nothing. Raises :class:`Refused` when somebody else did."""
+    """Return the plan of the volume that hasys created under ``name``, or None if the name is unused.
+
+    Raises :class:`Refused` if a DRBD resource of that name was created by other means.
+    """
     file = DRBD_CONFIG_DIR / f"{name}.res"
     if file.exists():
         plan = from_resource_file(file.read_text("utf-8", "replace"))
@@ -109,7 +115,7 @@ def read_plan(name: str) -> VolumePlan | None:
 
 
 def read_status(resource: str, device: str) -> Volume:
-    """Raises :class:`hasys.drbd.VolumeDown` and other ``HasysError``."""
+    """Return the DRBD status of a volume. Raises :class:`hasys.drbd.VolumeDown` or another ``HasysError``."""
 
     async def run_command(argv: tuple[str, ...]) -> tuple[int | None, str]:
         return run_unchecked(*argv)
@@ -118,7 +124,7 @@ def read_status(resource: str, device: str) -> Volume:
 
 
 def poll(timeout: float) -> Iterator[None]:
-    """Turns of a loop that looks again and again, for so long."""
+    """Yield once per iteration of a polling loop, until ``timeout`` seconds have passed."""
     deadline = time.monotonic() + timeout
     while time.monotonic() < deadline:
         yield
@@ -127,7 +133,10 @@ def poll(timeout: float) -> Iterator[None]:
 
 # ---------------------------------------------------------------- disks
 def detect_contents(path: str) -> str:
-    """What is on a device, as far as anybody can tell; "" nothing. Raises :class:`Refused`."""
+    """Return the signatures on a device, "data" if it starts with other non-zero bytes, or "" if it looks empty.
+
+    Raises :class:`Refused`.
+    """
     signatures = run("wipefs", "--no-act", "--parsable", path)
     kinds = sorted({line.split(",")[-1] for line in signatures.splitlines() if line and not line.startswith("#")})
     if kinds:
@@ -137,8 +146,10 @@ def detect_contents(path: str) -> str:
 
 
 def check_free_disk(path: str) -> tuple[str, int]:
-    """A device that nobody uses and that has nothing on it: its lasting name, and its bytes. Raises :class:`Refused`
-    with what is there, and how to empty it."""
+    """Check that a device is unused and empty, and return its stable name and its size in bytes.
+
+    Raises :class:`Refused` with a description of the contents and the commands that erase them.
+    """
     number = devices.number_of(path)
     if not number:
         raise Refused(f"{path} is no block device (lsblk shows them)")
@@ -157,13 +168,13 @@ def check_free_disk(path: str) -> tuple[str, int]:
 
 
 def size_of(path: str) -> int:
-    """Bytes of a device or file."""
+    """Return the size of a device or file in bytes."""
     with open(path, "rb") as disk:
         return disk.seek(0, os.SEEK_END)
 
 
 def check_free_space(size: int, directory: Path) -> None:
-    """Raises :class:`Refused` where so many bytes would leave too little."""
+    """Raise :class:`Refused` if writing ``size`` bytes to ``directory`` would leave too little free space."""
     existing = next(path for path in (directory, *directory.parents) if path.exists())
     stats = os.statvfs(existing)
     free = max(stats.f_bavail - stats.f_blocks // RESERVE_DIVISOR, 0) * stats.f_frsize

@@ -1,4 +1,7 @@
-"""On its node: a copy is made ready, and the first of them gets its file system. Each step can be done again."""
+"""Provision the replica of a volume on this node, and create the file system on the first replica.
+
+Every step can be repeated.
+"""
 
 from __future__ import annotations
 
@@ -15,21 +18,24 @@ from hasys.model.errors import Refused
 
 SYSTEMD_UNIT_DIR = Path("/etc/systemd/system")
 CONNECT_TIMEOUT_SECONDS = 40.0
-"""Seconds that two nodes may take to find each other."""
+"""How long the two nodes may take to connect."""
 DEMOTE_TIMEOUT_SECONDS = 20.0
-"""Seconds for those who look at a new device for a moment (udev), until it can be Secondary again."""
+"""How long to retry a demotion. Programs such as udev briefly open a new device, which prevents it."""
 LONG_TIMEOUT_SECONDS = 3000.0
-"""Seconds for a program that goes through a whole disk."""
+"""The timeout for a command that processes a whole disk."""
 _NEVER_WRITTEN = "Inconsistent"
 MKFS_COMMANDS = {"ext4": ("mkfs.ext4", "-q", "-E", "nodiscard"), "xfs": ("mkfs.xfs", "-q", "-K")}
-"""Without a discard, which would give the room away that an image has reserved."""
+"""Discard is disabled, because it would release the space that was reserved for an image file."""
 
 
 def provision_replica(plan: VolumePlan, node: str) -> None:
-    """Files, metadata, service: this node's copy is up, Secondary, and looks for the other one. Raises ``Refused``."""
+    """Create the files, metadata and service of this node's replica, and bring it up as a Secondary.
+
+    The replica then tries to connect to its peer. Raises ``Refused``.
+    """
     replica, file = plan.replica_on(node), machine.DRBD_CONFIG_DIR / f"{plan.name}.res"
     is_resumed = machine.read_plan(plan.name) is not None
-    if not is_resumed:  # what was checked may have changed
+    if not is_resumed:  # the disk may have changed since it was checked
         if replica.image:
             check_new_image(replica.image, plan.size)
         else:
@@ -45,22 +51,21 @@ def provision_replica(plan: VolumePlan, node: str) -> None:
             file.unlink()
         raise
     if machine.run_unchecked("drbdadm", "get-gi", plan.name)[0]:
-        machine.run(
-            "drbdadm", "create-md", plan.name, timeout=LONG_TIMEOUT_SECONDS
-        )  # it asks before it overwrites anything: a no
+        # declines its prompt to overwrite data
+        machine.run("drbdadm", "create-md", plan.name, timeout=LONG_TIMEOUT_SECONDS)
     install_unit(plan, replica)
     machine.run("drbdadm", "adjust", plan.name)
 
 
 def check_new_image(image: str, size: int) -> None:
-    """Raises :class:`Refused` when there is a file, or no room for one."""
+    """Raise :class:`Refused` if the image file exists or there is no space for it."""
     if os.path.lexists(image):
         raise Refused(f"{image} is there, from an earlier volume perhaps: if nobody needs it, remove it")
     machine.check_free_space(size, Path(image).parent)
 
 
 def allocate_image(image: str, size: int) -> None:
-    """A file with all of its room. Raises :class:`Refused`."""
+    """Create or extend an image file, allocating all of its space. Raises :class:`Refused`."""
     Path(image).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     descriptor = os.open(image, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -73,13 +78,13 @@ def allocate_image(image: str, size: int) -> None:
 
 
 def attach_loop_device(replica: ReplicaPlan) -> None:
-    """The loop device of a volume in a file."""
+    """Attach the image file to its loop device, unless that device is already set up."""
     if machine.run_unchecked("losetup", replica.disk)[0]:
         machine.run("losetup", replica.disk, replica.image)
 
 
 def install_unit(plan: VolumePlan, replica: ReplicaPlan) -> None:
-    """Up again after each boot."""
+    """Install and start the systemd unit that brings the volume up at boot, if systemd is running."""
     if not systemd.is_running():
         return
     replace_file(SYSTEMD_UNIT_DIR / unit_name(plan.name), render_unit(plan, replica).encode(), PUBLIC_MODE)
@@ -88,7 +93,10 @@ def install_unit(plan: VolumePlan, replica: ReplicaPlan) -> None:
 
 
 def initialize_first_replica(plan: VolumePlan) -> None:
-    """The copy that counts, while no other one does; its file system; then Secondary. Raises :class:`Refused`."""
+    """Make this replica the authoritative one, create the file system, and demote the replica again.
+
+    Raises :class:`Refused`, for example if only the peer is up to date.
+    """
     volume = _wait_for_peer(plan)
     peer = volume.peers[0]
     if peer.disk == UP_TO_DATE != volume.disk:
@@ -99,7 +107,7 @@ def initialize_first_replica(plan: VolumePlan) -> None:
     contents = machine.detect_contents(plan.device)
     formatting_marker = machine.DRBD_CONFIG_DIR / f"{plan.name}.formatting"
     if contents != plan.fs:
-        if contents and not formatting_marker.exists():  # It may be a damaged file system that can be repaired.
+        if contents and not formatting_marker.exists():  # it may be a repairable file system
             demote(plan)
             raise Refused(
                 f"{plan.device} contains {contents}, not {plan.fs}: repair it, or erase it with "
@@ -112,7 +120,7 @@ def initialize_first_replica(plan: VolumePlan) -> None:
 
 
 def demote(plan: VolumePlan) -> None:
-    """Secondary, as soon as nobody looks at the device any more. Raises :class:`Refused`."""
+    """Make the replica Secondary as soon as no process has the device open. Raises :class:`Refused`."""
     output = ""
     for _ in machine.poll(DEMOTE_TIMEOUT_SECONDS):
         code, output = machine.run_unchecked("drbdadm", "secondary", plan.name)
@@ -122,7 +130,7 @@ def demote(plan: VolumePlan) -> None:
 
 
 def _wait_for_peer(plan: VolumePlan) -> Volume:
-    """Wait until both nodes have found each other. Raises :class:`Refused`."""
+    """Wait until the two nodes are connected, and return the volume's status. Raises :class:`Refused`."""
     for _ in machine.poll(CONNECT_TIMEOUT_SECONDS):
         volume = machine.read_status(plan.name, plan.device)
         if volume.peers and volume.peers[0].is_connected and volume.peers[0].disk != "DUnknown":
@@ -134,7 +142,7 @@ def _wait_for_peer(plan: VolumePlan) -> Volume:
 
 
 def find_mount_point(device: str) -> str:
-    """Where; "" nowhere."""
+    """Return the mount point of ``device``, or "" if it is not mounted."""
     number = devices.number_of(device)
     for line in Path("/proc/self/mountinfo").read_text().splitlines():
         fields = line.split()

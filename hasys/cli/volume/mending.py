@@ -1,4 +1,4 @@
-"""On its node: the connection to the other copy, a comparison of both, and changes that are set aside."""
+"""Repair the replica of a volume on this node: reconnect it, verify it, or back it up after a split brain."""
 
 from __future__ import annotations
 
@@ -19,13 +19,16 @@ from hasys.model.drbd import STAND_ALONE, Volume
 from hasys.model.errors import Refused
 
 CHUNK_BYTES = 1 << 20
-"""Bytes that are read at once; where all of them are zero the copy has a hole."""
+"""The size of one read. A chunk that contains only zeros becomes a hole in the backup image."""
 _DIVERGENCE_PATTERN = re.compile(r"^.*\bdrbd.*: (Split-Brain detected but unresolved|Unrelated data).*$", re.MULTILINE)
 SPLIT_BRAIN = "split brain"
 
 
 def connect(resource: str, device: str, tries: int, every: float) -> str:
-    """Let DRBD look for the other copy again, so often, if it gave up. Returns why it gave up once more, if it did."""
+    """Reconnect to the peer if DRBD has given up, with up to ``tries`` attempts of ``every`` seconds.
+
+    Returns the reason if DRBD gave up again because the replicas have diverged, otherwise "".
+    """
     previous, reason = _last_divergence_message(), ""
     for _ in range(tries):
         if _disconnected_state(machine.read_status(resource, device)) == STAND_ALONE:
@@ -43,19 +46,21 @@ def connect(resource: str, device: str, tries: int, every: float) -> str:
 
 
 def _last_divergence_message() -> str:
-    """The latest line of the kernel about copies that cannot be joined."""
+    """Return the latest kernel log line about replicas that cannot be resynchronized, or "" if there is none."""
     lines = [match[0] for match in _DIVERGENCE_PATTERN.finditer(machine.run_unchecked("dmesg")[1])]
     return lines[-1] if lines else ""
 
 
 def _disconnected_state(volume: Volume) -> str:
-    """The state of a connection that is none; "" there is one."""
+    """Return the connection state of a peer that is not connected, or "" if all peers are connected."""
     return next((peer.state for peer in volume.replicas if not peer.is_connected), "")
 
 
 def isolate_victim(resource: str, device: str) -> None:
-    """The copy whose changes are to be set aside: alone, and Secondary. Raises :class:`Refused` while it is in use, and
-    leaves it alone then, so that the other one may be promoted."""
+    """Disconnect and demote the replica whose changes will be discarded.
+
+    Raises :class:`Refused` if the replica is in use. It then stays disconnected, so that the peer can be promoted.
+    """
     if _disconnected_state(machine.read_status(resource, device)) != STAND_ALONE:
         machine.run("drbdadm", "disconnect", resource)
     if machine.read_status(resource, device).is_primary:
@@ -63,13 +68,16 @@ def isolate_victim(resource: str, device: str) -> None:
 
 
 def discard_changes(resource: str) -> None:
-    """Take over what the other copy has."""
+    """Reconnect, and overwrite this replica's changes with the peer's data."""
     machine.run("drbdadm", "connect", "--discard-my-data", resource)
 
 
 def back_up_replica(resource: str, device: str, directory: str, offset: int, timeout: float) -> tuple[int, int, str]:
-    """Copy what lies below the volume, from ``offset`` on, for at most so many seconds. Returns how far it came, of how
-    many bytes, and the image when it is whole. Raises :class:`Refused`, and then leaves nothing."""
+    """Copy the backing device to an image, starting at ``offset``, for at most ``timeout`` seconds.
+
+    Returns the offset reached, the total size in bytes, and the path of the image once it is complete (otherwise "").
+    Raises :class:`Refused`. If the copy fails, the partial image is deleted.
+    """
     volume, backing_device = (
         machine.read_status(resource, device),
         machine.run("drbdadm", "sh-ll-dev", resource).strip(),
@@ -106,6 +114,7 @@ def back_up_replica(resource: str, device: str, directory: str, offset: int, tim
 
 
 def _copy_chunk(disk_fd: int, image_fd: int, offset: int, count: int) -> int:
+    """Copy up to ``count`` bytes at ``offset``, leaving a hole if all are zero, and return the number read."""
     with mmap.mmap(-1, CHUNK_BYTES) as buffer:  # O_DIRECT needs whole pages
         with memoryview(buffer) as view, view[:count] as window:
             length = os.preadv(disk_fd, [window], offset)
@@ -119,7 +128,10 @@ def _copy_chunk(disk_fd: int, image_fd: int, offset: int, count: int) -> int:
 
 @contextmanager
 def _open_locked(partial: Path) -> Iterator[int]:
-    """Raises :class:`Refused` while another command writes it, or has just made it the image."""
+    """Open and lock the partial image.
+
+    Raises :class:`Refused` if another command is writing the file or has just renamed it to the final image.
+    """
     busy = Refused(f"{partial}: changes are set aside already: type this again when that has ended")
     descriptor = os.open(partial, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -136,7 +148,7 @@ def _open_locked(partial: Path) -> Iterator[int]:
 
 @contextmanager
 def _open_direct(path: str) -> Iterator[int]:
-    """DRBD writes past the cache of the device below it."""
+    """Open a device with ``O_DIRECT``, because DRBD's writes bypass the page cache of the backing device."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECT | os.O_CLOEXEC)
     try:
         yield descriptor
@@ -144,9 +156,11 @@ def _open_direct(path: str) -> Iterator[int]:
         os.close(descriptor)
 
 
-# ---------------------------------------------------------------- comparing
+# ---------------------------------------------------------------- verification
 def verify(resource: str, device: str, timeout: float) -> Volume:
-    """Begin a comparison of both copies unless one is under way, and follow it for so long."""
+    """Start an online comparison of both replicas unless one is running, and follow it for up to ``timeout``
+    seconds.
+    """
     if not _is_verifying(machine.read_status(resource, device)):
         machine.run("drbdadm", "verify", resource)
     volume = machine.read_status(resource, device)
@@ -162,9 +176,11 @@ def _is_verifying(volume: Volume) -> bool:
 
 
 def resync_differences(resource: str, device: str, timeout: float) -> Volume:
-    """The blocks that were found to differ come from this node: DRBD copies them when the two meet again, if the
-    Primary has written in between. Else both have the same generation, and the difference is forgotten:
-    drbd_uuid_compare() in drbd_receiver.c. Raises :class:`Refused`."""
+    """Copy the blocks that the comparison found to differ from this node to the peer. Raises :class:`Refused`.
+
+    DRBD copies those blocks on reconnection only if the Primary has written while disconnected. Otherwise both replicas
+    have the same data generation and DRBD forgets the difference; see ``drbd_uuid_compare()`` in drbd_receiver.c.
+    """
     mount_point = find_mount_point(device)
     if not mount_point:
         raise Refused(f"{device} is not mounted here: start its group first")

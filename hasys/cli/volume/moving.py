@@ -1,4 +1,4 @@
-"""On its node: what a folder has goes onto a new volume, which will be mounted there."""
+"""Copy the contents of a directory on this node to a new volume that will be mounted in its place."""
 
 from __future__ import annotations
 
@@ -14,15 +14,21 @@ from hasys.model import mounts
 from hasys.model.errors import Refused
 
 TEMP_MOUNT_PREFIX = "/run/hasys-volume-"
-"""Where the volume is mounted meanwhile."""
+"""The prefix of the path at which the volume is mounted during the copy."""
 COPY_MARKER = ".hasys-copying"
-"""On the volume until everything is there. One that has files without it was in use: nothing is copied over them."""
+"""A file that exists on the volume until the copy is complete.
+
+A volume that has files but no marker has been in use and is never overwritten.
+"""
 _LOST_AND_FOUND = "lost+found"
-"""Databases take it for one of theirs; fsck(8) makes it anew when it needs one."""
+"""Databases mistake this directory for one of their own. fsck(8) recreates it when necessary."""
 
 
 def disk_usage(directory: str) -> int:
-    """Bytes that it takes on a disk; 0: there is none. Raises :class:`Refused` where a disk has the volume's place."""
+    """Return the disk usage of ``directory`` in bytes, or 0 if it does not exist.
+
+    Raises :class:`Refused` if another file system is mounted there.
+    """
     mount = mounts.mount_at(
         mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape")),
         os.path.realpath(directory),
@@ -38,8 +44,10 @@ def disk_usage(directory: str) -> int:
 
 
 def import_directory(plan: VolumePlan, directory: str) -> bool:
-    """Copy what is in the folder, which stays as it is. Returns False when the volume had files already. Begins anew
-    after an interruption. Raises :class:`Refused`."""
+    """Copy ``directory`` to the volume, leaving the source unchanged. Return False if the volume already had files.
+
+    An interrupted copy starts again from the beginning. Raises :class:`Refused`.
+    """
     current_mount = making.find_mount_point(plan.device)
     if current_mount.startswith(TEMP_MOUNT_PREFIX):
         machine.run("umount", current_mount)
@@ -52,12 +60,12 @@ def import_directory(plan: VolumePlan, directory: str) -> bool:
         return copy_unless_used(Path(mount_point), directory)
     finally:
         machine.run("umount", mount_point, timeout=making.LONG_TIMEOUT_SECONDS)
-        os.rmdir(mount_point)  # never with what is in it: it may still be mounted
+        os.rmdir(mount_point)  # never recursively: it may still be mounted
         making.demote(plan)
 
 
 def copy_unless_used(mount_point: Path, directory: str) -> bool:
-    """Copy it onto the mounted volume, unless that was in use."""
+    """Copy ``directory`` to the mounted volume and return True, or return False if the volume has been in use."""
     marker = mount_point / COPY_MARKER
     existing = [path for path in mount_point.iterdir() if path.name not in (COPY_MARKER, _LOST_AND_FOUND)]
     if existing and not marker.exists():

@@ -1,7 +1,7 @@
-"""What a replicated volume is made of, and the files that say so to DRBD and systemd. Pure.
+"""The plan of a replicated volume, and the DRBD and systemd files that are generated from it. No I/O.
 
-The resource file of DRBD carries the whole plan in a comment: whoever reads it knows what was made, and a command that
-was interrupted goes on with the same numbers.
+The DRBD resource file contains the whole plan in a comment. The file thus records what was created, and an interrupted
+command can resume with the same minor number and port.
 """
 
 from __future__ import annotations
@@ -14,46 +14,48 @@ from dataclasses import asdict, dataclass
 from hasys.model.errors import Refused
 
 FIRST_PORT, LAST_PORT = 7788, 7988
-"""TCP ports for replication; DRBD's own manual begins there too."""
+"""The range of TCP ports for replication. DRBD's manual starts at the same port."""
 MINOR_LIMIT = 200
 FIRST_LOOP_NUMBER = 1000
-"""Of the loop devices below volumes in files: far above those that are given out by themselves."""
+"""The first loop device number for file-backed volumes, far above those that are assigned automatically."""
 DEVICE_WAIT_SECONDS = 30
-"""Seconds at boot for a disk that comes late: logical volumes are activated beside everything else."""
+"""How long to wait at boot for the backing device. Logical volumes are activated in parallel with other units."""
 DEFAULT_RECONNECT_SECONDS = 10
-"""Seconds between two attempts to find a lost copy, if nobody says more."""
+"""The default interval between attempts to reconnect to a lost peer."""
 FILE_SYSTEMS = ("ext4", "xfs")
 _PLAN_PREFIX = "# plan: "
 
 
 @dataclass(frozen=True, slots=True)
 class ReplicaPlan:
-    """One copy."""
+    """The location of one replica. The field names are part of the stored JSON."""
 
     node: str
-    """As the cluster calls it."""
+    """The name of the node in the cluster."""
     host: str
-    """As it calls itself (``uname -n``): DRBD goes by that."""
+    """The node's host name (``uname -n``), by which DRBD identifies it."""
     address: str
     disk: str
-    """The device below DRBD."""
+    """The backing device below DRBD."""
     image: str = ""
-    """The file behind that device, if it is a loop device."""
+    """The image file behind ``disk``, if that is a loop device."""
 
 
 @dataclass(frozen=True, slots=True)
 class VolumePlan:
+    """Everything needed to set up a replicated volume on its two nodes. The field names are part of the stored JSON."""
+
     name: str
-    """Of the volume, of its ReplicatedVolume and of its resource in DRBD."""
+    """The name of the volume, of its ``ReplicatedVolume`` object, and of its DRBD resource."""
     minor: int
     port: int
     fs: str
     reconnect: int
-    """Seconds between two attempts to find the other node. DRBD goes on for ever."""
+    """The seconds between attempts to reconnect to the peer. DRBD never stops trying."""
     drbd: int
-    """8 or 9: the file is written in its words."""
+    """The major version of DRBD (8 or 9), which determines the syntax of the resource file."""
     size: int
-    """Bytes of each image; 0: the copies lie on devices."""
+    """The size of each image file in bytes, or 0 if the replicas are on devices."""
     sides: tuple[ReplicaPlan, ...]
 
     @property
@@ -68,7 +70,7 @@ class VolumePlan:
 
 
 def from_json(text: str) -> VolumePlan:
-    """Raises :class:`Refused` for what no plan of ours looks like."""
+    """Parse a plan. Raises :class:`Refused` if ``text`` is not a plan that hasys wrote."""
     try:
         fields = json.loads(text)
         return VolumePlan(**{**fields, "sides": tuple(ReplicaPlan(**replica) for replica in fields["sides"])})
@@ -77,7 +79,7 @@ def from_json(text: str) -> VolumePlan:
 
 
 def from_resource_file(text: str) -> VolumePlan | None:
-    """The plan that a resource file carries; None: hasys did not write it. Raises :class:`Refused`."""
+    """Return the plan in the text of a resource file, or None if hasys did not write it. Raises :class:`Refused`."""
     line = next((line for line in text.splitlines() if line.startswith(_PLAN_PREFIX)), "")
     return from_json(line.removeprefix(_PLAN_PREFIX)) if line else None
 
@@ -87,7 +89,7 @@ def loop_device(minor: int) -> str:
 
 
 def allocate_numbers(minors: Collection[int], ports: Collection[int]) -> tuple[int, int]:
-    """A minor number and a port that neither node uses. Raises :class:`Refused`."""
+    """Return a minor number and a port that are not among those in use. Raises :class:`Refused`."""
     minor = next((n for n in range(MINOR_LIMIT) if n not in minors), None)
     port = next((n for n in range(FIRST_PORT, LAST_PORT) if n not in ports), None)
     if minor is None or port is None:
@@ -98,7 +100,7 @@ def allocate_numbers(minors: Collection[int], ports: Collection[int]) -> tuple[i
 
 
 def find_conflicts(requested: VolumePlan, existing: VolumePlan) -> Iterable[str]:
-    """In what the volume that was begun is another one than the one that is asked for now."""
+    """Yield the ways in which a partly created volume differs from the one that is requested now."""
     if existing.fs != requested.fs:
         yield f"its file system is {existing.fs}"
     if sorted(replica.node for replica in existing.sides) != sorted(replica.node for replica in requested.sides):
@@ -111,11 +113,14 @@ def find_conflicts(requested: VolumePlan, existing: VolumePlan) -> Iterable[str]
 
 
 def render_resource_file(plan: VolumePlan) -> str:
-    """For ``/etc/drbd.d``: drbd.conf(5). Nothing in it lets DRBD promote, or throw changes away, by itself.
+    """Return the resource file for ``/etc/drbd.d``; see drbd.conf(5).
 
-    ``c-min-rate``: by default a copy that follows gets 250 KiB/s while programs write, and would need days.
-    ``ping-int``, ``ping-timeout`` (3 s and 1 s; by default 10 s and half a one): so long do writes wait when the other
-    node is lost, and a takeover too.
+    The configuration never lets DRBD promote a replica or discard changes by itself.
+
+    ``c-min-rate`` is raised because by default a resync gets 250 KiB/s while applications write, and would take days.
+
+    ``ping-int`` and ``ping-timeout`` are 3 s and 1 s instead of the default 10 s and 0.5 s. They determine how long
+    writes and a takeover wait when the peer is lost.
     """
     is_drbd9 = plan.drbd >= 9
     options = "  options {\n    auto-promote no;\n  }\n" if is_drbd9 else ""
@@ -166,8 +171,11 @@ def _render_host_section(plan: VolumePlan, replica: ReplicaPlan, node_id_line: s
 
 
 def render_unit(plan: VolumePlan, replica: ReplicaPlan) -> str:
-    """The service that brings the volume up at boot, Secondary. Before remote-fs.target: at a shutdown the node's own
-    unit, which comes after that target, has handed its groups over when this one ends."""
+    """Return the systemd unit that brings the volume up as a Secondary at boot.
+
+    The unit is ordered before remote-fs.target and the node's hasys unit after it. At shutdown, hasys has therefore
+    handed over its groups before this unit stops.
+    """
     wait_script = shlex.quote(f"until test -b {shlex.quote(replica.disk)}; do sleep 0.2; done")
     prepare_device = f"ExecStart=-timeout {DEVICE_WAIT_SECONDS} /bin/sh -c {wait_script}\n"
     if replica.image:
@@ -199,7 +207,7 @@ def unit_name(name: str) -> str:
 
 
 def format_size(count: float) -> str:
-    """``12.3GiB``."""
+    """Format a number of bytes, for example as ``12.3GiB``."""
     for unit in ("B", "KiB", "MiB", "GiB"):
         if count < 1000:
             return f"{count:.3g}{unit}"

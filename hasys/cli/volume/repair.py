@@ -1,4 +1,4 @@
-"""``hasys volume connect``, ``resolve`` and ``verify``: two copies that have lost each other, or should be compared."""
+"""The implementation of ``hasys volume connect``, ``resolve`` and ``verify``."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from hasys.model.errors import Refused, TimedOut
 
 
 async def connect(cluster: ClusterClient, volume: VolumeInfo, tries: int, every: float) -> None:
-    """Both nodes look for each other again. Raises :class:`Refused` when they find that both wrote."""
+    """Reconnect both nodes. Raises :class:`Refused` if they detect a split brain."""
     description, timeout = f"connect {volume.name}", tries * every + SHORT_STEP_SECONDS
     calls = (
         run_remote_step(
@@ -39,7 +39,7 @@ async def connect(cluster: ClusterClient, volume: VolumeInfo, tries: int, every:
 
 
 async def resolve(cluster: ClusterClient, volume: VolumeInfo, victim: str, backup_dir: str) -> None:
-    """The victim's data are copied to an image, then replaced by the other node's. Raises ``HasysError``."""
+    """Back up the victim's data to an image, then replace it with the other node's data. Raises ``HasysError``."""
     if victim not in volume.nodes:
         raise Refused(f"{victim} is no node of {volume.group}: use {', '.join(volume.nodes)}")
     description, survivor = (
@@ -57,9 +57,8 @@ async def resolve(cluster: ClusterClient, volume: VolumeInfo, victim: str, backu
     except Refused:
         if by_node[victim]["role"] != PRIMARY:
             raise
-        await run_remote_step(
-            cluster, survivor, "connect", description, **_drbd_arguments(volume), tries=1, every=0
-        )  # now it may be promoted there
+        # allows promotion there
+        await run_remote_step(cluster, survivor, "connect", description, **_drbd_arguments(volume), tries=1, every=0)
         raise Refused(
             f"{volume.group} runs on {victim}, with what is to be set aside:"
             f" hasys failover {volume.group} --force --accept-loss --to {survivor}, then the same again"
@@ -72,7 +71,7 @@ async def resolve(cluster: ClusterClient, volume: VolumeInfo, victim: str, backu
         print_message(
             f"the image is quarantine entry {(await run_remote_step(cluster, victim, 'quarantine', description, **origin))['id']}"
         )
-    except Refused as error:  # A node of an earlier release has no quarantine. The image is safe all the same.
+    except Refused as error:  # Nodes of earlier releases have no quarantine. The image is still safe.
         print_message(f"the image is not listed in the quarantine: {error}")
     await run_remote_step(cluster, victim, "discard", description, resource=volume.spec.drbd_resource)
     await connect(cluster, volume, 3, 10)
@@ -81,7 +80,7 @@ async def resolve(cluster: ClusterClient, volume: VolumeInfo, victim: str, backu
 async def _back_up_victim(
     cluster: ClusterClient, volume: VolumeInfo, victim: str, backup_dir: str, description: str
 ) -> str:
-    """Each step copies for as long as it may. Returns the image."""
+    """Repeat the time-limited backup step until the image is complete, and return its path."""
     offset = 0
     while True:
         reply = await run_remote_step(
@@ -101,7 +100,7 @@ async def _back_up_victim(
 
 
 async def verify(cluster: ClusterClient, volume: VolumeInfo, *, repair: bool) -> None:
-    """Compare all blocks. Raises :class:`Refused` when some differ."""
+    """Compare all blocks of both replicas. Raises :class:`Refused` if some differ and ``repair`` is not set."""
     description, by_node = f"verify {volume.name}", await query_states(cluster, volume)
     if _disconnected_nodes(by_node):
         raise Refused(f"{volume.name} is not connected: hasys volume connect {volume.name}")
@@ -133,7 +132,7 @@ def _drbd_arguments(volume: VolumeInfo) -> dict[str, Any]:
 
 
 def _disconnected_nodes(by_node: dict[str, Any]) -> list[str]:
-    """The nodes that have no connection."""
+    """Return the nodes that are not connected to their peer."""
     return [
         node
         for node, state in by_node.items()

@@ -1,4 +1,4 @@
-"""``hasys volume status``: how the copies are, as both nodes tell it."""
+"""The implementation of ``hasys volume status``, which shows the replicas as each node reports them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ COLUMNS = ("VOLUME", "NODE", "ROLE", "DISK", "CONNECTION", "DIFFERS", "LEFT")
 
 
 async def print_status(cluster: ClusterClient, name: str, group: str, output: str) -> None:
-    """Print it. Raises :class:`NotFound`."""
+    """Print the state of the matching volumes. Raises :class:`NotFound`."""
     matches = await list_volumes(cluster, name, group)
     if name and not matches:
         raise NotFound(f"there is no replicated volume {name}: hasys volume status lists them")
@@ -37,7 +37,7 @@ async def print_status(cluster: ClusterClient, name: str, group: str, output: st
 
 
 async def query_states(cluster: ClusterClient, volume: VolumeInfo) -> dict[str, Any]:
-    """What each node says; a node that says nothing tells ``down``."""
+    """Return the state that each node reports. The entry of a node whose step fails has only the key ``down``."""
 
     async def query_node(node: str) -> Any:
         try:
@@ -57,7 +57,7 @@ async def query_states(cluster: ClusterClient, volume: VolumeInfo) -> dict[str, 
 
 
 def table_rows(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[Sequence[str]]:
-    """One for each node."""
+    """Yield one table row for each node."""
     for node, state in by_node.items():
         if "down" in state:
             yield volume.name, node, "-", "-", "-", "-", "-"
@@ -69,7 +69,7 @@ def table_rows(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[Sequence
 
 
 def format_time_left(seconds: int) -> str:
-    """``1h12m``, ``3m20s``, ``8s``."""
+    """Format a duration as ``1h12m``, ``3m20s`` or ``8s``."""
     minutes, rest = divmod(seconds, 60)
     if minutes >= 60:
         return f"{minutes // 60}h{minutes % 60}m"
@@ -77,7 +77,7 @@ def format_time_left(seconds: int) -> str:
 
 
 def hint_lines(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[str]:
-    """What to do, where there is something."""
+    """Yield the problems of a volume, with a suggested command where there is one."""
     for node, state in by_node.items():
         if "down" in state:
             yield f"{volume.name} on {node}: {state['down']}"
@@ -89,7 +89,7 @@ def hint_lines(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[str]:
 
 
 def json_document(volume: VolumeInfo, by_node: dict[str, Any]) -> dict[str, Any]:
-    """For scripts: amounts in bytes, times in seconds."""
+    """Return the volume's state for JSON output, with amounts in bytes and times in seconds."""
     nodes: list[dict[str, Any]] = []
     for node, state in by_node.items():
         if "down" in state:

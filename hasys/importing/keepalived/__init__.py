@@ -1,4 +1,4 @@
-"""keepalived: ``keepalived.conf``. Instances become groups with their addresses, scripts and monitors."""
+"""Import ``keepalived.conf``. VRRP instances become groups with their addresses, scripts and monitors."""
 
 from __future__ import annotations
 
@@ -15,12 +15,14 @@ from hasys.importing.result import ImportResult
 __all__ = ["translate"]
 
 MAX_QUOTED_CHARS = 160
-"""Characters of a line that are repeated when it is named."""
+"""How much of an untranslated line is quoted in the report."""
 
 
 def translate(text: str, nodes: Sequence[str], read_script: ScriptReader = read_nothing) -> ImportResult:
-    """The manifests for this file, which is that of the first node. Never raises for a strange file: each line of it is
-    carried over or named."""
+    """Translate the ``keepalived.conf`` of the first node into manifests.
+
+    Unrecognized input never raises. Every line is either translated or reported as not translated.
+    """
     result = ImportResult()
     names = [node.partition("=")[0] for node in nodes]
     preprocessed = lines.preprocess(text, names[0])

@@ -1,4 +1,4 @@
-"""Virtual addresses, routes and rules of an instance."""
+"""Translate the virtual addresses, routes and rules of a VRRP instance."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from hasys.importing.result import ImportResult, to_label
 
 _OPTIONS_WITH_VALUE = ("dev", "label", "scope", "brd", "broadcast", "peer", "preferred_lft", "track_group")
 _UNSUPPORTED_ROUTE_WORDS = ("or", "nexthop", "track_group")
-"""What keepalived's routes have and one line of ip-route(8) has not."""
+"""The keywords of keepalived's routes that a single ip-route(8) command cannot express."""
 _IP_COMMAND_TIMEOUT = "5s"
-"""A failover is promised with the longest time that its commands may take: these only talk to the kernel."""
+"""The guaranteed failover time includes command timeouts. These commands only call the kernel, so theirs is short."""
 ADDRESS_BLOCKS = ("virtual_ipaddress", "virtual_ipaddress_excluded")
 
 
 class AddressTranslator:
-    """The addresses of a file; each one can belong to one group."""
+    """Translates the virtual addresses of a file. Each address can belong to only one group."""
 
     def __init__(self, result: ImportResult, settings: SettingTracker) -> None:
         self._result, self._settings = result, settings
@@ -29,8 +29,11 @@ class AddressTranslator:
     def add(
         self, entry: ConfigEntry, group: str, interface_for: Callable[[ConfigEntry], object], announce_interval: str
     ) -> str:
-        """One line like ``10.0.0.1/24 dev eth1 label eth1:1``; without a length it is a host's own, as in keepalived.
-        Returns the resource's name, "" when it cannot be one."""
+        """Add a ``VirtualIP`` for a line such as ``10.0.0.1/24 dev eth1 label eth1:1``.
+
+        As in keepalived, an address without a prefix length is a host address. Returns the name of the resource, or ""
+        if the line cannot be translated.
+        """
         address = self._parse_address(entry)
         interface = interface_for(entry)
         error = next(filter(None, map(interface_fault, _interface_names(interface))), "")
@@ -74,7 +77,7 @@ def interface_fault(name: str) -> str:
 
 
 def explicit_device(entry: ConfigEntry) -> str:
-    """The interface that the line itself names, or ""."""
+    """Return the interface that the line names with ``dev``, or "" if it names none."""
     words = entry.words
     return next((words[n + 1] for n in range(1, len(words) - 1) if words[n] == "dev"), "")
 
@@ -84,7 +87,7 @@ def _interface_names(interface: object) -> Sequence[str]:
 
 
 def _unsupported_options(words: Sequence[str]) -> list[str]:
-    """What an address of ours has not: labels, flags, lifetimes."""
+    """Return the options that a ``VirtualIP`` does not support, such as labels, flags and lifetimes."""
     options, position = [], 0
     while position < len(words):
         length = 2 if words[position] in _OPTIONS_WITH_VALUE else 1
@@ -98,8 +101,10 @@ def _unsupported_options(words: Sequence[str]) -> list[str]:
 def add_ip_command(
     result: ImportResult, settings: SettingTracker, entry: ConfigEntry, kind: str, group: str, after: Sequence[str]
 ) -> None:
-    """A line of ``virtual_routes`` or ``virtual_rules``, which are those of ip-route(8) and ip-rule(8), as a Command.
-    ``kind``: route or rule."""
+    """Add a ``Command`` for a line of ``virtual_routes`` or ``virtual_rules``.
+
+    These lines have the syntax of ip-route(8) and ip-rule(8). ``kind`` is ``route`` or ``rule``.
+    """
     ignored = ("no_track", "to") if kind == "route" else ("no_track",)
     words = ["via" if word == "gw" else word for word in entry.words if word not in ignored]
     error = reasons.placeholder_reason(entry)

@@ -1,4 +1,4 @@
-"""Virtual servers become load balancers, each before the address of its group."""
+"""Translate virtual servers into load balancers, each of which starts before the virtual IP that it serves."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from hasys.importing.result import ImportResult, to_label
 from hasys.v1 import objects_pb2 as pb
 
 KEEPALIVED_CHECKER_COMMAND = ["keepalived", "--dont-fork", "--log-console", "--check"]
-"""keepalived as a load balancer alone: its virtual servers, without VRRP."""
+"""Runs keepalived as a load balancer only: with its virtual servers, without VRRP."""
 SCHEDULERS = tuple(pb.LoadBalancerSpec.Scheduler.keys())
 FORWARDING = {"NAT": "NAT", "DR": "Direct", "TUN": "Tunnel"}
 CHECK_BLOCKS = ("TCP_CHECK", "HTTP_GET", "SSL_GET", "SMTP_CHECK", "MISC_CHECK", "DNS_CHECK", "UDP_CHECK", "PING_CHECK")
 MAX_BALANCERS_PER_ADDRESS = 64
-"""Balancers of one address, as many as may stand in its ``after``."""
+"""The maximum number of entries in the ``after`` list of a virtual IP."""
 _SCHEDULER_KEYS, _FORWARDING_KEYS = ("lb_algo", "lvs_sched"), ("lb_kind", "lvs_method")
 _RETRY_KEYS = ("retry", "nb_get_retry")
 _STATUS_RANGE = re.compile(r"([1-5]\d\d)(?:-([1-5]\d\d))?", re.ASCII)
@@ -31,7 +31,7 @@ _MAX_STATUSES = 32
 
 
 class VirtualServerTranslator:
-    """Of one file, whose groups are made already."""
+    """Translates the virtual servers of one file. The groups must have been translated already."""
 
     def __init__(
         self, result: ImportResult, settings: SettingTracker, user: str, read_script: shutdown.ScriptReader
@@ -48,7 +48,10 @@ class VirtualServerTranslator:
         }
 
     def translate(self) -> None:
-        """All of them; where one cannot be said, keepalived goes on with them all: two would undo each other's work."""
+        """Translate all virtual servers or, if one cannot be translated, leave them all to keepalived.
+
+        Two load balancer managers would undo each other's changes.
+        """
         reason = next(
             (f"line {entry.line}: {reason}" for entry in self._servers if (reason := self._unsupported_reason(entry))),
             "",
@@ -71,9 +74,9 @@ class VirtualServerTranslator:
             for address, port in self._frontends(server):
                 self._add_balancer(address, port, spec)
 
-    # ------------------------------------------------------------ what can be said
+    # ------------------------------------------------------------ analysis
     def _frontends(self, server: ConfigEntry) -> list[tuple[str, int]]:
-        """Addresses and ports; none for what is no address of a group."""
+        """Return the addresses and ports of a virtual server, omitting addresses that belong to no group."""
         word_lists = [server.words[1:]]
         if server.words[1:2] == ("group",):
             word_lists = (
@@ -92,7 +95,7 @@ class VirtualServerTranslator:
         return len(server.words) > 2 and server.words[2] in self._server_groups
 
     def _unsupported_reason(self, server: ConfigEntry) -> str:
-        """Why this one is no LoadBalancer; empty: it can be."""
+        """Return the reason why a virtual server cannot become a ``LoadBalancer``, or "" if it can."""
         value = self._peek_values(server)
         expected_count = (
             len(self._server_groups[server.words[2]].children)
@@ -128,7 +131,7 @@ class VirtualServerTranslator:
 
     @staticmethod
     def _peek_values(block: ConfigEntry) -> Any:
-        """Reads a setting without taking it."""
+        """Return a function that reads a setting of ``block`` without marking it as used."""
 
         def value(names: Sequence[str], default: str) -> str:
             values = [entry.words[1] for entry in block.children if entry.name in names and len(entry.words) > 1]
@@ -148,8 +151,9 @@ class VirtualServerTranslator:
         inspection = shutdown.inspect_command(scripts.parse_script(setting).command, self._read_script)
         return inspection.stops_keepalived or bool(inspection.unreadable)
 
-    # ------------------------------------------------------------ saying it
+    # ------------------------------------------------------------ translation
     def _add_monitor(self, server: ConfigEntry) -> None:
+        """Add a ``Monitor`` for a virtual server that only checks the local node."""
         ((address, port),), (real,) = self._frontends(server), _real_servers(server)
         interval = clamped_duration(self._settings.use_value(server, "delay_loop"), 0.2)
         for name in (*_SCHEDULER_KEYS, *_FORWARDING_KEYS, "protocol", "persistence_timeout"):
@@ -212,6 +216,7 @@ class VirtualServerTranslator:
         return {**spec, "servers": backends}
 
     def _backend_spec(self, virtual_server: ConfigEntry, real: ConfigEntry, interval: str) -> dict[str, Any]:
+        """Return the spec of a real server, including its check."""
         settings = self._settings
         settings.mark_used(real)
         address, port = _parse_endpoint(real.words[1:], -1)
@@ -304,9 +309,9 @@ class VirtualServerTranslator:
             self._result.note(note, checker.line)
         return {"script": script.to_spec()}
 
-    # ------------------------------------------------------------ not saying it
+    # ------------------------------------------------------------ fallback
     def _leave_to_keepalived(self, reason: str) -> None:
-        """It goes on balancing, as a program of the group that has the addresses."""
+        """Keep keepalived as the load balancer, running as an application of the group that has the addresses."""
         server_groups = self._settings.blocks("virtual_server_group")
         word_lists = [*(server.words[1:2] for server in self._servers)]
         word_lists += [line.words[:1] for item in server_groups for line in item.children]
@@ -348,7 +353,7 @@ def _real_servers(server: ConfigEntry) -> list[ConfigEntry]:
 
 
 def _parse_endpoint(words: Sequence[str], default_port: int = 0) -> tuple[str, int]:
-    """Address and port; ("", 0) for anything else."""
+    """Return the address and port in ``words``, or ``("", 0)`` if they are invalid."""
     port = words[1] if len(words) > 1 else ""
     try:
         address = str(ipaddress.ip_address(words[0] if words else ""))

@@ -1,4 +1,4 @@
-"""Lines of a keepalived.conf as settings inside settings."""
+"""Parse the preprocessed lines of a ``keepalived.conf`` into a tree of settings."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ _TOKEN = re.compile(
     re.VERBOSE,
 )
 MAX_BLOCK_DEPTH = 32
-"""Blocks inside blocks, more than any real file has."""
+"""The maximum nesting of blocks. No real file comes close to it."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ConfigEntry:
-    """One setting: its words, and the settings in its block, if it has one."""
+    """One setting: its words and, if it has a block, the settings in that block."""
 
     line: int
     words: tuple[str, ...]
     text: str
-    """As it stands in the file, quotes and all."""
+    """The setting as it is written in the file, including quotes."""
     block: tuple[ConfigEntry, ...] | None = None
 
     @property
@@ -55,7 +55,10 @@ class _Token:
 
 @dataclass
 class _Parser:
-    """A setting ends with its line; a block's brace may stand on the next one."""
+    """Parses tokens into settings.
+
+    A setting ends with its line, but the opening brace of its block may be on the next.
+    """
 
     tokens: list[_Token]
     errors: list[tuple[int, str]] = field(default_factory=list)
@@ -99,7 +102,7 @@ class _Parser:
 
 
 def parse(lines: Sequence[SourceLine]) -> tuple[tuple[ConfigEntry, ...], list[tuple[int, str]]]:
-    """The settings, and what is wrong with the text: line and words."""
+    """Return the top-level settings, and the syntax errors as pairs of line number and message."""
     tokens = [_Token(line, *match.span()) for line in lines for match in _TOKEN.finditer(line.text)]
     parser = _Parser(tokens)
     return tuple(parser.parse_entries()), parser.errors

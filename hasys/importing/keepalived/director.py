@@ -1,4 +1,4 @@
-"""A load balancer whose file has no instance of VRRP: its addresses stood in the machines' own network settings."""
+"""Import a load balancer that has no VRRP instance, whose addresses were in the hosts' own network configuration."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _GROUP_NAME = "load-balancer"
 
 
 def add_group(result: ImportResult, settings: SettingTracker, nodes: Sequence[str], interface: str) -> None:
-    """A group with the addresses of the virtual servers; without any, each of them is left with what to do about it."""
+    """Add a group with the addresses of the virtual servers. If there are no addresses, report each server instead."""
     servers = settings.blocks("virtual_server")
     by_address = {address: entry for server in servers for address, entry in _virtual_addresses(settings, server)}
     if not by_address:
@@ -46,7 +46,7 @@ def add_group(result: ImportResult, settings: SettingTracker, nodes: Sequence[st
 
 
 def _virtual_addresses(settings: SettingTracker, server: ConfigEntry) -> Iterator[tuple[str, ConfigEntry]]:
-    """Of one virtual server, or of the list that it names."""
+    """Yield the addresses of a virtual server, or of the ``virtual_server_group`` that it names, with their entries."""
     candidates = [(server.words[1:], server)]
     if server.words[1:2] == ("group",):
         server_groups = [

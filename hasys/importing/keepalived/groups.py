@@ -1,4 +1,4 @@
-"""Instances of VRRP become groups; those that a sync group moves together become one."""
+"""Translate VRRP instances into groups. The instances of a sync group become a single group."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _MAX_AFTER_ENTRIES = 64
 
 @dataclass(frozen=True, slots=True)
 class FailoverUnit:
-    """What moves as one: a sync group with its instances, or an instance alone."""
+    """VRRP instances that move together: those of a sync group, or a single instance."""
 
     name: str
     instances: Sequence[ConfigEntry]
@@ -30,7 +30,7 @@ class FailoverUnit:
 
 
 def find_failover_units(settings: SettingTracker) -> list[FailoverUnit]:
-    """The groups of a file; what belongs to none is named."""
+    """Return the failover units of a file, and report the sync groups that yield none."""
     instances = settings.blocks_by_name("vrrp_instance")
     unassigned, units = {name: settings.mark_used(entry) for name, entry in instances.items()}, []
     for name, sync_group in settings.blocks_by_name("vrrp_sync_group").items():
@@ -68,7 +68,7 @@ def _is_unassigned(
 
 
 class GroupTranslator:
-    """Makes the groups of a file."""
+    """Translates the failover units of a file into groups and their resources."""
 
     def __init__(
         self,
@@ -78,7 +78,11 @@ class GroupTranslator:
         nodes: Sequence[str],
         read_script: ScriptReader,
     ) -> None:
-        """``other_settings``: the file as other nodes read it, where that differs; ``nodes``: as on the command line."""
+        """Read the global defaults.
+
+        ``other_settings`` holds the file as each other node reads it, if it has host-specific lines. ``nodes`` holds
+        the nodes as given on the command line.
+        """
         self._result, self._settings, self._other_settings, self._nodes = result, settings, other_settings, nodes
         self._read_script = read_script
         self._addresses = AddressTranslator(result, settings)
@@ -90,7 +94,7 @@ class GroupTranslator:
         self._garp_refresh = clamped_duration(settings.use_value(defaults, "vrrp_garp_master_refresh"), 1)
 
     def add(self, unit: FailoverUnit, first_instances: Sequence[ConfigEntry]) -> None:
-        """Add the group and its resources. ``first_instances`` has the first instance of each group of the file."""
+        """Add the group and its resources. ``first_instances`` holds the first instance of each unit in the file."""
         nodes = self._priorities.node_priorities(unit.instances[0], first_instances)
         self._priorities.report_conflicts(unit.instances)
         quiet_time = self._priorities.failback_delay(unit.instances)
@@ -132,7 +136,7 @@ class GroupTranslator:
         return [name for name in names if name]
 
     def _interface_for(self, instance: ConfigEntry, entry: ConfigEntry) -> object:
-        """One name, or one for each node where they differ."""
+        """Return the interface of an address: one name, or a name for each node if they differ."""
         local = (
             addresses.explicit_device(entry)
             or self._settings.use_value(instance, "interface")
@@ -156,7 +160,7 @@ class GroupTranslator:
         return local if set(names.values()) == {local} else names
 
     def _address_interfaces(self, instance: ConfigEntry) -> list[str]:
-        """Those that carry its addresses on this node."""
+        """Return the interfaces that carry the instance's addresses on the first node."""
         default = self._settings.use_value(instance, "interface") or self.default_interface
         lines = [
             entry for block in instance.children if block.name in addresses.ADDRESS_BLOCKS for entry in block.children

@@ -1,4 +1,4 @@
-"""Who reads a setting marks it. What nobody read is named in the end, so no line of the file can vanish."""
+"""Track which settings the importer has used. All others are reported at the end, so no line is silently dropped."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from hasys.importing.keepalived.blocks import ConfigEntry
 
 
 class SettingTracker:
-    """The settings of one file as one machine reads it."""
+    """The settings of one file as one host reads it, and the translation status of each."""
 
     def __init__(self, entries: Sequence[ConfigEntry]) -> None:
         self.entries = entries
@@ -23,11 +23,11 @@ class SettingTracker:
         self._skip_reasons: dict[ConfigEntry, str] = {}
 
     def blocks(self, name: str) -> list[ConfigEntry]:
-        """The blocks at the top that have this name."""
+        """Return the top-level blocks called ``name``."""
         return self._blocks.get(name, [])
 
     def blocks_by_name(self, kind: str) -> dict[str, ConfigEntry]:
-        """The blocks of this kind by their names. keepalived takes the first of each name, and none without one."""
+        """Return the blocks of one kind by name. Like keepalived, use the first of each name and skip unnamed ones."""
         by_name: dict[str, ConfigEntry] = {}
         for entry in self.blocks(kind):
             name = entry.words[1] if len(entry.words) > 1 else ""
@@ -40,35 +40,35 @@ class SettingTracker:
         return by_name
 
     def mark_used(self, entry: ConfigEntry) -> ConfigEntry:
-        """It is carried over; what stands in its block is not thereby."""
+        """Mark a setting as translated, and return it. The settings in its block are not marked."""
         self._used.add(entry)
         return entry
 
     def mark_block_used(self, entry: ConfigEntry) -> None:
-        """It is carried over with all that stands in it."""
+        """Mark a setting and everything in its block as translated."""
         self._used.update(_walk([entry]))
 
     def skip(self, entry: ConfigEntry, reason: str) -> None:
-        """It is not carried over, for a reason that only the reader of it knows."""
+        """Mark a setting as not translated, with a reason that only the caller knows."""
         self._skip_reasons.setdefault(entry, reason)
 
     def skip_block(self, entry: ConfigEntry, reason: str) -> None:
-        """Neither it nor anything in it is carried over."""
+        """Mark a setting and everything in its block as not translated."""
         for descendant in _walk([entry]):
             self.skip(descendant, reason)
 
     def use_first(self, block: ConfigEntry, name: str) -> ConfigEntry | None:
-        """The first setting with this name: of scripts it is the one that counts."""
+        """Mark as used and return the first setting called ``name``. For scripts, keepalived uses the first."""
         setting = next((entry for entry in block.children if entry.name == name), None)
         return None if setting is None else self.mark_used(setting)
 
     def use_last(self, block: ConfigEntry, *names: str) -> ConfigEntry | None:
-        """The last setting with one of these names, which is the one that counts."""
+        """Mark as used and return the last setting with one of ``names``, which is the one that keepalived uses."""
         setting = next((entry for entry in reversed(block.children) if entry.name in names), None)
         return None if setting is None else self.mark_used(setting)
 
     def use_value(self, block: ConfigEntry, *names: str) -> str:
-        """The word behind a setting's name; "" when there is none."""
+        """Mark a setting as used like :meth:`use_last`, and return the word after its name, or "" if there is none."""
         setting = self.use_last(block, *names)
         if setting is None:
             return ""
@@ -82,11 +82,11 @@ class SettingTracker:
 
     @property
     def used_lines(self) -> frozenset[int]:
-        """Numbers of the lines that were read."""
+        """The line numbers of the settings that were used."""
         return frozenset(entry.line for entry in self._used)
 
     def untranslated(self) -> Iterator[tuple[int, str, str]]:
-        """Line, text and reason of everything that is not carried over."""
+        """Yield the line number, text and reason of each setting that was not translated."""
         for entry in _walk(self.entries):
             if entry in self._skip_reasons:
                 yield entry.line, self._display_text(entry), self._skip_reasons[entry]
@@ -94,7 +94,7 @@ class SettingTracker:
                 yield entry.line, self._display_text(entry), self._unused_reason(entry)
 
     def _is_heading(self, entry: ConfigEntry) -> bool:
-        """A block whose name is repeated with each thing in it."""
+        """Return whether ``entry`` is a block without arguments, whose name is shown with each setting in it."""
         return len(entry.words) == 1 and bool(entry.children)
 
     def _display_text(self, entry: ConfigEntry) -> str:
@@ -118,7 +118,7 @@ class SettingTracker:
 
 
 def _walk(entries: Sequence[ConfigEntry]) -> Iterator[ConfigEntry]:
-    """Every setting, in the order of the file."""
+    """Yield every setting, including nested ones, in the order of the file."""
     stack = list(reversed(entries))
     while stack:
         entry = stack.pop()
@@ -127,6 +127,6 @@ def _walk(entries: Sequence[ConfigEntry]) -> Iterator[ConfigEntry]:
 
 
 def find_same_instance(settings: SettingTracker, instance: ConfigEntry) -> ConfigEntry | None:
-    """The instance of this name as another node reads the file."""
+    """Return the instance with the same name in the file as another node reads it, or None."""
     matches = (entry for entry in settings.blocks("vrrp_instance") if entry.words[1:2] == instance.words[1:2])
     return next(matches, None)

@@ -1,7 +1,7 @@
-"""The lines of a keepalived.conf that count on one machine: without comments, with its definitions put in.
+"""Preprocess a ``keepalived.conf`` for one host: strip comments, evaluate conditions and substitute definitions.
 
-As in keepalived.conf(5), "Conditional configuration" and "Parameter substitution". Nothing is run and no other file is
-read: what would take that is named.
+The rules are those of keepalived.conf(5), "Conditional configuration" and "Parameter substitution". Nothing is executed
+and no other file is read. Lines that would require either are reported.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ _DEFINITION = re.compile(r"\$([A-Za-z_]\w*)\s*=\s*(.*)", re.ASCII)
 _REFERENCE = re.compile(r"\$(?:\{([A-Za-z_]\w*)\}|([A-Za-z_]\w*)(?=[\s,)]|$))", re.ASCII)
 _INCLUDE = re.compile(r"include[rmwba]?\s+\S.*")
 MAX_SUBSTITUTION_DEPTH, MAX_LINE_CHARS, MAX_SUBSTITUTIONS = 32, 4096, 20_000
-"""Definitions inside definitions; characters of a line that comes out of them; how often one is put in."""
+"""The limits on the nesting of definitions, the length of an expanded line, and the total number of substitutions."""
 
 
 @dataclass(frozen=True, slots=True)
 class SourceLine:
-    """Text of the file, under the number of the line on which it is used."""
+    """A line of text and the number of the line in the file where it is used."""
 
     number: int
     text: str
@@ -28,19 +28,19 @@ class SourceLine:
 
 @dataclass(slots=True)
 class PreprocessedFile:
-    """What a file says on one machine."""
+    """The lines of a file as one host reads it."""
 
     effective: list[SourceLine] = field(default_factory=list)
     for_other_hosts: list[tuple[SourceLine, str]] = field(default_factory=list)
-    """Lines for other machines, and what these are called."""
+    """The lines that do not apply to this host, each with the host name in its condition."""
     has_conditions: bool = False
-    """Some lines depend on the machine."""
+    """Whether any line depends on the host."""
     skipped: list[tuple[SourceLine, str]] = field(default_factory=list)
-    """What cannot be read from this file alone, and why."""
+    """The lines that cannot be interpreted from this file alone, each with the reason."""
 
 
 def preprocess(text: str, host: str) -> PreprocessedFile:
-    """``host``: what keepalived calls this machine, its name unless ``-i`` says otherwise."""
+    """Preprocess ``text`` for ``host``, which is the host name unless keepalived runs with ``-i``."""
     preprocessor = _Preprocessor(host)
     for number, line in enumerate(text.split("\n"), start=1):
         preprocessor.feed(number, strip_comment(line))
@@ -49,7 +49,10 @@ def preprocess(text: str, host: str) -> PreprocessedFile:
 
 
 def strip_comment(line: str) -> str:
-    """``#`` and ``!`` begin a comment wherever they stand, but not between double quotes or behind a backslash."""
+    """Remove the comment from a line.
+
+    ``#`` and ``!`` start one anywhere, except in double quotes or after a backslash.
+    """
     fragments: list[str] = []
     for match in _FRAGMENT.finditer(line):
         fragment = match[0]
@@ -60,17 +63,19 @@ def strip_comment(line: str) -> str:
 
 
 class _Preprocessor:
+    """Preprocesses a file line by line, collecting the output in ``result``."""
+
     def __init__(self, host: str) -> None:
         self.result = PreprocessedFile()
         self._host = host
         self._definitions: dict[str, list[str]] = {"_HASH": ["#"], "_BANG": ["!"], "_INSTANCE": [host]}
         self._unused: dict[str, SourceLine] = {}
         self._open_definition = ""
-        """The definition that goes on in the next line."""
+        """The name of the definition that continues on the next line, or ""."""
         self._substitutions = 0
 
     def feed(self, number: int, text: str, depth: int = 0) -> None:
-        """One line of the file, or of a definition that is used there."""
+        """Process one line of the file, or of a definition that is used on line ``number``."""
         if self._open_definition:
             self._continue_definition(text)
             return
@@ -101,7 +106,7 @@ class _Preprocessor:
             self.result.skipped.append((line, f"nothing uses ${name}"))
 
     def _continue_definition(self, text: str) -> None:
-        """A definition has one line more; without a backslash at the end it is the last one."""
+        """Append a line to the open definition. A line without a trailing backslash ends the definition."""
         value = text.removesuffix("\\").rstrip()
         if value or not text.endswith("\\"):
             self._definitions[self._open_definition].append(value)
@@ -109,7 +114,7 @@ class _Preprocessor:
             self._open_definition = ""
 
     def _substitute(self, number: int, text: str, depth: int) -> None:
-        """Put definitions in; what comes out may be a condition or a definition again."""
+        """Substitute the definitions in a line. The result can itself be a condition or a definition."""
         reference = next((m for m in _REFERENCE.finditer(text) if (m[1] or m[2]) in self._definitions), None)
         if reference is None:
             self.result.effective.append(SourceLine(number, text))

@@ -1,4 +1,4 @@
-"""Notify scripts: that of a new master runs when the group has started, that of a backup is its undo."""
+"""Translate notify scripts. The master script runs after the group has started, and the backup script is its undo."""
 
 from __future__ import annotations
 
@@ -14,13 +14,15 @@ NOOP_COMMAND = {"command": ["true"]}
 
 
 class NotifyTranslator:
-    """The scripts of a file."""
+    """Translates the notify scripts of a file into ``Command`` resources."""
 
     def __init__(self, result: ImportResult, settings: SettingTracker, user: str) -> None:
         self._result, self._settings, self._user = result, settings, user
 
     def add(self, owner: ConfigEntry, group: str, after: Sequence[str], priority: int) -> list[str]:
-        """The Commands of an instance or a sync group, started when ``after`` has come up; their names."""
+        """Add the commands of an instance or a sync group, ordered after the resources in ``after``, and return their
+        names.
+        """
         names = []
         on_master, on_backup = self._read_script(owner, "notify_master"), self._read_script(owner, "notify_backup")
         if on_master or on_backup:

@@ -1,4 +1,4 @@
-"""Which node a group prefers, and whether it goes back there by itself."""
+"""Translate VRRP priorities and preemption into node priorities and failback."""
 
 from __future__ import annotations
 
@@ -12,11 +12,15 @@ from hasys.importing.keepalived.tracking import clamped_duration
 from hasys.importing.result import ImportResult, parse_nodes
 
 _PRIORITY_STEP = 50
-"""Between the priorities of nodes of which the file does not speak; keepalived's manual advises it."""
+"""The difference between the priorities of nodes that the file does not mention, as keepalived's manual recommends."""
 
 
 class PriorityTranslator:
-    """``other_settings``: the file as other nodes read it, where that differs; ``node_priorities``: as on the command line."""
+    """Derives the node priorities and the failback policy of a group.
+
+    ``other_settings`` holds the file as each other node reads it, if it has host-specific lines. ``nodes`` holds the
+    nodes as given on the command line.
+    """
 
     def __init__(
         self,
@@ -28,9 +32,12 @@ class PriorityTranslator:
         self._result, self._settings, self._other_settings, self._nodes = result, settings, other_settings, nodes
 
     def node_priorities(self, instance: ConfigEntry, first_instances: Sequence[ConfigEntry]) -> list[dict[str, Any]]:
-        """The file's priority is that of the first node. Others have what the file says for them; else they come after
-        it, or before it when the file is that of a backup which is to give the group back. ``first_instances`` has the
-        first instance of each group of the file."""
+        """Return the nodes of a group with their priorities.
+
+        The first node gets the priority in the file, and other nodes get theirs from host-specific lines. Without such
+        lines they rank below the first node, or above it if the file belongs to a backup that is meant to hand the
+        group back. ``first_instances`` holds the first instance of each group in the file.
+        """
         nodes = parse_nodes(self._nodes)
         own_priority = _read_priority(self._settings, instance)
         is_backup = self._settings.use_value(instance, "state").upper() == "BACKUP"
@@ -41,7 +48,7 @@ class PriorityTranslator:
             for name, settings in self._other_settings.items()
         }
         if any(entry.name in ("nopreempt", "preempt_delay") for entry in instance.children):
-            is_backup = False  # both want the state BACKUP on every node
+            is_backup = False  # both options require state BACKUP on every node
         highest = self._highest_of_active_active(first_instances)
         if highest is not None:
             is_backup = own_priority < highest
@@ -65,7 +72,7 @@ class PriorityTranslator:
         return nodes
 
     def _highest_of_active_active(self, first_instances: Sequence[ConfigEntry]) -> int | None:
-        """Return the highest priority if all groups start as BACKUP and only their priorities tell them apart."""
+        """Return the highest priority if all groups start as BACKUP and differ only in their priorities."""
         if any(self._settings.use_value(instance, "state").upper() == "MASTER" for instance in first_instances):
             return None
         priorities = {
@@ -76,7 +83,7 @@ class PriorityTranslator:
         return max(priorities) if len(priorities) > 1 else None
 
     def report_conflicts(self, instances: Sequence[ConfigEntry]) -> None:
-        """Of instances that move together the first one decides."""
+        """Report instances of a sync group whose priority differs from that of the first, which is the one used."""
         first, *rest = instances
         priority = _read_priority(self._settings, first)
         for instance in rest:
@@ -87,7 +94,7 @@ class PriorityTranslator:
                 self._settings.skip(setting, f"they move together: the priority of {first.words[1]} counts")
 
     def failback_delay(self, instances: Sequence[ConfigEntry]) -> str:
-        """After how much quiet the group returns to the preferred node; "": it stays where it is."""
+        """Return the quiet time after which the group returns to the preferred node, or "" if it does not return."""
         quiet, no_preempt = "", False
         for instance in instances:
             delay = clamped_duration(self._settings.use_value(instance, "preempt_delay"), 1)
@@ -104,7 +111,7 @@ class PriorityTranslator:
 
 
 def _host_specific_priority(settings: SettingTracker, instance: ConfigEntry, own_priority: int) -> int | None:
-    """The priority that another node reads, if the file has one for it alone."""
+    """Return the priority that another node reads, or None if it does not differ from ``own_priority``."""
     counterpart = find_same_instance(settings, instance)
     if counterpart is None:
         return None

@@ -1,4 +1,4 @@
-"""Why a setting of keepalived is not carried over, and what does its work here; names as in keepalived.conf(5)."""
+"""Explain why a keepalived setting is not translated and what replaces it. Names follow keepalived.conf(5)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from difflib import get_close_matches
 from hasys.importing.keepalived.blocks import ConfigEntry
 
 SECRET_SETTINGS = ("auth_pass", "key")
-"""Their values are repeated nowhere."""
+"""The settings whose values must never appear in the output."""
 _PLACEHOLDER = re.compile(r"\{\{|\{%|\$\{?\w|<[A-Za-z_]+>|__[A-Z]\w*__")
 
 _NAMES_BY_REASON = {
@@ -67,35 +67,35 @@ _NAMES_BY_REASON = {
     "settings of keepalived itself": "global_defs",
 }  # fmt: skip
 _REASON_BY_NAME = {name: reason for reason, names in _NAMES_BY_REASON.items() for name in names.split()}
-"""By name, wherever it stands; what stands in a block has the block's reason unless it has one of its own."""
+"""The reason for each setting, in whatever block it appears. A setting without a reason inherits that of its block."""
 _TRANSLATED_NAMES = """
     state priority interface nopreempt preempt preempt_delay dont_track_primary group vrrp_instance vrrp_sync_group
     virtual_ipaddress virtual_ipaddress_excluded virtual_routes virtual_rules notify notify_master notify_backup
     track_script track_interface track_process script interval timeout weight fall user real_server lb_algo lvs_sched
     lb_kind lvs_method protocol persistence_timeout delay_loop retry nb_get_retry connect_timeout connect_port url path
     status_code misc_path misc_timeout TCP_CHECK HTTP_GET SSL_GET SMTP_CHECK MISC_CHECK"""
-"""What is carried over; here only to be known."""
+"""The settings that are translated. They are listed here only so that their names are recognized."""
 _KNOWN_NAMES = frozenset(_TRANSLATED_NAMES.split()) | _REASON_BY_NAME.keys()
 
 
 def block_reason(block: ConfigEntry) -> str:
-    """The reason that holds for all that stands in a block, or ""."""
+    """Return the reason that applies to everything in a block, or "" if there is none."""
     return _REASON_BY_NAME.get(block.name, "")
 
 
 def placeholder_reason(entry: ConfigEntry) -> str:
-    """What to do about a text that a template was to fill in, or a definition that is in another file; else ""."""
+    """Return a hint if the setting contains a template placeholder or a definition from another file, otherwise ""."""
     return "a placeholder stands there: fill it in first" if _PLACEHOLDER.search(entry.text) else ""
 
 
 def same_line_reason(entry: ConfigEntry) -> str:
-    """What to do about a second setting on the same line, which keepalived does not see; "" when there is none."""
+    """Return a hint if the line contains a second setting, which keepalived ignores, otherwise ""."""
     second = next((word for word in entry.words[2:] if word in _KNOWN_NAMES), "")
     return f"keepalived reads one setting a line: write {second!r} on a line of its own" if second else ""
 
 
 def skip_reason(entry: ConfigEntry, inherited: str) -> str:
-    """Why this setting is left; ``inherited``: the reason of the block in which it stands, or ""."""
+    """Return the reason why a setting is not translated. ``inherited`` is the reason of its enclosing block, or ""."""
     reason = placeholder_reason(entry) or same_line_reason(entry) or _REASON_BY_NAME.get(entry.name) or inherited
     if reason:
         return reason

@@ -1,4 +1,4 @@
-"""A script as keepalived.conf names it: one word, quoted if it has arguments, then the user and group that run it."""
+"""Parse a script setting of ``keepalived.conf``: the command, quoted if it has arguments, then a user and a group."""
 
 from __future__ import annotations
 
@@ -15,27 +15,33 @@ _WORD = re.compile(r""" (?: "(?:[^"\\]|\\.)*"? | '(?:[^'\\]|\\.)*'? | \\. | [^\s
 _QUOTES = re.compile(r""" "((?:[^"\\]|\\.)*)"? | '((?:[^'\\]|\\.)*)'? | (\\.) """, re.VERBOSE)
 _SHELL_SYNTAX = re.compile(r"[;&|<>`]|\$\(")
 MAX_ARGUMENTS = 250
-"""Arguments; a manifest takes 256."""
+"""The maximum number of arguments of a script. A manifest allows 256."""
 
 
 @dataclass(frozen=True, slots=True)
 class Script:
-    """``error``: why it cannot be carried over; ``notes``: what works differently."""
+    """A parsed script setting.
+
+    ``error`` is the reason why it cannot be translated, if any. ``notes`` describe differences in behavior.
+    """
 
     command: tuple[str, ...] = ()
     user: str = ""
     notes: tuple[str, ...] = ()
     error: str = ""
     ignored_hint: str = ""
-    """What to do about words of the line that keepalived does not see."""
+    """A hint about words in the line that keepalived ignores, or ""."""
 
     def to_spec(self, *extra_args: str) -> dict[str, object]:
-        """As a manifest has it."""
+        """Return the script as a command in a manifest, with ``extra_args`` appended."""
         return {"command": [*self.command, *extra_args], **({"user": self.user} if self.user else {})}
 
 
 def parse_script(setting: ConfigEntry, default_user: str = "", *, accepts_user: bool = True) -> Script:
-    """The script behind the setting's name. ``accepts_user``: user and group may follow, as behind ``notify_master``."""
+    """Parse the script that follows a setting's name.
+
+    With ``accepts_user``, a user and a group may follow the script, as they can for ``notify_master``.
+    """
     words = [_unquote(match[0]) for match in _WORD.finditer(setting.text)][1:]
     if not words or not words[0].strip():
         return Script(error="no script is named")
@@ -66,10 +72,10 @@ def _build_script(text: str, user: str, notes: tuple[str, ...], ignored_hint: st
 def _split_arguments(text: str) -> Sequence[str]:
     try:
         return shlex.split(text)
-    except ValueError:  # a quote that does not end
+    except ValueError:  # unterminated quote
         return text.split()
 
 
 def _unquote(word: str) -> str:
-    """Without its outer quotes; what is escaped stays so until the text is split into arguments."""
+    """Remove the outer quotes from a word. Escapes are kept until the text is split into arguments."""
     return _QUOTES.sub(lambda m: next(part for part in m.groups() if part is not None), word)

@@ -1,4 +1,4 @@
-"""Detects scripts that give up an address by stopping keepalived. After a migration they no longer cause a failover."""
+"""Detect scripts that give up an address by stopping keepalived. After a migration they no longer cause a failover."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an instance tracks becomes monitors: where one fails, the group does not stay."""
+"""Translate the ``track_*`` blocks of an instance into monitors that move the group away from a failing node."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from hasys.importing.result import ImportResult, to_label
 _SECONDS_PATTERN = re.compile(r"\d{1,6}(\.\d{1,6})?", re.ASCII)
 _SpecBuilder: TypeAlias = Callable[[ConfigEntry], dict[str, object]]
 _FAILOVER_ACTION = {"on": "All", "action": "Failover"}
-"""A node on which it fails gives the group up, and is taken last."""
+"""A node on which the monitor fails gives up the group and becomes the last choice for it."""
 
 
 def clamped_duration(text: str, minimum: float, maximum: float = 3600.0) -> str:
-    """A number of seconds as a duration within these bounds; "" for anything else."""
+    """Return a number of seconds as a duration clamped to the bounds, or "" if ``text`` is not a number."""
     return f"{min(maximum, max(minimum, float(text))):.6g}s" if _SECONDS_PATTERN.fullmatch(text) else ""
 
 
 class TrackTranslator:
-    """The monitors of one group; what several instances of it track is watched once."""
+    """Creates the monitors of one group. An item that several of its instances track gets a single monitor."""
 
     def __init__(
         self,
@@ -42,7 +42,10 @@ class TrackTranslator:
         self._monitored: set[tuple[str, str]] = set()
 
     def add(self, owner: ConfigEntry, own_interfaces: frozenset[str]) -> None:
-        """``owner``: an instance or a sync group. Interfaces that carry the group's addresses are watched anyway."""
+        """Add monitors for the items that ``owner``, an instance or a sync group, tracks.
+
+        Interfaces that carry the group's addresses need none, because hasys always monitors them.
+        """
         for block in owner.children:
             for tracked in block.children:
                 match block.name:
@@ -58,6 +61,7 @@ class TrackTranslator:
     def _add_tracked(
         self, tracked: ConfigEntry, definitions: Mapping[str, ConfigEntry], build_spec: _SpecBuilder
     ) -> None:
+        """Add a monitor for a tracked script or process that is defined in ``definitions``."""
         definition = definitions.get(tracked.name)
         if definition is None:
             self._settings.skip(tracked, "nothing in this file has that name: keepalived ignores it")

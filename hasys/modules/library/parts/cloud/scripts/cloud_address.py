@@ -1,7 +1,8 @@
-"""Gives an address of a cloud's network to the interface of this server, by the program of the cloud's maker.
+"""Move an address of a cloud network to this server's interface, using the cloud provider's CLI.
 
-Written from their references, and not run by us: "aws ec2 assign-private-ip-addresses", "gcloud compute instances
-network-interfaces update", "az network nic ip-config create". Each can be repeated.
+The commands follow the providers' reference manuals and have not been run against a real cloud: "aws ec2
+assign-private-ip-addresses", "gcloud compute instances network-interfaces update" and "az network nic ip-config
+create". Each can be repeated.
 """
 
 import json
@@ -12,7 +13,7 @@ from collections.abc import Callable
 
 
 class CloudError(Exception):
-    """By the cloud, with what it said."""
+    """The provider's CLI failed. The message is its last line of output."""
 
 
 def run_cli(*argv: str) -> str:
@@ -23,7 +24,10 @@ def run_cli(*argv: str) -> str:
 
 
 def release_from_others(change: Callable[[str], None], others: list[str]) -> None:
-    """A server that is gone for good has no address to give: if one is in the way, the cloud says so afterwards."""
+    """Try to remove the address from the other servers, and print any errors.
+
+    A server that no longer exists holds no address. If one does still hold it, the assignment that follows fails.
+    """
     for server in others:
         try:
             change(server)
@@ -32,13 +36,13 @@ def release_from_others(change: Callable[[str], None], others: list[str]) -> Non
 
 
 def move_on_aws(address: str, local: str, others: list[str]) -> None:
-    """It leaves the other interface by the same request."""
+    """Assign the address. The same request removes it from the other interface."""
     command = ("aws", "ec2", "assign-private-ip-addresses", "--allow-reassignment")
     run_cli(*command, "--network-interface-id", local, "--private-ip-addresses", address)
 
 
 def move_on_google(address: str, local: str, others: list[str]) -> None:
-    """An instance may have other aliases, and is told all of them each time."""
+    """Move the alias range. An instance can have other aliases, and every update must list them all."""
     alias = f"{address}/{128 if ':' in address else 32}"
 
     def change(server: str, *, present: bool = False) -> None:
@@ -56,7 +60,7 @@ def move_on_google(address: str, local: str, others: list[str]) -> None:
 
 
 def move_on_azure(address: str, local: str, others: list[str]) -> None:
-    """The configuration has the name of the hasys group, so each interface may have those of several."""
+    """Move the IP configuration. It is named after the hasys group, so an interface can serve several groups."""
     configuration = ("--name", f"hasys-{os.environ['HASYS_GROUP']}")
 
     def change(server: str, verb: str = "delete", *extra: str) -> None:
