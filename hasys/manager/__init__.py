@@ -1,5 +1,8 @@
-"""The web manager: an ordinary client of clusters, and a page for people. No cluster needs it.
+"""The web manager: a web interface for hasys clusters. It is an ordinary API client, and no cluster depends on it.
 
-``clusters`` follows what they tell, ``live`` passes on to each browser what changed, ``services`` answers the calls of
-proto/hasys/manager/v1/manager.proto, ``routes`` is all that HTTP sees.
+- ``hasys/manager/clusters.py`` follows the status and the objects of each cluster.
+- ``hasys/manager/live.py`` streams the changes to each browser.
+- :mod:`hasys.manager.services` implements the RPCs of proto/hasys/manager/v1/manager.proto.
+- ``hasys/manager/routes.py`` is the HTTP layer.
+- ``hasys/manager/serving.py`` assembles these components and runs the server.
 """

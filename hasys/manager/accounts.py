@@ -1,4 +1,4 @@
-"""Who has an account here: names, passwords, one-time links, and the log of what people changed."""
+"""User accounts of the manager: names, passwords, one-time login links and the audit log."""
 
 from __future__ import annotations
 
@@ -22,14 +22,17 @@ from hasys.model.errors import Conflict, NotFound, Refused
 
 LINK_VALIDITY_HOURS = 24.0
 MIN_PASSWORD_LENGTH, MAX_PASSWORD_LENGTH = 8, 1024
-"""Characters of a password."""
+"""The limits for the length of a password, in characters."""
 _MAX_NAME_LENGTH = 64
 _BAD_CREDENTIALS = "the name or the password is wrong"
 
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """An account."""
+    """A user account.
+
+    ``passwordless`` is true for a user who has not set a password yet, and for one who logs in through single sign-on.
+    """
 
     name: str
     administrator: bool = False
@@ -40,18 +43,19 @@ class User:
     theme: str = ""
     time_zone: str = ""
     groups: tuple[str, ...] = ()
-    """Of the directory that let him in last."""
+    """The user's groups in the external directory, as of the latest login through that directory."""
 
 
 Authenticator = Callable[[str, str], Awaitable[ExternalIdentity | None]]
 
 
 async def _reject_login(name: str, password: str) -> ExternalIdentity | None:
+    """Authenticate no user. This is the default when no external directory is configured."""
     return None
 
 
 class AccountStore:
-    """People of this manager. What they may do in a cluster, the cluster says."""
+    """Stores and authenticates the users of this manager. Each cluster defines their permissions in that cluster."""
 
     def __init__(
         self,
@@ -60,36 +64,37 @@ class AccountStore:
         monotonic: Callable[[], float],
         authenticate: Authenticator = _reject_login,
     ) -> None:
-        """``authenticate``: a directory that knows passwords of people who have none here."""
+        """Create the store. ``authenticate`` queries an external directory about users who have no local password."""
         self._database = database
         self._clock = clock
         self._hasher = PasswordHasher()
         self._hash_lock = asyncio.Lock()
-        """A check of a password takes 64 MiB and a part of a second: one at a time."""
+        """Serializes password hashing, because each hash takes 64 MiB and a noticeable fraction of a second."""
         self._authenticate = authenticate
         self._directory_lock = asyncio.Lock()
-        """Of its own: when the directory is slow, accounts with a password are not."""
+        """A separate lock, so that a slow directory does not delay logins with a local password."""
         self._throttle = LoginThrottle(monotonic)
         self._dummy_hash = self._hasher.hash(secrets.token_hex())
-        """Compared for names that do not exist, so that the time of an answer does not tell them."""
+        """Verified in place of a missing hash, so that the response time does not reveal which names exist."""
 
     def now(self) -> float:
-        """Seconds since 1970."""
+        """Return the wall-clock time in seconds since 1970."""
         return self._clock()
 
-    # ------------------------------------------------------------ in by a link
+    # ------------------------------------------------------------ one-time links
     async def create_bootstrap_link(self) -> str:
-        """A link for the first administrator; empty when there is somebody already."""
+        """Return the token of a link that creates the first administrator, or "" if an account already exists."""
         if await self.list_users():
             return ""
         return await self._create_link("")
 
     async def invite(self, name: str) -> str:
-        """A link with which this person sets a new password. Raises ``NotFound``."""
+        """Return the token of a link with which this user sets a new password. Raises ``NotFound``."""
         await self.find(name)
         return await self._create_link(name)
 
     async def _create_link(self, name: str) -> str:
+        """Store and return a new token for ``name``. Earlier links for that name and all expired links are deleted."""
         token, expires = secrets.token_urlsafe(24), self._clock() + LINK_VALIDITY_HOURS * 3600
 
         def write(connection: sa.Connection) -> None:
@@ -102,7 +107,10 @@ class AccountStore:
         return token
 
     async def redeem_link(self, token: str, name: str, password: str) -> User:
-        """By a link, which opens once: the first administrator chooses a name, others have theirs."""
+        """Consume a one-time link, set the password and return the user.
+
+        ``name`` is used only for the first administrator. Any other link already identifies its user.
+        """
         name = normalize_name(name)
         is_valid_link = (LOGIN_LINKS.c.digest == hash_token(token)) & (LOGIN_LINKS.c.ends >= self._clock())
 
@@ -131,9 +139,12 @@ class AccountStore:
         await self._database.transact(write)
         return await self.find(linked_name or name)
 
-    # ------------------------------------------------------------ in by a password
+    # ------------------------------------------------------------ password login
     async def login(self, name: str, password: str, address: str) -> User:
-        """Raises ``Denied`` for a wrong password, also when it is too early to try again."""
+        """Authenticate a user with the local password or, if there is none, through the external directory.
+
+        Raises ``Denied`` if the password is wrong or if the attempt is throttled.
+        """
         name = normalize_name(name)
         keys = (f"name {name}", f"address {address}")
         async with self._hash_lock:
@@ -161,7 +172,10 @@ class AccountStore:
             raise Denied(f"too many wrong attempts: try again in {delay:.0f} s")
 
     async def admit_external(self, identity: ExternalIdentity) -> User:
-        """Somebody for whom a directory vouches: he gets an account when he comes first. Raises ``Denied``."""
+        """Admit a user whom an external provider has authenticated. Raises ``Denied``.
+
+        The account is created at the first login.
+        """
         name = normalize_name(identity.name)
         check_name(name)
         groups = "\n".join(identity.groups)
@@ -169,7 +183,7 @@ class AccountStore:
         def write(connection: sa.Connection) -> None:
             where = USERS.c.name == name
             stored_hash = connection.execute(sa.select(USERS.c.password).where(where)).scalar()
-            if stored_hash:  # nobody but its owner knows whether he is the same person
+            if stored_hash:  # the local account may belong to a different person with the same name
                 raise Denied(
                     f"{name} has a password here: log in with it, or ask an administrator to delete the account"
                 )
@@ -200,7 +214,7 @@ class AccountStore:
         async with self._hash_lock:
             return await asyncio.to_thread(self._hasher.hash, _normalize_password(password))
 
-    # ------------------------------------------------------------ the list
+    # ------------------------------------------------------------ account administration
     async def list_users(self) -> list[User]:
         def read(connection: sa.Connection) -> list[User]:
             return [_user_from_row(row) for row in connection.execute(sa.select(USERS).order_by(USERS.c.name))]
@@ -208,7 +222,7 @@ class AccountStore:
         return await self._database.transact(read)
 
     async def find(self, name: str) -> User:
-        """Raises ``NotFound``."""
+        """Return the user with this name. Raises ``NotFound``."""
 
         def read(connection: sa.Connection) -> User | None:
             row = connection.execute(sa.select(USERS).where(USERS.c.name == name)).first()
@@ -220,7 +234,10 @@ class AccountStore:
         return user
 
     async def put(self, user: User) -> None:
-        """Make an account, or change what it may do. Raises ``Refused`` for the last administrator's."""
+        """Create an account, or update its ``administrator`` and ``locked`` flags.
+
+        Raises ``Refused`` for an invalid name, and ``Conflict`` if no usable administrator would remain.
+        """
         check_name(user.name)
         flags = {"administrator": user.administrator, "locked": user.locked}
 
@@ -239,6 +256,8 @@ class AccountStore:
         )
 
     async def delete(self, name: str) -> None:
+        """Delete an account and its links. Raises ``NotFound``, or ``Conflict`` if it is the last administrator."""
+
         def write(connection: sa.Connection) -> None:
             if connection.execute(sa.delete(USERS).where(USERS.c.name == name)).rowcount == 0:
                 raise NotFound(f"nobody here is called {name[:_MAX_NAME_LENGTH]!r}")
@@ -247,14 +266,17 @@ class AccountStore:
 
         await self._database.transact(write)
 
-    # ------------------------------------------------------------ the log
+    # ------------------------------------------------------------ audit log
     async def audit(self, user_name: str, action: str, address: str) -> None:
-        """Who changed what here; changes in a cluster stand in its own history."""
+        """Append an entry to the audit log of the manager. Changes to a cluster are in that cluster's own events."""
         row = {"time": self._clock(), "person": user_name, "what": action, "address": address}
         await self._database.transact(lambda connection: connection.execute(sa.insert(AUDIT_LOG).values(**row)))
 
     async def audit_entries(self, before: int, limit: int) -> list[sa.Row[tuple[int, float, str, str, str]]]:
-        """The newest first; ``before``: older than the one with this number, 0: from the newest on."""
+        """Return up to ``limit`` audit entries, newest first.
+
+        A nonzero ``before`` selects the entries with lower IDs.
+        """
         query = sa.select(AUDIT_LOG).order_by(AUDIT_LOG.c.id.desc()).limit(limit)
         if before:
             query = query.where(AUDIT_LOG.c.id < before)
@@ -268,12 +290,12 @@ def _require_unlocked(user: User) -> User:
 
 
 def hash_token(secret: str) -> str:
-    """What is kept of a secret that is random: who reads the database cannot use it."""
+    """Return the SHA-256 digest under which a random secret is stored. The digest cannot be used to log in."""
     return hashlib.sha256(secret.encode("utf-8", "replace")).hexdigest()
 
 
 def normalize_name(name: str) -> str:
-    """As names are compared: Korean letters come from a Mac in pieces."""
+    """Return the form in which user names are compared. macOS sends Korean characters decomposed."""
     return unicodedata.normalize("NFC", name.strip())
 
 
@@ -282,13 +304,16 @@ def _normalize_password(password: str) -> str:
 
 
 def check_name(name: str) -> None:
-    """Raises ``Refused``."""
+    """Raise ``Refused`` if ``name`` is not a valid user name."""
     if not name or len(name) > _MAX_NAME_LENGTH or not name.isprintable() or normalize_name(name) != name:
         raise Refused(f"name: give 1 to {_MAX_NAME_LENGTH} characters, without line breaks, or spaces at the ends")
 
 
 def check_password(password: str, name: str) -> None:
-    """Raises ``Refused``. Length counts; rules about kinds of characters only make people write them down."""
+    """Raise ``Refused`` if the password has an invalid length or is trivial to guess.
+
+    There are no rules about character classes, because such rules only make users write passwords down.
+    """
     if not MIN_PASSWORD_LENGTH <= len(_normalize_password(password)) <= MAX_PASSWORD_LENGTH:
         raise Refused(f"password: give at least {MIN_PASSWORD_LENGTH} characters")
     if len(set(password.lower())) < 4 or password.lower() in (name.lower() * 2, f"{name}1234".lower(), "password"):
@@ -296,6 +321,7 @@ def check_password(password: str, name: str) -> None:
 
 
 def _require_administrator(connection: sa.Connection) -> None:
+    """Raise ``Conflict`` unless an unlocked administrator with a local password exists."""
     is_usable = USERS.c.administrator & ~USERS.c.locked & (USERS.c.password != "")
     if not connection.execute(sa.select(sa.func.count()).select_from(USERS).where(is_usable)).scalar():
         raise Conflict("that would leave nobody who can administer the manager: make somebody else administrator first")

@@ -1,7 +1,7 @@
-"""What somebody has seen and takes care of: the event, and what is wrong with the group now.
+"""Acknowledgements, with which a user takes responsibility for an event and for the current problem of a group.
 
-A group that is acknowledged does not call for people any more. It does again when it gets worse than it was then, and
-when it is wrong anew after it was well.
+An acknowledged group no longer asks for attention. The acknowledgement lapses when the group's condition gets worse or
+when the group recovers, so a later problem asks for attention again.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unavailable
 
 SYNC_INTERVAL_SECONDS = 1.0
-"""Seconds between two looks at what is over."""
+"""How often lapsed acknowledgements are removed from the database."""
 
 
 class AcknowledgementStore:
-    """In memory, and in the database."""
+    """Holds the acknowledgements in memory and persists them in the database."""
 
     def __init__(self, database: Database, clusters: ClusterRegistry, clock: Callable[[], float]) -> None:
         self._database = database
@@ -33,16 +33,16 @@ class AcknowledgementStore:
         self._clock = clock
         self._by_event: dict[int, pb.Acknowledgement] = {}
         self._stored: dict[str, dict[str, GroupAcknowledgement]] = {}
-        """By cluster and group, as the database has them."""
+        """The group acknowledgements that are in the database, by cluster and group."""
         self._restored: set[str] = set()
-        """Clusters whose picture knows them."""
+        """The clusters whose in-memory state has received the stored acknowledgements."""
 
     def get(self, event_id: int) -> pb.Acknowledgement | None:
-        """Of an event, by its number here."""
+        """Return the acknowledgement of the event with this ID in the event store, or None."""
         return self._by_event.get(event_id)
 
     async def load(self) -> None:
-        """What was there when the manager ended. Events that are forgotten need nobody."""
+        """Load the acknowledgements of the previous run, and delete those of events that have expired."""
 
         def read(connection: sa.Connection) -> tuple[list[sa.Row[tuple[object, ...]]], ...]:
             connection.execute(
@@ -70,7 +70,7 @@ class AcknowledgementStore:
     async def put(
         self, event_id: int, event_name: str, user_name: str, comment: str, cluster: str, groups: Iterable[str]
     ) -> pb.Acknowledgement:
-        """``groups``: those whose trouble it covers, as far as they have any."""
+        """Acknowledge an event, and the current problem of each of ``groups`` that has one."""
         now = self._clock()
         acknowledgement = pb.Acknowledgement(
             person=user_name, time=timestamp_from_seconds(now), word=comment, event=event_name
@@ -91,7 +91,7 @@ class AcknowledgementStore:
         return acknowledgement
 
     async def delete(self, event_id: int, cluster: str) -> None:
-        """It calls for people again."""
+        """Withdraw the acknowledgement of an event, so that the event and its groups ask for attention again."""
         if event_id not in self._by_event:
             return
         state = self._clusters.find(cluster).state
@@ -105,13 +105,14 @@ class AcknowledgementStore:
         self._clusters.notify_change()
 
     async def run(self) -> None:
-        """Note what is over, until cancelled: after a start nobody could tell."""
+        """Persist lapsed acknowledgements until cancelled. After a restart, a lapse could no longer be detected."""
         while True:
-            with suppress(Unavailable):  # the recorder says that the database takes nothing
+            with suppress(Unavailable):  # the event recorder reports a failing database
                 await self._sync()
             await asyncio.sleep(SYNC_INTERVAL_SECONDS)
 
     async def _sync(self) -> None:
+        """Restore the stored acknowledgements into new clusters, and write those that have changed."""
         for cluster in self._clusters:
             stored = self._stored.get(cluster.id, {})
             if cluster.id not in self._restored:

@@ -1,27 +1,27 @@
-"""How often somebody may try a password. Pure: the clock is given."""
+"""Throttle failed logins with exponential backoff. The module does no I/O, and the caller provides the clock."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
 FREE_ATTEMPTS = 5
-"""Wrong attempts that cost nothing: people mistype."""
+"""The number of failures at which the delays begin. Users mistype passwords."""
 INITIAL_DELAY_SECONDS, MAX_DELAY_SECONDS = 2.0, 300.0
-"""Seconds to wait after the next one; each later one doubles it up to the longest."""
+"""The delay doubles with each further failure, up to the maximum."""
 RESET_SECONDS = 3600.0
-"""Seconds without an attempt after which all is forgotten."""
+"""The failure count of a key is reset after this long without a failure."""
 _MAX_KEYS = 10_000
 
 
 class LoginThrottle:
-    """Counts by key: the name that was tried, and the address that it came from."""
+    """Counts failed logins by key. The keys of an attempt are the user name and the client address."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._failures: dict[str, tuple[int, float]] = {}
 
     def remaining_delay(self, keys: Iterable[str]) -> float:
-        """Seconds until the next attempt with these keys is looked at; 0: now."""
+        """Return the seconds until the next attempt with these keys is allowed, or 0 if it is allowed now."""
         now, delay = self._clock(), 0.0
         for key in keys:
             count, last = self._failures.get(key, (0, 0.0))
@@ -39,5 +39,8 @@ class LoginThrottle:
             del self._failures[next(iter(self._failures))]
 
     def record_success(self, name_key: str) -> None:
-        """The address keeps its count: who tries many names guesses one now and then."""
+        """Reset the count of a user name.
+
+        The client address keeps its count, because a client that tries many names occasionally guesses a password.
+        """
         self._failures.pop(name_key, None)

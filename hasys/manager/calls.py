@@ -1,4 +1,4 @@
-"""What a call looks like to the services: who asks, from where, and the table of all calls by their path."""
+"""Dispatch RPCs to the manager's services: the identity of the requester, access levels and the method table."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from hasys.manager.v1 import manager_pb2
 
 
 class AccessLevel(Enum):
-    """Who may use a service."""
+    """The authentication that an RPC requires."""
 
     ANONYMOUS = "anybody"
     USER = "whoever has logged in"
@@ -27,29 +27,29 @@ class AccessLevel(Enum):
 
 @dataclass(slots=True)
 class Requester:
-    """Whose browser, or program, this is."""
+    """The browser or program that sent a request, with its user and session if it is logged in."""
 
     address: str
     user_agent: str = ""
     user: User | None = None
     session: Session | None = None
     cookie_secret: str | None = None
-    """For the browser to keep from now on; empty: it forgets the one that it has."""
+    """The session secret to set as a cookie in the response. "" deletes the cookie, and None leaves it unchanged."""
 
     @property
     def name(self) -> str:
-        """Raises :class:`NotAuthenticated`."""
+        """The name of the logged-in user. Raises :class:`NotAuthenticated` if there is none."""
         return self.current_user.name
 
     @property
     def current_user(self) -> User:
-        """Raises :class:`NotAuthenticated`."""
+        """The logged-in user. Raises :class:`NotAuthenticated` if there is none."""
         if self.user is None:
             raise NotAuthenticated("log in first")
         return self.user
 
     def authorize(self, level: AccessLevel) -> None:
-        """Raises ``Denied``."""
+        """Raise ``Denied`` unless the requester has the given access level."""
         if level is not AccessLevel.ANONYMOUS and self.current_user.locked:
             raise NotAuthenticated("this account is locked: ask an administrator")
         if level is AccessLevel.ADMINISTRATOR and not self.current_user.administrator:
@@ -58,7 +58,7 @@ class Requester:
 
 @dataclass(frozen=True, slots=True)
 class RpcMethod:
-    """One call: its messages, who may use it, and the function that answers."""
+    """One RPC: the type of its request, the access level that it requires, and its handler."""
 
     request_type: type[Message]
     access: AccessLevel
@@ -66,7 +66,11 @@ class RpcMethod:
 
 
 def service_methods(service: object, access: AccessLevel, **overrides: AccessLevel) -> Iterator[tuple[str, RpcMethod]]:
-    """The calls of the service of the schema that is named like the class. ``overrides``: calls with other needs."""
+    """Yield the path and the method of each RPC of a service.
+
+    The class of ``service`` must have the name of a service in manager.proto, and its methods must have the names of
+    the RPCs in snake case. ``overrides`` sets another access level for individual methods.
+    """
     descriptor = manager_pb2.DESCRIPTOR.services_by_name[type(service).__name__]
     for rpc in descriptor.methods:
         name = re.sub(r"\B([A-Z])", r"_\1", rpc.name).lower()
@@ -78,5 +82,5 @@ def service_methods(service: object, access: AccessLevel, **overrides: AccessLev
 
 
 def build_method_table(*services: Iterable[tuple[str, RpcMethod]]) -> dict[str, RpcMethod]:
-    """By the path that the page uses."""
+    """Merge the methods of several services into one table, keyed by request path."""
     return {path: method for service in services for path, method in service}

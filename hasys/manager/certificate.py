@@ -1,4 +1,4 @@
-"""The certificate of the page: the manager's own, or files of the user's; read again when they change."""
+"""The TLS certificate of the web interface: self-signed or provided by the user, and reloaded when it changes."""
 
 from __future__ import annotations
 
@@ -25,29 +25,29 @@ from hasys.validity import EXPIRY_WARNING_SECONDS, read_validity
 log = logging.getLogger("hasys.manager")
 
 LIFETIME = datetime.timedelta(days=820)
-"""macOS and iOS open no page whose certificate is valid for more than 825 days, whatever the user says."""
+"""macOS and iOS reject a certificate that is valid for more than 825 days, even if the user trusts it."""
 RELOAD_INTERVAL_SECONDS = 3600.0
-"""Seconds between two looks whether it is another one by now."""
+"""How often the certificate files are checked for changes."""
 
 
 class CertificateReloader:
-    """What browsers are shown from now on, without a restart."""
+    """Loads a changed certificate into the server's TLS context without a restart."""
 
     def __init__(self, context: ssl.SSLContext, files: tuple[Path, Path], *, self_signed: bool) -> None:
-        """``files``: certificate and key; ``self_signed``: they are the manager's, and made anew in time."""
+        """Watch ``files``, the certificate and its key. A ``self_signed`` certificate is renewed before it expires."""
         self._context = context
         self._files = files
         self._self_signed = self_signed
         self._loaded_mtimes = self._mtimes()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Check for a new certificate periodically until cancelled."""
         while True:
             await asyncio.sleep(RELOAD_INTERVAL_SECONDS)
             await asyncio.to_thread(self.reload)
 
     def reload(self) -> None:
-        """A new one that is wrong is said, and the old one served on."""
+        """Load the certificate if its files have changed. An invalid one is logged, and the old one stays in use."""
         try:
             if self._self_signed:
                 ensure_certificate(self._files[0].parent)
@@ -55,7 +55,7 @@ class CertificateReloader:
                 self._loaded_mtimes = mtimes
                 self._context.load_cert_chain(*self._files)
                 log.info("browsers are shown the new certificate in %s", self._files[0])
-        except (OSError, ConfigRefused) as error:  # ssl.SSLError is one
+        except (OSError, ConfigRefused) as error:  # includes ssl.SSLError
             log.error("%s: the page keeps its earlier certificate: %s", self._files[0], error)
 
     def _mtimes(self) -> list[int]:
@@ -63,7 +63,7 @@ class CertificateReloader:
 
 
 def ensure_certificate(directory: Path) -> tuple[Path, Path]:
-    """Certificate and key in this folder, signed by itself: made where there is none that lasts."""
+    """Return the paths of a self-signed certificate and its key in ``directory``, creating them if necessary."""
     certificate, key = directory / "page.crt", directory / "page.key"
     if not (key.exists() and _is_usable(certificate)):
         certificate_pem, key_pem = _create_self_signed()
@@ -72,7 +72,10 @@ def ensure_certificate(directory: Path) -> tuple[Path, Path]:
 
 
 def _is_usable(certificate: Path) -> bool:
-    """Also one of an earlier version, valid for longer than some browsers take it, is made anew."""
+    """Return whether the certificate is readable, is not about to expire, and has a lifetime that browsers accept.
+
+    Earlier versions created certificates with a longer lifetime. Those are replaced.
+    """
     try:
         period = read_validity(certificate)
     except ConfigRefused:
@@ -85,6 +88,7 @@ def _is_usable(certificate: Path) -> bool:
 
 
 def _create_self_signed() -> tuple[bytes, bytes]:
+    """Return a new certificate and its private key, both in PEM format."""
     key = ec.generate_private_key(ec.SECP256R1())
     host = socket.gethostname()
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, host[:64])])
@@ -111,9 +115,9 @@ def _create_self_signed() -> tuple[bytes, bytes]:
 
 
 def _local_addresses() -> Iterable[str]:
-    """By which people may call this machine: whoever trusts the certificate wants no warning there."""
+    """Return the addresses of this machine, so that a browser that trusts the certificate accepts each of them."""
     addresses: list[str] = []
-    with suppress(OSError), closing(RouteNetlink()) as netlink:  # a sandbox may forbid to ask
+    with suppress(OSError), closing(RouteNetlink()) as netlink:  # a sandbox may forbid netlink
         addresses = [entry.address for entry in netlink.addresses() if not entry.link_local]
     return dict.fromkeys(("127.0.0.1", "::1", *addresses))
 

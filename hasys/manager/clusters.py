@@ -1,4 +1,4 @@
-"""The clusters that this manager watches: a folder with client.yaml for each, and a live picture of it."""
+"""The clusters that this manager watches. Each has a directory with a client.yaml, and a live state in memory."""
 
 from __future__ import annotations
 
@@ -29,22 +29,22 @@ WATCHED_KINDS = (
     "ReplicatedVolume", "PostgreSQL", "Event", "Cluster",
 )  # fmt: skip
 ACCESS_KIND = "Access"
-"""A kind that older clusters do not have."""
+"""The kind that holds permissions. Older clusters do not support it."""
 NEWER_KINDS = ("ReplicatedDirectory", "ConfigFile", "Share", "LoadBalancer", "DnsName")
-"""Kinds that clusters of the version before do not have."""
+"""The kinds that clusters of the previous version do not support."""
 SERVER_REFRESH_SECONDS = 600.0
-"""Seconds between two looks who the members are."""
+"""How often the stored list of servers is updated from the cluster's members."""
 MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 1.0, 5.0
-"""Seconds until a cluster that is not reached is tried again: at first, and at last."""
+"""The limits of the backoff before reconnecting to a cluster."""
 SCAN_INTERVAL_SECONDS = 3.0
-"""Seconds between two looks for clusters that were joined meanwhile."""
+"""How often the data directory is scanned for newly joined clusters."""
 TICK_SECONDS = 0.25
-"""Seconds between two updates of the outage tracker."""
+"""How often the outage tracker is updated."""
 _CLUSTER_ID = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
 
 
 class WatchedCluster:
-    """One cluster."""
+    """One cluster: its API client, its current state and its outage tracker."""
 
     def __init__(
         self,
@@ -53,17 +53,17 @@ class WatchedCluster:
         on_change: Callable[[], None],
         on_events: Sequence[EventListener],
     ) -> None:
-        """Raises ``ConfigRefused`` where its client.yaml is wrong."""
+        """Read the cluster's client.yaml in ``directory``. Raises ``ConfigRefused`` if that file is invalid."""
         self.id = directory.name
         self._directory = directory
         self.client = Client(load_context(directory))
         self.state = ClusterState()
         self.last_contact: float | None = None
-        """When a server answered last, by the clock that never jumps."""
+        """When a server last responded, on the monotonic clock."""
         self._leader_offset: float | None = None
-        """What the clock of its leader has more than the one that never jumps."""
+        """The leader's wall clock minus the local monotonic clock, in seconds."""
         self.error = ""
-        """Why none answers now."""
+        """The reason why no server responds. Empty while the cluster is reachable."""
         self.outages = OutageTracker(time.monotonic(), clock() - time.monotonic())
         self._last_majority_at = time.monotonic()
         """When the status stream last showed a majority."""
@@ -73,17 +73,17 @@ class WatchedCluster:
 
     @property
     def contact_age(self) -> float | None:
-        """Seconds since a server answered; None: none did yet."""
+        """The seconds since a server last responded, or None if none has responded yet."""
         return None if self.last_contact is None else time.monotonic() - self.last_contact
 
     @property
     def leader_time(self) -> float | None:
-        """What the clock of its leader says now: events have its time, whatever happens to ours."""
+        """The current time on the leader's clock, if known. Events carry this time, regardless of the local clock."""
         return None if self._leader_offset is None else time.monotonic() + self._leader_offset
 
     @property
     def clock_skew(self) -> float:
-        """Seconds by which the clock of its leader is ahead of ours."""
+        """The seconds by which the leader's clock is ahead of the local wall clock."""
         return 0.0 if self.leader_time is None else self.leader_time - self._clock()
 
     @property
@@ -91,15 +91,15 @@ class WatchedCluster:
         return self.state.name or self.client.context.cluster or self.id
 
     def rights(self, user: User) -> Permissions:
-        """Of somebody who has logged in."""
+        """Return the permissions of a user in this cluster."""
         return self.state.rights(user.name, user.groups)
 
     def client_for(self, user: User) -> Client:
-        """Asks with his rights."""
+        """Return a client whose requests run with the permissions of ``user``."""
         return self.client.on_behalf(user.name, self.state.relevant_groups(user.groups))
 
     async def follow(self) -> None:
-        """Until cancelled. A cluster that is gone for days is no reason to end."""
+        """Follow the cluster until cancelled. The task keeps reconnecting even if the cluster is down for days."""
         async with self.client, asyncio.TaskGroup() as tasks:
             tasks.create_task(self._run_with_retry(self._follow_status))
             tasks.create_task(self._run_with_retry(self._follow_objects))
@@ -116,7 +116,7 @@ class WatchedCluster:
             await asyncio.sleep(TICK_SECONDS)
 
     async def _refresh_servers(self) -> None:
-        """Where the cluster is reached, as its members change."""
+        """Keep the stored server addresses up to date as members join and leave."""
         while True:
             with suppress(HasysError, OSError):
                 await keep_servers(self.client, self._directory)
@@ -129,11 +129,11 @@ class WatchedCluster:
             self._on_status(status)
 
     def _on_status(self, status: api.StatusResponse) -> None:
-        """Take a complete status from the stream or from a probe."""
+        """Process a complete status from the stream or from a probe."""
         self.last_contact, self.error = time.monotonic(), ""
         if self.outages.is_outdated(status, self.last_contact):
             return
-        # A member without a majority may have another clock than the leader, whose time the events carry.
+        # The clock of a member without a majority may differ from the leader's clock, which dates the events.
         if status.cluster.HasField("time") and (status.cluster.quorum or self._leader_offset is None):
             self.outages.clock_offset = self._leader_offset = (
                 status.cluster.time.ToNanoseconds() / 1e9 - self.last_contact
@@ -141,12 +141,12 @@ class WatchedCluster:
         self.outages.observe(status, self.last_contact)
         if status.cluster.quorum:
             self.state.apply_status(status, self.outages.change_times())
-        elif self.outages.reachability is not Reachability.MAJORITY:  # otherwise this member alone is cut off
+        elif self.outages.reachability is not Reachability.MAJORITY:  # otherwise only this member is partitioned
             self.state.apply_status(merge_responses(self.outages.recent_responses()), self.outages.change_times())
         self._on_change()
 
     async def _follow_objects(self) -> None:
-        """An older cluster names the first kind that it does not know: it is asked without."""
+        """Watch the cluster's objects. If an older cluster rejects a kind as unknown, retry without that kind."""
         kinds = [*WATCHED_KINDS, *NEWER_KINDS, ACCESS_KIND]
         while True:
             try:
@@ -173,8 +173,11 @@ class WatchedCluster:
                 await listener(self, events)
 
     async def _load_stale_objects(self, kinds: Sequence[str]) -> None:
-        """Read the objects that one member has stored. A watch needs a majority, and without the Access objects a
-        manager that starts during an outage would show the cluster to no user."""
+        """Read the objects that one member has stored locally.
+
+        A watch needs a majority. Without the Access objects, a manager that starts during an outage could not show the
+        cluster to any user.
+        """
         responses = [await self.client.list(kind, stale=True) for kind in kinds if kind != "Event"]
         self.state.apply_changes(
             api.Change(type=api.WatchResponse.ADDED, object=obj) for response in responses for obj in response.objects
@@ -182,15 +185,15 @@ class WatchedCluster:
         self._on_change()
 
     async def _run_with_retry(self, follow: Callable[[], Awaitable[None]]) -> None:
+        """Run ``follow`` again with backoff whenever it ends or fails, and record why the cluster is unreachable."""
         delay, monotonic = MIN_RETRY_SECONDS, asyncio.get_running_loop().time
         while True:
             started = monotonic()
             try:
                 await follow()
             except (Unavailable, Unknown, Refused) as error:
-                if (
-                    self.contact_age is None or self.contact_age > STALE_STATUS_SECONDS
-                ):  # else the cluster answers, but has no majority for a watch
+                # otherwise the cluster responds but has no majority
+                if self.contact_age is None or self.contact_age > STALE_STATUS_SECONDS:
                     if str(error) != self.error:
                         log.warning("%s: %s", self.name, error)
                     self.error = str(error)
@@ -205,7 +208,7 @@ EventListener = Callable[[WatchedCluster, list[objects.Event]], Awaitable[None]]
 
 
 class ClusterRegistry:
-    """All of them, each followed by a task of its own."""
+    """All clusters of this manager. A separate task follows each of them."""
 
     def __init__(self, directory: Path, clock: Callable[[], float]) -> None:
         self._directory = directory
@@ -213,31 +216,35 @@ class ClusterRegistry:
         self._clusters: dict[str, WatchedCluster] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._invalid: dict[Path, float] = {}
-        """Directories with invalid settings, and when those were last changed."""
+        """The directories with an invalid client.yaml, each with the modification time of that file."""
         self._add_lock = asyncio.Lock()
-        """While a folder comes: it is met once."""
+        """Held while a cluster directory is added, so that the scan and a join do not both add it."""
         self._listeners: set[asyncio.Event] = set()
         self.on_follow: Callable[[WatchedCluster], None] = lambda cluster: None
         """Called for each cluster before its first status arrives."""
         self.on_events: list[EventListener] = []
-        """Each is given every new event once per start, those that happened meanwhile too. When one raises an error of
-        hasys, the cluster is read anew and all are given what there is again."""
+        """The listeners for cluster events.
+
+        Each listener receives every new event once per run of the manager, including the events from the time when the
+        manager was down. If a listener raises a hasys error, the watch restarts and all listeners receive the cluster's
+        events again.
+        """
 
     def __iter__(self) -> Iterator[WatchedCluster]:
         return iter(sorted(self._clusters.values(), key=lambda cluster: cluster.name))
 
     def find(self, cluster_id: str) -> WatchedCluster:
-        """Raises ``NotFound``."""
+        """Return the cluster with this ID. Raises ``NotFound``."""
         if cluster_id not in self._clusters:
             raise NotFound(f"this manager does not watch a cluster {cluster_id[:64]!r}")
         return self._clusters[cluster_id]
 
     async def load(self) -> None:
-        """Begin to follow the clusters that are already joined."""
+        """Start following the clusters that have already been joined."""
         await self._follow_new(at_start=True)
 
     async def run(self) -> None:
-        """Follow each cluster whose folder there is, also one that somebody joins from the command line."""
+        """Follow every cluster that has a directory, including those joined later from the command line."""
         await self.load()
         while True:
             await asyncio.sleep(SCAN_INTERVAL_SECONDS)
@@ -255,12 +262,12 @@ class ClusterRegistry:
                     log.error("%s", error)
 
     def _scan_directories(self) -> dict[Path, float]:
-        """Folders with settings, and when these were changed."""
+        """Return each cluster directory with the modification time of its client.yaml."""
         files = (path for path in sorted(self._directory.glob("*/client.yaml")) if not path.parent.name.startswith("."))
         return {path.parent: path.stat().st_mtime for path in files}
 
     def follow(self, directory: Path) -> WatchedCluster:
-        """Raises ``ConfigRefused``."""
+        """Start following the cluster in ``directory``. Raises ``ConfigRefused``."""
         cluster = WatchedCluster(directory, self._clock, self.notify_change, self.on_events)
         self.on_follow(cluster)
         self._clusters[cluster.id] = cluster
@@ -269,7 +276,7 @@ class ClusterRegistry:
         return cluster
 
     async def remove(self, cluster_id: str) -> None:
-        """Stop watching it, and forget the key for it. Raises ``NotFound``."""
+        """Stop following a cluster and delete its directory, including the manager's key. Raises ``NotFound``."""
         cluster = self.find(cluster_id)
         await self._stop_task(cluster.id)
         del self._clusters[cluster_id]
@@ -285,23 +292,27 @@ class ClusterRegistry:
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
 
-    # ------------------------------------------------------------ who wants to know of changes
+    # ------------------------------------------------------------ change notification
     def notify_change(self) -> None:
         for listener in self._listeners:
             listener.set()
 
     def subscribe(self, listener: asyncio.Event) -> Callable[[], None]:
-        """It is set at each change, until what is returned is called."""
+        """Set ``listener`` at every change. Return a function that cancels the subscription."""
         self._listeners.add(listener)
         return lambda: self._listeners.discard(listener)
 
     async def join(self, token: str) -> WatchedCluster:
-        """Get into the cluster whose ``hasys manager invite`` printed this. Raises ``HasysError`` in one line."""
+        """Join a cluster with the token that ``hasys manager invite`` printed. Raises ``HasysError`` with one line."""
         async with self._add_lock:
             return await self._add_or_replace(await join_manager(token, self._new_directory))
 
     async def _add_or_replace(self, directory: Path) -> WatchedCluster:
-        """A cluster that is watched already has let the manager in anew: its past, and links to it, go on."""
+        """Start following a newly joined cluster.
+
+        If a cluster with the same CA is already followed, the new credentials replace the old ones. The cluster keeps
+        its ID, so its history and the links to it remain valid.
+        """
         ca = _read_or_empty(load_context(directory).ca)
         matches = (
             cluster for cluster in self._clusters.values() if ca and ca == _read_or_empty(cluster.client.context.ca)
@@ -314,7 +325,7 @@ class ClusterRegistry:
         return self.follow(self._directory / existing.id)
 
     def _new_directory(self, name: str) -> Path:
-        """For a cluster of this name: a folder that there is not yet."""
+        """Return an unused directory for a cluster with this name."""
         slug = re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-")[:50] or "cluster"
         candidates = (f"{slug}-{n}" if n > 1 else slug for n in range(1, 1000))
         directory = next(
@@ -327,12 +338,12 @@ class ClusterRegistry:
 def _read_or_empty(file: Path) -> bytes:
     try:
         return file.read_bytes()
-    except OSError:  # whoever follows the cluster says so
+    except OSError:  # the task that follows the cluster reports the error
         return b""
 
 
 def _replace_directory(old: Path, new: Path) -> None:
-    """Folders that begin with a point are no clusters."""
+    """Replace ``old`` with ``new``. The temporary name starts with a dot, so the scan for clusters ignores it."""
     backup = old.with_name(f".left-{old.name}")
     shutil.rmtree(backup, ignore_errors=True)
     old.rename(backup)

@@ -1,6 +1,7 @@
-"""The stage of ``hasys demo --manager``: the lab that started this manager tells how its machines are, and pulls plugs.
+"""The manager's side of ``hasys demo --manager``, in which the web interface shows and powers the lab's machines.
 
-Both speak over one socket, a JSON object per line: ``hasys.lab.playground`` is the other end.
+The manager and the lab that started it exchange one JSON object per line over a socket. :mod:`hasys.lab.playground` is
+the other end.
 """
 
 from __future__ import annotations
@@ -18,21 +19,21 @@ from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 
 GUEST_USER = "demo"
-"""The account of whoever opens the printed link."""
+"""The account that the printed demo link logs in to."""
 
 
 class Demo:
-    """Serves the calls about it."""
+    """The ``Demo`` service, which reports the state of the lab's machines and switches their power."""
 
     def __init__(self, descriptor: int, on_change: Callable[[], None]) -> None:
-        """``on_change``: the page should show it anew."""
+        """Use the socket ``descriptor`` to reach the lab. ``on_change`` is called when the lab's state has changed."""
         self._on_change = on_change
         self._socket = socket.socket(fileno=descriptor)
         self._writer: asyncio.StreamWriter | None = None
         self.stage = pb.Stage()
 
     async def follow(self) -> None:
-        """Until the lab ends."""
+        """Receive the lab's state until the lab closes the socket."""
         reader, self._writer = await asyncio.open_connection(sock=self._socket)
         while line := await reader.readline():
             report = json.loads(line)
@@ -45,7 +46,7 @@ class Demo:
                 self._on_change()
 
     async def power(self, request: pb.PowerRequest, requester: Requester) -> pb.Stage:
-        """Pull a plug, or put it in again. What follows is told live."""
+        """Power a machine off or on. The effects reach the browser through the live stream."""
         if request.machine not in self.stage.machines or self._writer is None:
             raise Refused(f"the demo has no machine {request.machine[:40]!r}")
         self._writer.write(json.dumps({"machine": request.machine, "on": request.on}).encode() + b"\n")
@@ -54,6 +55,6 @@ class Demo:
 
 
 async def create_guest_user(accounts: AccountStore) -> None:
-    """Whoever has the printed link looks around at once, as an administrator without a password."""
+    """Create the guest as the first administrator. Its password is random, because the demo link needs none."""
     if token := await accounts.create_bootstrap_link():
         await accounts.redeem_link(token, GUEST_USER, secrets.token_urlsafe())

@@ -1,4 +1,4 @@
-"""Calls of the page to a cluster: passed on in the name of the person, whose rights the cluster knows."""
+"""Forward API calls from the browser to a cluster on behalf of the user. The cluster checks the permissions."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from hasys.model.errors import NotFound
 from hasys.v1 import api_pb2
 
 READ_ONLY_METHODS = frozenset(("Get", "List", "Ask", "Inventory", "TryMonitor", "ListMembers"))
-"""Calls that change nothing: sent again they need no number."""
+"""The methods that change nothing, so they can be retried without a request ID."""
 
 
 class Gateway:
-    """Every unary call of proto/hasys/v1/api.proto."""
+    """Forwards every unary RPC of proto/hasys/v1/api.proto."""
 
     def __init__(self, clusters: ClusterRegistry) -> None:
         self._clusters = clusters
@@ -28,7 +28,7 @@ class Gateway:
         }
 
     def request_type(self, path: str) -> type[Message]:
-        """What the call takes. Raises ``NotFound``."""
+        """Return the request type of the RPC at ``path``. Raises ``NotFound``."""
         if path not in self._message_types:
             raise NotFound(f"there is no call {path[:100]!r}")
         return self._message_types[path][0]
@@ -36,5 +36,5 @@ class Gateway:
     async def forward(self, cluster: str, path: str, request: Message, requester: Requester) -> Message:
         client = self._clusters.find(cluster).client_for(requester.current_user)
         is_mutation = path.rpartition("/")[2] not in READ_ONLY_METHODS
-        timeout = INVENTORY_TIMEOUT if ".Nodes/" in path else TIMEOUT  # these look at machines
+        timeout = INVENTORY_TIMEOUT if ".Nodes/" in path else TIMEOUT  # these RPCs inspect machines
         return await client.call(f"/{path}", request, self._message_types[path][1], timeout, changes=is_mutation)

@@ -1,4 +1,4 @@
-"""The folder of a manager, and what it needs before it can serve."""
+"""The layout of the manager's data directory."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from hasys.model.errors import Refused
 
 
 def default_data_directory() -> Path:
-    """Of root: below /var/lib; of others: where programs keep their data."""
+    """Return a directory below /var/lib for root, and below the XDG data directory for other users."""
     if os.geteuid() == 0:
         return Path("/var/lib/hasys-manager")
     return Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share") / "hasys-manager"
@@ -19,32 +19,32 @@ def default_data_directory() -> Path:
 
 @dataclass(frozen=True, slots=True)
 class DataDirectory:
-    """Everything that a manager keeps is below one folder, unless its database is a server."""
+    """The directory that holds all state of a manager, except for an external database."""
 
     path: Path
 
     @property
     def database_url(self) -> str:
-        """URL of the database that needs nothing installed."""
+        """The URL of the default SQLite database."""
         return f"sqlite:///{self.path / 'manager.db'}"
 
     @property
     def clusters(self) -> Path:
-        """A folder for each cluster, with its client.yaml and the manager's key there."""
+        """The directory with one subdirectory per cluster, which holds its client.yaml and the manager's key."""
         return self.path / "clusters"
 
     @property
     def sign_on_file(self) -> Path:
-        """A file that somebody writes: how people log in who have no password here."""
+        """The file in which an administrator configures single sign-on."""
         return self.path / "sign-on.yaml"
 
     @property
     def url_file(self) -> Path:
-        """A file with the address of the page, as people type it."""
+        """The file that holds the URL at which users reach the web interface."""
         return self.path / "address"
 
     def create(self) -> None:
-        """Raises ``Refused`` where the folder cannot be made or written."""
+        """Create the directory if necessary. Raises ``Refused`` if it cannot be created or is not writable."""
         try:
             self.clusters.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
@@ -53,5 +53,5 @@ class DataDirectory:
             raise Refused(f"{self.path}: no right to write there: name another folder with --data")
 
     def default_certificate(self) -> tuple[Path, Path]:
-        """Certificate and key of the page, when the user gives none."""
+        """Return the paths of the self-signed certificate and its key, creating them if necessary."""
         return ensure_certificate(self.path)

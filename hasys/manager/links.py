@@ -1,4 +1,4 @@
-"""A way in from the command line, beside a manager that runs or not."""
+"""Create one-time login links from the command line. The manager does not have to be running."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ from hasys.model.errors import Refused
 
 @dataclass(frozen=True, slots=True)
 class LoginLink:
-    """Where the page is, and the secret that opens it once; none when there is an administrator already."""
+    """The URL of the web interface and a one-time token.
+
+    The token is empty if a link for the first administrator was requested but an account already exists.
+    """
 
     base_url: str
     token: str
@@ -25,7 +28,10 @@ class LoginLink:
 
 
 async def create_login_link(data_dir: DataDirectory, database_url: str, name: str) -> LoginLink:
-    """For this person; without a name for the first administrator. Raises ``Refused``, ``NotFound``."""
+    """Create a link for the named user, or for the first administrator if ``name`` is empty.
+
+    Raises ``Refused`` or ``NotFound``.
+    """
     if not data_dir.url_file.exists():
         raise Refused(f"{data_dir.path}: no manager has run here yet: 'hasys manager run' or 'hasys manager install'")
     database = await asyncio.to_thread(Database, database_url or data_dir.database_url)

@@ -1,4 +1,4 @@
-"""What one browser is told: at first everything that its person may see, then what changed."""
+"""The live stream to a browser: first everything that its user may see, then only the changes."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from hasys.manager.services.door import timestamp_from_seconds
 from hasys.manager.v1 import manager_pb2 as pb
 
 HEARTBEAT_SECONDS = 1.0
-"""Seconds after which a message comes though nothing changed: a page that hears none says so."""
+"""A message is sent at least this often, so that the browser can detect and show a lost connection."""
 COALESCE_SECONDS = 0.05
-"""Seconds in which further changes join the first one."""
+"""The delay after a change in which further changes are collected into the same message."""
 STALE_SECONDS = 3.0
-"""Seconds without an answer of a cluster after which what was told of it may be wrong by now."""
+"""The state of a cluster is marked as possibly outdated after this long without a response."""
 
 GroupFilter = Callable[[WatchedCluster, pb.GroupNews], bool]
 
 
 def group_filter(requester: Requester) -> GroupFilter:
-    """Which groups this person sees, by the rights that each cluster has for him."""
+    """Return a predicate for the groups that the requester may see, according to each cluster's permissions."""
     user = requester.current_user
     return lambda cluster, group: cluster.rights(user).can_view(group.view.name)
 
@@ -35,7 +35,7 @@ async def stream_updates(
     clock: Callable[[], float],
     annotate: Callable[[pb.Live], None] = lambda _: None,
 ) -> AsyncGenerator[pb.Live, None]:
-    """Without an end. ``annotate`` adds what each message has besides."""
+    """Yield live messages indefinitely. ``annotate`` adds further fields to each message."""
     changed = asyncio.Event()
     changed.set()
     unsubscribe = clusters.subscribe(changed)
@@ -57,7 +57,7 @@ async def stream_updates(
 
 
 def _build_update(clusters: ClusterRegistry, requester: Requester, sent: dict[str, SentState], now: float) -> pb.Live:
-    """Clusters of which nothing is new are not in it."""
+    """Build the next message and record its content in ``sent``. Clusters without changes are omitted."""
     message, can_see = pb.Live(time=timestamp_from_seconds(now)), group_filter(requester)
     cluster_ids = set()
     for cluster in clusters:
@@ -79,7 +79,7 @@ def _build_update(clusters: ClusterRegistry, requester: Requester, sent: dict[st
 
 
 def _cluster_summary(cluster: WatchedCluster, requester: Requester, now: float) -> pb.ClusterNews:
-    """What is told of each cluster, whoever asks."""
+    """Return the fields of a cluster that every user receives, even one without a role in that cluster."""
     summary = pb.ClusterNews(id=cluster.id, name=cluster.name, trouble=cluster.error, older=cluster.state.is_legacy)
     role = cluster.rights(requester.current_user).highest_role
     if role >= Role.VIEWER:

@@ -1,4 +1,7 @@
-"""What a cluster looks like now, each part with a number that grows with its changes. Pure: no clock, no network."""
+"""The manager's in-memory state of one cluster. The module uses no clock and no network.
+
+Each part of the state carries the revision of its last change, so that a browser receives only the differences.
+"""
 
 from __future__ import annotations
 
@@ -22,14 +25,14 @@ from hasys.v1 import objects_pb2 as objects
 
 _Part = TypeVar("_Part")
 MAX_RECENT_EVENTS = 200
-"""The latest, kept for pages that are opened; the database has all."""
+"""The number of recent events that are held in memory for the live stream. The database has all events."""
 INITIAL_EVENTS = 20
-"""Of them for a page that was just opened."""
+"""The number of recent events that a newly connected browser receives."""
 
 
 @dataclass(slots=True)
 class SentState:
-    """What one browser knows of a cluster."""
+    """The revisions of a cluster's parts that one browser has received."""
 
     revision: int = -1
     view: int = 0
@@ -37,21 +40,21 @@ class SentState:
     groups: dict[str, int] = field(default_factory=dict)
     event: int = 0
     summary: pb.ClusterNews = field(default_factory=pb.ClusterNews)
-    """What was told of the cluster itself."""
+    """The summary of the cluster that was last sent."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupAcknowledgement:
-    """That somebody takes care of what is wrong with a group."""
+    """The acknowledgement of a group's current problem."""
 
     event_id: int
-    """By its number in the manager's database."""
+    """The ID of the acknowledged event in the event store."""
     level: int
-    """How bad it is at most: what is worse calls for people again."""
+    """The highest :func:`problem_level` that is covered. A higher one ends the acknowledgement."""
     acknowledgement: pb.Acknowledgement
 
     def updated_for(self, view: api.GroupView) -> GroupAcknowledgement | None:
-        """As it is once the group is so; None: it is well, or worse than was acknowledged."""
+        """Return the acknowledgement for the group's new state, or None if the group has recovered or got worse."""
         level = problem_level(view)
         if level is None:
             return self
@@ -59,8 +62,14 @@ class GroupAcknowledgement:
 
 
 def problem_level(view: api.GroupView) -> int | None:
-    """0: nobody need care; 1: it would not survive the loss of its node; 2: a part failed; 3: it is down. None: that
-    shows in a moment."""
+    """Rate the condition of a group.
+
+    - 0: The group needs no attention.
+    - 1: The group would not survive the loss of its node.
+    - 2: A part of the group has failed.
+    - 3: The group is down.
+    - None: The group is in transition, so its level is not known yet.
+    """
     if view.stopped:
         return 0
     if view.phase in ("Starting", "Stopping", "FailingOver"):
@@ -71,7 +80,7 @@ def problem_level(view: api.GroupView) -> int | None:
 
 
 class ClusterState:
-    """Of one cluster."""
+    """The current status, objects and recent events of one cluster."""
 
     def __init__(self) -> None:
         self.revision = 0
@@ -81,43 +90,43 @@ class ClusterState:
         self._objects: dict[Ref, objects.Object] = {}
         self._events: deque[tuple[int, objects.Event]] = deque(maxlen=MAX_RECENT_EVENTS)
         self._rights_cache: dict[tuple[str, tuple[str, ...]], Permissions] = {}
-        """By person and his groups of a directory, as they are now; worked out when they are asked for."""
+        """The permissions by user name and directory groups. Entries are computed on demand and cleared on changes."""
         self.supports_users = True
-        """False: its version knows no rights of persons, everybody may look at everything."""
+        """False if the cluster's version has no per-user permissions. Every user may then view everything."""
         self._last_event = (0, 0)
         self._changed_at: Mapping[str, int] = {}
         self.acknowledgements: dict[str, GroupAcknowledgement] = {}
-        """By group."""
+        """The acknowledged problems, by group."""
 
     @property
     def name(self) -> str:
         return self._view[1].name
 
     def nodes(self) -> list[api.NodeView]:
-        """Each node as it is."""
+        """Return the current view of each node."""
         return [view for _, view in self._nodes.values()]
 
     def groups(self) -> list[pb.GroupNews]:
-        """What is told of each group."""
+        """Return each group in the form in which browsers receive it."""
         return [update for _, update in self._groups.values()]
 
     def group_views(self) -> list[api.GroupView]:
-        """Each group as it is."""
+        """Return the current view of each group."""
         return [update.view for _, update in self._groups.values()]
 
     def group(self, name: str) -> pb.GroupNews | None:
-        """None: it is gone."""
+        """Return the named group, or None if it does not exist."""
         return self._groups[name][1] if name in self._groups else None
 
-    # ------------------------------------------------------------ what people take care of
+    # ------------------------------------------------------------ acknowledgements
     def restore_acknowledgements(self, stored: Mapping[str, GroupAcknowledgement]) -> None:
-        """As it was when the manager ended."""
+        """Add the acknowledgements that the previous run of the manager stored. Newer ones take precedence."""
         self.acknowledgements = {**stored, **self.acknowledgements}
         for view in self.group_views():
             self._update_group(view)
 
     def acknowledge(self, group: str, event_id: int, acknowledgement: pb.Acknowledgement | None) -> None:
-        """What is wrong with the group now; None: nobody takes care of it any more."""
+        """Acknowledge the group's current problem. An ``acknowledgement`` of None withdraws the existing one."""
         update = self.group(group)
         self.acknowledgements.pop(group, None)
         if acknowledgement is not None and update is not None and problem_level(update.view) != 0:
@@ -127,24 +136,24 @@ class ClusterState:
         if update is not None:
             self._update_group(update.view)
 
-    # ------------------------------------------------------------ what the cluster tells
+    # ------------------------------------------------------------ updates from the cluster
     def apply_status(self, status: api.StatusResponse, changed_at: Mapping[str, int] | None = None) -> None:
-        """Take the whole status, which arrives each second and is mostly unchanged.
+        """Apply a complete status. One arrives every second and is mostly unchanged.
 
         ``changed_at`` holds the observed times at which groups stopped or began to serve, in microseconds since 1970.
         """
         self._changed_at = changed_at or {}
         view = api.ClusterView()
         view.CopyFrom(status.cluster)
-        view.ClearField("time")  # each message to a browser has its own
+        view.ClearField("time")  # each live message carries its own time
         view.ClearField("commits")
         if view != self._view[1]:
             self._view = (self._next_revision(), view)
         for node in status.nodes:
-            node.lease.ClearField("remaining")  # always another one; the page of a node asks for it
+            node.lease.ClearField("remaining")  # changes constantly; the node's page queries it
             node.guard.ClearField("lag")
             if self._is_unobserved(node):
-                node.ClearField("figures")  # the stream repeats the last ones that the node sent
+                node.ClearField("figures")  # the stream repeats the node's last metrics
             if self._nodes.get(node.name, (0, None))[1] != node:
                 self._nodes[node.name] = (self._next_revision(), node)
         self._remove_missing(self._nodes, {node.name for node in status.nodes})
@@ -155,7 +164,7 @@ class ClusterState:
             del self.acknowledgements[removed]
 
     def apply_changes(self, changes: Iterable[api.Change]) -> list[objects.Event]:
-        """What the watch of objects tells; returns the new events."""
+        """Apply changes from the object watch, and return the events among them."""
         events, groups = [], set()
         for change in changes:
             if change.type in (api.WatchResponse.SYNCED, api.WatchResponse.PROGRESS):
@@ -163,9 +172,8 @@ class ClusterState:
             ref = ref_of(change.object)
             if ref.kind == "Event":
                 events.append(change.object.event)
-                if (
-                    position := event_position(change.object.event)
-                ) > self._last_event:  # a watch that begins anew tells all
+                # a restarted watch repeats all events
+                if (position := event_position(change.object.event)) > self._last_event:
                     self._last_event = position
                     self._events.append((self._next_revision(), change.object.event))
                 continue
@@ -186,7 +194,7 @@ class ClusterState:
         return bool(self._objects)
 
     def clear_objects(self) -> None:
-        """The watch begins anew, and tells what there is."""
+        """Drop all objects. A restarted watch delivers the existing ones again."""
         self._objects.clear()
 
     def _update_group(self, view: api.GroupView) -> None:
@@ -195,6 +203,7 @@ class ClusterState:
             self._groups[view.name] = (self._next_revision(), update)
 
     def _build_group(self, view: api.GroupView) -> pb.GroupNews:
+        """Combine a group's view with its stored objects, and update or end its acknowledgement."""
         update = pb.GroupNews(view=view)
         if (previous := self.acknowledgements.pop(view.name, None)) and (
             current := previous.updated_for(view)
@@ -217,7 +226,7 @@ class ClusterState:
             body = resource_in(obj)
             for node, replica in body.status.copies.items() if body is not None else ():
                 update.replication[f"{member.name}/{node}"] = self._replica_state(node, replica.state, member)
-            for reported in member.copies:  # of directories the writer knows more than each of them
+            for reported in member.copies:  # for a directory, the primary knows more than each replica
                 age = f", {format_duration(reported.age)} old" if reported.age.seconds else ""
                 update.replication[f"{member.name}/{reported.node}"] = f"{reported.state}{age}"
         return update
@@ -249,15 +258,15 @@ class ClusterState:
         self.revision += 1
         return self.revision
 
-    # ------------------------------------------------------------ who may see what
+    # ------------------------------------------------------------ authorization
     @property
     def is_legacy(self) -> bool:
-        """Is there a member that knows no rights of persons?"""
+        """Whether some member of the cluster does not support per-user permissions yet."""
         levels = [obj.cluster.status.level for ref, obj in self._objects.items() if ref.kind == "Cluster"]
         return not self.supports_users or any(current < level.kind_level("Access") for current in levels)
 
     def rights(self, user_name: str, directory_groups: tuple[str, ...] = ()) -> Permissions:
-        """As the cluster itself has them. While it is being upgraded, everybody may look at everything."""
+        """Return a user's permissions as the cluster computes them. In a legacy cluster, every user is a viewer."""
         if self.is_legacy:
             return Permissions(Role.VIEWER)
         key = (user_name, directory_groups)
@@ -268,18 +277,21 @@ class ClusterState:
         return self._rights_cache[key]
 
     def relevant_groups(self, directory_groups: Iterable[str]) -> list[str]:
-        """Of the hundreds that somebody may be in: those that have rights here."""
+        """Return the directory groups that have permissions in this cluster. A user may be in hundreds of others."""
         accesses = [item.access for ref, item in self._objects.items() if ref.kind == "Access"]
         return [item for item in directory_groups if any(applies_to(access, "", (item,)) for access in accesses)]
 
     def unused_name(self, kind: str, base: str) -> str:
-        """For a new object of a kind that is in no group: this name, or the next one that none has."""
+        """Return a name for a new cluster-wide object of this kind: ``base``, with a number appended if it is taken."""
         candidates = (f"{base}-{n}" if n > 1 else base for n in count(1))
         return next(name for name in candidates if Ref(kind, "", name) not in self._objects)
 
-    # ------------------------------------------------------------ what a browser is told
+    # ------------------------------------------------------------ updates for a browser
     def changes_since(self, sent: SentState, can_see: Callable[[pb.GroupNews], bool]) -> pb.ClusterNews | None:
-        """What changed for somebody who ``can_see`` these groups since he was told; None: nothing."""
+        """Return the changes that a browser has not received, and record them in ``sent``.
+
+        ``can_see`` selects the groups that the user may see. The result is None if the revision is unchanged.
+        """
         if sent.revision == self.revision:
             return None
         update = pb.ClusterNews()
@@ -301,7 +313,7 @@ class ClusterState:
 def _unsent_parts(
     parts: Mapping[str, tuple[int, _Part]], sent: dict[str, int], removed: MutableSequence[str]
 ) -> list[_Part]:
-    """The parts that are new to somebody who was ``sent`` others, which is noted; ``removed`` gets those that went."""
+    """Return the parts whose revision differs from ``sent``, and update ``sent``. Add deleted names to ``removed``."""
     for name in sent.keys() - parts.keys():
         del sent[name]
         removed.append(name)
@@ -311,6 +323,6 @@ def _unsent_parts(
 
 
 def _is_event_visible(event: objects.Event, visible_groups: dict[str, tuple[int, pb.GroupNews]]) -> bool:
-    """For somebody who sees these groups, and not all."""
+    """Return whether a user who sees only ``visible_groups`` may see the event."""
     group = visibility_scope(event)
     return group in visible_groups if group else event.reason in PUBLIC_REASONS

@@ -1,4 +1,4 @@
-"""Removes the names of groups that a user may not see from texts about nodes and the cluster.
+"""Remove the names of groups that a user may not see from texts about nodes and the cluster.
 
 The manager reads each cluster with full read access, so it must apply the same filter as the cluster's API does.
 """
@@ -47,7 +47,7 @@ class Redactor:
         return redacted
 
     def redact_node(self, node: api.NodeView) -> api.NodeView:
-        """Return the node, or a copy without the names and monitor figures of hidden groups."""
+        """Return the node, or a copy without the names and monitor metrics of hidden groups."""
         if not self._hidden_groups:
             return node
         redacted = api.NodeView()

@@ -1,4 +1,4 @@
-"""All that HTTP sees: calls, the live stream, and the files of the page."""
+"""The HTTP layer of the manager: RPCs, the live WebSocket stream, and the static files of the web interface."""
 
 from __future__ import annotations
 
@@ -39,7 +39,6 @@ log = logging.getLogger("hasys.manager")
 SESSION_COOKIE, CSRF_HEADER = "hasys-session", "Hasys-Token"
 JSON, PROTOBUF = "application/json", "application/protobuf"
 MAX_REQUEST_BYTES = 4 * 1024 * 1024
-"""Bytes of a request."""
 SECURITY_HEADERS = {
     "Content-Security-Policy": (
         "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; object-src 'none'; "
@@ -61,17 +60,17 @@ _ERROR_STATUSES: tuple[tuple[type[HasysError], int, str], ...] = (
     (Unavailable, 503, "unavailable"),
     (HasysError, 504, "unknown"),
 )
-"""Most special first."""
+"""The HTTP status and error code for each error type. Subclasses come before their base classes."""
 _SAFE_PREFIX = re.compile(r"(/[\w.~-]+)*", re.ASCII)
 _ROOT_PLACEHOLDER = 'name="root" content=""'
-"""In the built page: where its addresses begin."""
+"""The attributes in the built index.html that receive the path prefix of the web interface."""
 _CLOSE_SESSION_ENDED, _CLOSE_TRY_LATER = 4401, 1013
-"""Why the WebSocket was closed: the session has ended; the database does not answer now."""
+"""The WebSocket close codes for a session that has ended and for a database that is unavailable."""
 
 
 @dataclass(frozen=True, slots=True)
 class Routes:
-    """What the routes need."""
+    """The HTTP handlers and their dependencies."""
 
     accounts: AccountStore
     sessions: SessionStore
@@ -79,9 +78,9 @@ class Routes:
     methods: Mapping[str, RpcMethod]
     clock: Callable[[], float]
     static_dir: Path
-    """The built page."""
+    """The directory with the built web interface."""
     annotate_live: Callable[[pb.Live], None] = lambda _: None
-    """Adds to each live message what is not of a cluster."""
+    """Adds the fields that belong to no cluster to each live message."""
 
     def create_app(self) -> Starlette:
         gateway = Gateway(self.clusters)
@@ -120,8 +119,9 @@ class Routes:
             ]
         )
 
-    # ------------------------------------------------------------ calls
+    # ------------------------------------------------------------ RPCs
     async def _handle_rpc(self, request: Request, serve: Callable[[Requester], Awaitable[Message]]) -> Response:
+        """Authenticate a request, run ``serve``, and encode its result or its error in the format of the request."""
         as_json = request.headers.get("Content-Type", "").partition(";")[0].strip() == JSON
         requester = None
         try:
@@ -140,6 +140,7 @@ class Routes:
         return response
 
     async def _authenticate(self, connection: HTTPConnection) -> Requester:
+        """Identify the requester by the session cookie. The result is anonymous if there is no valid session."""
         address = connection.client.host if connection.client else ""
         requester = Requester(address, connection.headers.get("User-Agent", ""))
         if secret := connection.cookies.get(SESSION_COOKIE):
@@ -150,14 +151,14 @@ class Routes:
                 requester.session = None
         return requester
 
-    # ------------------------------------------------------------ live
+    # ------------------------------------------------------------ live stream
     async def _serve_live(self, socket: WebSocket) -> None:
         try:
             _check_origin(socket.headers)
             requester = await self._authenticate(socket)
             requester.authorize(AccessLevel.USER)
         except HasysError as error:
-            await socket.accept()  # a page learns nothing of a refusal before that
+            await socket.accept()  # a browser receives a close code only after the handshake
             await socket.close(_CLOSE_TRY_LATER if isinstance(error, Unavailable) else _CLOSE_SESSION_ENDED)
             return
         await socket.accept()
@@ -173,14 +174,17 @@ class Routes:
         except (WebSocketDisconnect, RuntimeError) as error:
             if isinstance(error, RuntimeError) and "websocket.close" not in str(
                 error
-            ):  # so says uvicorn that it is over
+            ):  # uvicorn reports a closed connection this way
                 raise
 
-    # ------------------------------------------------------------ the page
+    # ------------------------------------------------------------ static files
     async def _serve_file(self, request: Request) -> Response:
-        """A file of the build, which has another name when it changes; for every other path the page itself."""
+        """Serve a file of the build, or index.html for any other path.
+
+        Assets can be cached indefinitely, because their names change with their content.
+        """
         path = (self.static_dir / request.path_params["path"].replace("\0", "")).resolve()
-        gzipped = path.with_name(f"{path.name}.gz")  # the build has larger texts so alone
+        gzipped = path.with_name(f"{path.name}.gz")  # the build has large text files only in this form
         exists = gzipped.is_file() or path.is_file()
         if exists and path.is_relative_to(self.static_dir.resolve()) and path.name != "index.html":
             cache_control = "public, max-age=31536000, immutable" if path.parent.name == "assets" else "no-cache"
@@ -208,7 +212,7 @@ class Routes:
 
 
 def error_response(error: HasysError) -> tuple[pb.Refusal, int]:
-    """What the page is told, and the status of HTTP."""
+    """Return the error message for the client and the HTTP status."""
     status, code = next((status, code) for error_type, status, code in _ERROR_STATUSES if isinstance(error, error_type))
     message = pb.Refusal(code=code, message=str(error))
     if isinstance(error, Invalid):
@@ -219,7 +223,7 @@ def error_response(error: HasysError) -> tuple[pb.Refusal, int]:
 
 
 async def _parse_request(request: Request, message_type: type[Message]) -> Message:
-    """The request of the call. Raises ``Invalid``, ``TooLarge``."""
+    """Read the request body and decode it as JSON or protobuf. Raises ``Invalid`` or ``TooLarge``."""
     body = bytearray()
     async for chunk in request.stream():
         body += chunk
@@ -237,21 +241,28 @@ async def _parse_request(request: Request, message_type: type[Message]) -> Messa
 
 
 def _check_origin(headers: Headers) -> None:
-    """A browser says which site's page asks: only ours may. A reverse proxy says by which name browsers know it; a page
-    of another site cannot add such a header."""
+    """Raise ``Denied`` if a browser sent the request from a page of another site.
+
+    A reverse proxy may pass the public host name in ``X-Forwarded-Host``. A page of another site cannot set that
+    header.
+    """
     origin = headers.get("Origin")
     if origin is not None and urlsplit(origin).netloc not in (headers.get("Host"), headers.get("X-Forwarded-Host")):
         raise Denied(f"a page of {origin[:100]} may not ask here: a reverse proxy must pass on the header Host")
 
 
 def _check_csrf_token(headers: Headers, requester: Requester) -> None:
-    """Somebody may have logged in anew in another tab: the page then looks who is there, and asks again."""
+    """Raise ``NotAuthenticated`` unless the request carries the CSRF token of its session.
+
+    The token is outdated after a new login in another tab. The web interface then fetches the current user and retries.
+    """
     expected = csrf_token(requester.session) if requester.session else ""
     if not hmac.compare_digest(headers.get(CSRF_HEADER, "").encode(), expected.encode()):
         raise NotAuthenticated(f"header {CSRF_HEADER}: send the token that the login returned")
 
 
 def _set_session_cookie(response: Response, secret: str, path: str) -> None:
+    """Set the session cookie, or delete it if ``secret`` is empty."""
     if secret:
         response.set_cookie(
             SESSION_COOKIE, secret, 30 * 86400, path=path, secure=True, httponly=True, samesite="strict"
@@ -261,6 +272,6 @@ def _set_session_cookie(response: Response, secret: str, path: str) -> None:
 
 
 def _path_prefix(headers: Headers) -> str:
-    """Below which path a reverse proxy shows the page, as in /hasys; empty: it has a host of its own."""
+    """Return the path below which a reverse proxy serves the web interface, such as /hasys, or "" if there is none."""
     prefix = headers.get("X-Forwarded-Prefix", "").rstrip("/")
     return prefix if _SAFE_PREFIX.fullmatch(prefix) else ""

@@ -1,4 +1,4 @@
-"""The process of a manager: its parts, put together, and the server around them."""
+"""The manager process: assemble its components and run the HTTPS server."""
 
 from __future__ import annotations
 
@@ -55,33 +55,33 @@ from hasys.notify import READY, Notifier, inherited_fds
 
 DEFAULT_PORT = 7443
 OPERATOR_ROLES = ("Operator", "Editor", "Administrator")
-"""Roles of those who may move a group."""
+"""The roles that may move a group."""
 
 
 @dataclass(frozen=True, slots=True)
 class ManagerSettings:
-    """What ``hasys manager run`` was given."""
+    """The options of ``hasys manager run``."""
 
     data_dir: DataDirectory
-    address: str = "0.0.0.0"  # noqa: S104  (a page for a network)
+    address: str = "0.0.0.0"  # noqa: S104  # users connect from other machines
     port: int = DEFAULT_PORT
     database: str = ""
-    """URL; empty: a file in the home."""
+    """The database URL. Empty selects the SQLite file in the data directory."""
     certificate: tuple[Path, Path] | None = None
-    """Of the page, with its key; None: one that it makes itself."""
+    """The paths of the TLS certificate and its key. None selects a self-signed certificate."""
     proxy: str = ""
-    """A reverse proxy on another machine, whose word counts on where browsers are."""
+    """The address of a reverse proxy on another machine that is trusted to report the addresses of clients."""
 
     @property
     def url(self) -> str:
-        """What people type."""
+        """The URL at which users reach the web interface."""
         is_wildcard = self.address in ("0.0.0.0", "::")  # noqa: S104
         host = socket.gethostname() if is_wildcard else f"[{self.address}]" if ":" in self.address else self.address
         return f"https://{host}:{self.port}"
 
 
 class Manager:
-    """The parts of the process and how they know of each other."""
+    """Creates the components of the manager and connects them."""
 
     def __init__(
         self, settings: ManagerSettings, database: Database, vault: Vault, descriptors: Mapping[str, int]
@@ -129,19 +129,19 @@ class Manager:
         )  # fmt: skip
 
     def annotate_live(self, message: pb.Live) -> None:
-        """What browsers are told besides the clusters."""
+        """Add the recorder's error and the state of the demo to a live message."""
         message.trouble = self._recorder.error
         if self._demo is not None:
             message.stage.CopyFrom(self._demo.stage)
 
     @asynccontextmanager
     async def running(self, *extra_tasks: Callable[[], Coroutine[None, None, None]]) -> AsyncIterator[None]:
-        """Clusters are followed, events written and told; ``extra_tasks`` run beside that."""
+        """Load the stored state, and run the background tasks and ``extra_tasks`` for the duration of the context."""
         await self.sessions.load()
         await self._notifications.load()
         await self._outages.load()
         await self._acknowledgements.load()
-        await self.clusters.load()  # before the teller, which forgets the alerts of every cluster that it does not find
+        await self.clusters.load()  # before the dispatcher starts, which drops the alerts of unknown clusters
         loops = {
             "clusters": self.clusters.run, "events": self._recorder.run, "notifications": self._dispatcher.run,
             "acknowledgements": self._acknowledgements.run, "figures": self._metrics.run, "outages": self._outages.run,
@@ -165,7 +165,7 @@ class Manager:
 
 
 async def serve(settings: ManagerSettings, announce: Callable[[str], None]) -> None:
-    """Until a signal ends it. ``announce`` tells people where the page is. Raises ``Refused``."""
+    """Run the manager until a signal ends it. ``announce`` prints the URL for the user. Raises ``Refused``."""
     settings.data_dir.create()
     tls_files = settings.certificate or settings.data_dir.default_certificate()
     descriptors = inherited_fds()
@@ -188,7 +188,7 @@ async def serve(settings: ManagerSettings, announce: Callable[[str], None]) -> N
         ssl_certfile=str(tls_files[0]), ssl_keyfile=str(tls_files[1]), timeout_graceful_shutdown=1,
         forwarded_allow_ips=["127.0.0.1", "::1", *filter(None, (settings.proxy,))],
     )  # fmt: skip
-    logging.getLogger("uvicorn.error").setLevel(logging.WARNING)  # each browser that opens the page is no news
+    logging.getLogger("uvicorn.error").setLevel(logging.WARNING)  # do not log every browser connection
     logging.getLogger("uvicorn.error").addFilter(lambda record: not record.getMessage().startswith("Cancel "))
     config.load()
     assert config.ssl is not None
@@ -206,19 +206,25 @@ async def serve(settings: ManagerSettings, announce: Callable[[str], None]) -> N
 
 
 async def _can_operate(clusters: ClusterRegistry, requester: Requester, cluster: str, group: str) -> bool:
-    """The cluster says what somebody is in a group; one that does not know persons lets all do what the manager may."""
+    """Query the cluster whether the requester may operate a group.
+
+    A cluster without per-user permissions reports no role. Every user then has the permissions of the manager.
+    """
     status = await clusters.find(cluster).client_for(requester.current_user).status(group)
     return any(view.name == group and view.role in ("", *OPERATOR_ROLES) for view in status.groups)
 
 
 def _listen(settings: ManagerSettings) -> socket.socket:
-    """Taken before anything else is done. Raises ``Refused``."""
+    """Return the listening socket.
+
+    It is opened early, so that a port conflict stops the startup. Raises ``Refused``.
+    """
     family = socket.AF_INET6 if ":" in settings.address else socket.AF_INET
     listener = socket.socket(family, socket.SOCK_STREAM)
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     try:
         listener.bind((settings.address, settings.port))
-        listener.listen()  # so that whoever is quick waits instead of being refused
+        listener.listen()  # clients that connect during startup wait instead of being refused
     except OSError as error:
         listener.close()
         raise Refused(

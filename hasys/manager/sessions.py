@@ -1,4 +1,4 @@
-"""Who is logged in. A session ends when it was not used for a while, when it is old, or when somebody ends it."""
+"""Login sessions. A session ends when it has been idle for too long, when it expires, or when it is revoked."""
 
 from __future__ import annotations
 
@@ -16,19 +16,22 @@ from hasys.manager.database.tables import SESSIONS, USERS
 from hasys.model.errors import Unavailable
 
 IDLE_SECONDS, MAX_AGE_SECONDS, SSO_MAX_AGE_SECONDS = 12 * 3600.0, 30 * 86400.0, 12 * 3600.0
-"""Seconds: a wall display that shows the page uses its session all the time. Who came by a directory
-is asked for there again after the last of them: he may have left its groups, or the company."""
+"""The limits of a session.
+
+A wall display never becomes idle, so sessions also have a maximum age. That age is shorter for single sign-on, because
+the user may have left a directory group or the company.
+"""
 _TOUCH_INTERVAL_SECONDS = 60.0
-"""Seconds between two notes in the database that a session was used."""
+"""The minimum interval between two updates of a session's last use."""
 
 
 class NotAuthenticated(Denied):
-    """No session, or one that has ended: log in."""
+    """The request has no session, or its session has ended. The user must log in."""
 
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """One browser of one person."""
+    """The session of one user in one browser. The fields are in the order of the table's columns."""
 
     digest: str
     user_name: str
@@ -37,17 +40,17 @@ class Session:
     address: str
     user_agent: str
     expires: float
-    """At the latest."""
+    """The time at which the session ends even if it is in use."""
 
     @property
     def id(self) -> str:
-        """Names it in lists; opens nothing."""
+        """An identifier for lists of sessions. It cannot be used to log in."""
         return self.digest[:16]
 
 
 @dataclass(slots=True)
 class _ActiveSession:
-    """Times are those of the steady clock: nobody is logged out because the other one is set."""
+    """A session with its times on the monotonic clock, so that a change of the wall clock logs no user out."""
 
     session: Session
     last_used: float
@@ -55,7 +58,7 @@ class _ActiveSession:
 
 
 class SessionStore:
-    """All that are open. They are few, so that memory has them all; the database has them for the next start."""
+    """Holds all active sessions in memory, because there are few. The database preserves them across restarts."""
 
     def __init__(self, database: Database, clock: Callable[[], float], monotonic: Callable[[], float]) -> None:
         self._database = database
@@ -64,7 +67,7 @@ class SessionStore:
         self._active: dict[str, _ActiveSession] = {}
 
     async def load(self) -> None:
-        """Those that a restart did not end."""
+        """Load the sessions of the previous run."""
         rows = await self._database.transact(lambda connection: list(connection.execute(sa.select(SESSIONS))))
         now, monotonic = self._clock(), self._monotonic()
         for session in (Session(*row) for row in rows):
@@ -72,7 +75,7 @@ class SessionStore:
             self._active[session.digest] = _ActiveSession(session, monotonic - idle, monotonic + remaining)
 
     async def create(self, user_name: str, address: str, user_agent: str, max_age: float = MAX_AGE_SECONDS) -> str:
-        """Returns the secret that the browser keeps."""
+        """Create a session and return the secret for the browser's cookie. Expired sessions are deleted."""
         secret, now = secrets.token_urlsafe(32), self._clock()
         session = Session(hash_token(secret), user_name, now, now, address, user_agent[:200], now + max_age)
         expired = [key for key, entry in self._active.items() if not self._is_valid(entry)]
@@ -99,27 +102,30 @@ class SessionStore:
         return secret
 
     async def authenticate(self, secret: str) -> Session:
-        """The session of this secret, which lasts longer by it. Raises :class:`NotAuthenticated`."""
+        """Return the session of this secret and reset its idle time. Raises :class:`NotAuthenticated`."""
         session = self.get(hash_token(secret))
         entry, now = self._active[session.digest], self._clock()
         if self._monotonic() - entry.last_used >= _TOUCH_INTERVAL_SECONDS:
             entry.last_used, entry.session = self._monotonic(), replace(session, last_used=now)
             session, where = entry.session, SESSIONS.c.digest == session.digest
-            with suppress(Unavailable):  # a full disk is no reason to let nobody look
+            with suppress(Unavailable):  # a full disk must not lock users out
                 await self._database.transact(
                     lambda connection: connection.execute(sa.update(SESSIONS).where(where).values(seen=now))
                 )
         return session
 
     def get(self, digest: str) -> Session:
-        """The open session with this digest. Raises :class:`NotAuthenticated`."""
+        """Return the active session with this digest, without resetting its idle time.
+
+        Raises :class:`NotAuthenticated`.
+        """
         entry = self._active.get(digest)
         if entry is None or not self._is_valid(entry):
             raise NotAuthenticated("log in first")
         return entry.session
 
     def list_for_user(self, user_name: str) -> list[Session]:
-        """The latest first."""
+        """Return the active sessions of a user, most recently used first."""
         sessions = [
             entry.session
             for entry in self._active.values()
@@ -128,7 +134,7 @@ class SessionStore:
         return sorted(sessions, key=lambda entry: entry.last_used, reverse=True)
 
     async def revoke(self, user_name: str, predicate: Callable[[Session], bool] = lambda _: True) -> None:
-        """End these sessions of a person, at once: also what is being shown to them."""
+        """End the user's sessions that match ``predicate`` immediately. Their live streams end too."""
         ended = [
             key
             for key, entry in self._active.items()

@@ -1,4 +1,4 @@
-"""The manager's database: SQLite in its folder, or a PostgreSQL that somebody runs."""
+"""The manager's database: a SQLite file in the data directory, or an external PostgreSQL server."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from hasys.model.errors import Refused, Unavailable
 
 _Result = TypeVar("_Result")
 BUSY_TIMEOUT_SECONDS = 5.0
-"""Seconds that a statement of SQLite waits for another program that writes."""
+"""How long a SQLite statement waits for the write lock of another process."""
 
 
 class Database:
-    """``await database.do(lambda connection: ...)``: one transaction, in a thread of its own."""
+    """Runs transactions in worker threads: ``await database.transact(lambda connection: ...)``."""
 
     def __init__(self, url: str, busy_timeout: float = BUSY_TIMEOUT_SECONDS) -> None:
-        """Opens it and brings its tables to this version. Raises ``Refused`` with what is wrong with it."""
+        """Open the database and migrate its schema to this version. Raises ``Refused`` if it cannot be used."""
         try:
             self._engine = sa.create_engine(url, **_engine_options(url, busy_timeout))
         except (ArgumentError, NoSuchModuleError, ModuleNotFoundError) as error:
@@ -49,7 +49,10 @@ class Database:
                 raise Refused("the manager's database is of a newer version: start that version again") from None
 
     async def transact(self, work: Callable[[sa.Connection], _Result]) -> _Result:
-        """All of it or nothing. Raises ``Unavailable`` when the disk is full or the database locked or gone."""
+        """Run ``work`` in one transaction and return its result.
+
+        Raises ``Unavailable`` if the disk is full or if the database is locked or unreachable.
+        """
         return await asyncio.to_thread(self._run_transaction, work)
 
     def _run_transaction(self, work: Callable[[sa.Connection], _Result]) -> _Result:
@@ -70,7 +73,7 @@ def _engine_options(url: str, busy_timeout: float) -> dict[str, Any]:
 
 
 def _configure_sqlite(connection: Any, _record: object) -> None:
-    """Readers go on while somebody writes; what was committed survives a power cut."""
+    """Configure a new connection so that writers do not block readers and commits survive a power failure."""
     cursor = connection.cursor()
     for setting in ("journal_mode=WAL", "synchronous=FULL", "foreign_keys=ON"):
         cursor.execute(f"PRAGMA {setting}")

@@ -1,4 +1,8 @@
-"""The tables as this version has them. Times are seconds since 1970; secrets are kept as their SHA-256 alone."""
+"""The current schema of the manager's database.
+
+Times are seconds since 1970 unless a comment gives another unit. Link tokens and session secrets are stored only as
+SHA-256 digests. The SQL names are a stored format, so some differ from the names of the constants.
+"""
 
 from __future__ import annotations
 
@@ -10,21 +14,21 @@ USERS = sa.Table(
     "people",
     METADATA,
     sa.Column("name", sa.Text, primary_key=True),
-    sa.Column("password", sa.Text, nullable=False, default=""),  # argon2; empty: was invited, has none yet
+    sa.Column("password", sa.Text, nullable=False, default=""),  # Argon2 hash; empty if there is no local password
     sa.Column("administrator", sa.Boolean, nullable=False, default=False),
     sa.Column("locked", sa.Boolean, nullable=False, default=False),
     sa.Column("seen", sa.Double),
     sa.Column("language", sa.Text, nullable=False, default=""),
     sa.Column("theme", sa.Text, nullable=False, default=""),
     sa.Column("time_zone", sa.Text, nullable=False, default=""),
-    sa.Column("groups", sa.Text, nullable=False, default=""),  # of the directory at the last login, one a line
+    sa.Column("groups", sa.Text, nullable=False, default=""),  # directory groups at the last login, one per line
 )
 
 LOGIN_LINKS = sa.Table(
     "links",
     METADATA,
     sa.Column("digest", sa.Text, primary_key=True),
-    sa.Column("name", sa.Text, nullable=False),  # empty: whoever comes first is the first administrator
+    sa.Column("name", sa.Text, nullable=False),  # the user; empty in the link for the first administrator
     sa.Column("ends", sa.Double, nullable=False),
 )
 
@@ -37,7 +41,7 @@ SESSIONS = sa.Table(
     sa.Column("seen", sa.Double, nullable=False),
     sa.Column("address", sa.Text, nullable=False),
     sa.Column("browser", sa.Text, nullable=False),
-    sa.Column("ends", sa.Double, nullable=False),  # at the latest
+    sa.Column("ends", sa.Double, nullable=False),  # absolute expiry
 )
 
 AUDIT_LOG = sa.Table(
@@ -53,15 +57,15 @@ AUDIT_LOG = sa.Table(
 EVENTS = sa.Table(
     "events",
     METADATA,
-    # microseconds since 1970, the next free one: the order of the events is that of their numbers
+    # The event's time in microseconds since 1970, or the next unused value. Sorting by ID therefore sorts by time.
     sa.Column("id", sa.BigInteger().with_variant(sa.Integer, "sqlite"), primary_key=True, autoincrement=False),
     sa.Column("cluster", sa.Text, nullable=False),
-    sa.Column("number", sa.BigInteger, nullable=False),  # the cluster's; they begin again when it is made anew
-    sa.Column("recorded", sa.BigInteger, nullable=False),  # microseconds since 1970, by the cluster
+    sa.Column("number", sa.BigInteger, nullable=False),  # sequence number in the cluster; restarts if it is recreated
+    sa.Column("recorded", sa.BigInteger, nullable=False),  # microseconds since 1970, on the cluster's clock
     sa.Column("grade", sa.SmallInteger, nullable=False),
-    sa.Column("gap", sa.BigInteger),  # before it some are missing: since then
-    sa.Column("event", sa.LargeBinary, nullable=False),  # hasys.v1.Event
-    sa.Column("story", sa.Text),  # the group whose course it tells (hasys/manager/past/moves.py)
+    sa.Column("gap", sa.BigInteger),  # if events are missing before this one, the start of the gap
+    sa.Column("event", sa.LargeBinary, nullable=False),  # serialized hasys.v1.Event
+    sa.Column("story", sa.Text),  # the group, if this is a lifecycle event (hasys/manager/past/moves.py)
     sa.Index("events_of_story", "cluster", "story", "id"),
     sa.Index("events_by_time", "cluster", "id"),
     sa.Index(
@@ -75,18 +79,19 @@ EVENTS = sa.Table(
     sa.Index("events_by_grade", "grade", "id"),
 )
 
-# Found by their words (hasys/manager/past/words.py): FTS5 of SQLite, tsvector of PostgreSQL. Migration 0002 makes it.
+# The full-text index of the events (hasys/manager/past/words.py): FTS5 in SQLite, tsvector in PostgreSQL. Migration
+# 0002 creates it.
 EVENT_TERMS = sa.table("event_words", sa.column("rowid", sa.BigInteger), sa.column("words", sa.Text))
 
 EVENT_WATERMARKS = sa.Table(
     "heard",
     METADATA,
     sa.Column("cluster", sa.Text, primary_key=True),
-    sa.Column("until", sa.BigInteger, nullable=False),  # every event up to then is here
+    sa.Column("until", sa.BigInteger, nullable=False),  # all events up to this time are stored, in microseconds
 )
 
 OUTAGE_PERIODS = sa.Table(
-    "outage_periods",  # the state of a group while its cluster recorded no events (hasys/manager/outages/tracker.py)
+    "outage_periods",  # group states while the cluster recorded no events (hasys/manager/outages/tracker.py)
     METADATA,
     sa.Column("cluster", sa.Text, primary_key=True),
     sa.Column("group", sa.Text, primary_key=True),
@@ -111,7 +116,7 @@ NODE_METRICS = sa.Table(
     sa.Column("cluster", sa.Text, nullable=False),
     sa.Column("node", sa.Text, nullable=False),
     sa.Column("begin", sa.BigInteger, nullable=False),  # seconds since 1970
-    sa.Column("body", sa.LargeBinary, nullable=False),  # floats (hasys/manager/past/figures.py)
+    sa.Column("body", sa.LargeBinary, nullable=False),  # array of floats (hasys/manager/past/figures.py)
     sa.Index("figures_of_node", "cluster", "node", "begin"),
     sa.Index("figures_by_time", "begin"),
 )
@@ -126,30 +131,30 @@ SETTINGS = sa.Table(
 EVENT_ACKNOWLEDGEMENTS = sa.Table(
     "acknowledged",
     METADATA,
-    sa.Column("event", sa.BigInteger, primary_key=True, autoincrement=False),  # its number in `events`
+    sa.Column("event", sa.BigInteger, primary_key=True, autoincrement=False),  # ID in the table "events"
     sa.Column("person", sa.Text, nullable=False),
     sa.Column("time", sa.Double, nullable=False),
     sa.Column("word", sa.Text, nullable=False),
-    sa.Column("name", sa.Text, nullable=False),  # of the event in its cluster
+    sa.Column("name", sa.Text, nullable=False),  # the event's name in its cluster
 )
 
 GROUP_ACKNOWLEDGEMENTS = sa.Table(
-    "standing",  # groups whose present trouble somebody takes care of
+    "standing",  # groups whose current problem is acknowledged
     METADATA,
     sa.Column("cluster", sa.Text, primary_key=True),
     sa.Column("group", sa.Text, primary_key=True),
     sa.Column("event", sa.BigInteger, nullable=False),
-    sa.Column("level", sa.SmallInteger, nullable=False),  # how bad it is at most
+    sa.Column("level", sa.SmallInteger, nullable=False),  # the highest problem level that is covered
 )
 
-# ---------------------------------------------------------------- notifications; bodies are messages of manager.proto
+# ---------------------------------------------------------------- notifications; a body is a manager.proto message
 CONTACTS = sa.Table(
     "contacts",
     METADATA,
     sa.Column("id", sa.Text, primary_key=True),
-    sa.Column("body", sa.LargeBinary, nullable=False),  # without the secrets
-    sa.Column("secrets", sa.Text, nullable=False),  # encrypted with the key in the manager's folder
-    sa.Column("alive", sa.Text, nullable=False, default=""),  # day of the last sign of life
+    sa.Column("body", sa.LargeBinary, nullable=False),  # Contact without its secrets
+    sa.Column("secrets", sa.Text, nullable=False),  # encrypted with the key in the data directory
+    sa.Column("alive", sa.Text, nullable=False, default=""),  # date of the last daily report
 )
 
 RULES = sa.Table(
@@ -167,15 +172,15 @@ SILENCES = sa.Table(
 )
 
 EVENT_CURSORS = sa.Table(
-    "followed",  # up to where the events of a cluster have become incidents
+    "followed",  # the last event of each cluster that was aggregated into an incident
     METADATA,
     sa.Column("cluster", sa.Text, primary_key=True),
     sa.Column("event", sa.BigInteger, nullable=False),
-    sa.Column("time", sa.Double, nullable=False),  # of the latest of them, by the cluster's clock
+    sa.Column("time", sa.Double, nullable=False),  # time of the latest event, on the cluster's clock
 )
 
 OPEN_INCIDENTS = sa.Table(
-    "gatherings",  # incidents that were not told yet, and troubles that are not over
+    "gatherings",  # incidents that have not been sent yet, and problems that are still open
     METADATA,
     sa.Column("cluster", sa.Text, primary_key=True),
     sa.Column("subject", sa.Text, primary_key=True),
@@ -186,11 +191,11 @@ OPEN_INCIDENTS = sa.Table(
 DELIVERIES = sa.Table(
     "deliveries",
     METADATA,
-    sa.Column("id", sa.Text, primary_key=True),  # grows with time
+    sa.Column("id", sa.Text, primary_key=True),  # sorts by creation time
     sa.Column("contact", sa.Text, nullable=False),
     sa.Column("state", sa.Text, nullable=False, index=True),
     sa.Column("body", sa.LargeBinary, nullable=False),  # Delivery
     sa.Column("incident", sa.LargeBinary, nullable=False),
-    sa.Column("tried", sa.Double),  # for the first time
-    sa.Column("hushed", sa.Boolean, nullable=False),  # a silence held it back
+    sa.Column("tried", sa.Double),  # time of the first failed attempt
+    sa.Column("hushed", sa.Boolean, nullable=False),  # a silence has delayed the delivery
 )

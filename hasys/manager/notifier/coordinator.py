@@ -1,4 +1,4 @@
-"""Decides whether this process sends a message, or leaves it to the manager or to another notifier.
+"""Decide whether this process sends a message, or leaves it to the manager or to another notifier.
 
 Every sender publishes a ``SenderState``. A notifier discards a message only after a superior, which is the manager or a
 notifier with an earlier name, has shown that it is working and has nothing left to send on that subject. No majority is
@@ -21,9 +21,9 @@ from hasys.model.events import Severity
 from hasys.v1 import objects_pb2 as objects
 
 SENDER_TIMEOUT_SECONDS = 5.0
-"""Seconds after which a sender that has not answered, or whose loop has not run, counts as absent."""
+"""A sender counts as absent if it has not responded, or its loop has not run, for this long."""
 GRACE_SECONDS = 4.0
-"""Seconds by which a superior may notice an incident later than this process."""
+"""How much later than this process a superior may notice an incident."""
 MAX_DELIVERED_EVENTS = 500
 """The number of recently delivered events that senders exchange, so that one that was absent does not repeat them."""
 MANAGER_SENDER = ""
@@ -31,7 +31,7 @@ MANAGER_SENDER = ""
 
 
 class Coordinator:
-    """Coordinates the teller of one process with the other senders."""
+    """Coordinates the dispatcher of one process with the other senders."""
 
     def __init__(
         self, name: str, dispatcher: Dispatcher, clusters: Iterable[WatchedCluster], monotonic: Callable[[], float]
@@ -47,7 +47,7 @@ class Coordinator:
         self._open_alerts: set[int] = set()
         """Digests of contact and subject for the alerts that this process has raised and not yet cleared."""
         self._queued: dict[str, tuple[int, float]] = {}
-        """For each waiting parcel, its number of events and when that last changed."""
+        """For each waiting outbox entry, its number of events and when that number last changed."""
         dispatcher.decide, dispatcher.on_delivered = self.decide, self.on_delivered
 
     # ------------------------------------------------------------ exchange
@@ -77,18 +77,18 @@ class Coordinator:
         )
 
     def _has_same_settings(self, state: pb.SenderState) -> bool:
-        """A notifier that missed a change of the rules may not know that it should send a message."""
+        """Return whether a sender has the same settings. One with outdated rules may not know that it should send."""
         return state.name == MANAGER_SENDER or state.settings == self._settings_digest()
 
     def update_sender(self, state: pb.SenderState, requested_at: float) -> None:
-        """Take the state of another sender. It is no older than ``requested_at``, a time on the monotonic clock."""
+        """Record the state of another sender. The state is no older than ``requested_at`` on the monotonic clock."""
         self._record_delivered(state.delivered)
         if state.name < self.name:
             self._superiors[state.name] = (requested_at, state)
 
     # ------------------------------------------------------------ decision
     def decide(self, entry: OutboxEntry) -> SendDecision:
-        """Decide on a parcel that is ready to be sent."""
+        """Decide whether to send, hold or discard an outbox entry that is ready."""
         incident, now = entry.incident, self._monotonic()
         if self._was_delivered(entry):
             return SendDecision.DISCARD
@@ -108,7 +108,8 @@ class Coordinator:
         subjects = {_subject_digest(entry.contact, incident), _subject_digest("", incident)}
         for requested_at, state in capable:
             if requested_at >= queued_at + GRACE_SECONDS and not state.undecided and subjects.isdisjoint(state.pending):
-                # This notifier has tried to send only if no superior could. One that was absent saw no outage.
+                # An earlier attempt means that no superior could send at that time. A superior that was absent has not
+                # observed the outage, so it will never report it.
                 is_unseen = entry.attempts and any(item.reason in observed.SEVERITIES for item in incident.events)
                 return SendDecision.SEND if is_unseen else SendDecision.DISCARD
         return SendDecision.WAIT
@@ -130,12 +131,15 @@ class Coordinator:
                     self._open_alerts.add(subject)
 
     def _clears_own_alert(self, entry: OutboxEntry) -> bool:
-        """A superior that was down during an outage never saw it, so it would not report the recovery."""
+        """Return whether the entry reports the recovery from an alert that this process has sent.
+
+        A superior that was down during the outage never observed it, so it would not report the recovery.
+        """
         recovers = any(event.reason in observed.RECOVERIES for event in entry.incident.events)
         return recovers and _subject_digest(entry.contact, entry.incident) in self._open_alerts
 
     def _was_delivered(self, entry: OutboxEntry) -> bool:
-        """Return whether another sender has delivered everything in the parcel that matters."""
+        """Return whether another sender has delivered every significant event of the entry."""
         events = entry.incident.events
         undelivered = [
             event
@@ -147,6 +151,7 @@ class Coordinator:
         )
 
     def _queued_at(self, entry: OutboxEntry, now: float) -> float:
+        """Return when the entry last gained an event, on the monotonic clock."""
         size = len(entry.incident.events) + entry.incident.left_out
         if self._queued.get(entry.id, (-1, now))[0] != size:
             waiting = self._dispatcher.store.outbox.entries

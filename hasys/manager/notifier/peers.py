@@ -18,12 +18,12 @@ from hasys.model.errors import Unavailable
 from hasys.model.lines import one_line
 
 TIMEOUT_SECONDS = 3.0
-"""Seconds for one exchange."""
+"""The timeout for one exchange."""
 _SYNC_PATH = "/api/hasys.manager.v1.Notifiers/Sync"
 
 
 def sync_with_manager(invitation: Invitation, state: pb.SenderState) -> pb.SyncResponse:
-    """Send this notifier's state and return the manager's answer. This blocks, and raises ``Unavailable``."""
+    """Send this notifier's state and return the manager's response. This call blocks. Raises ``Unavailable``."""
     nonce, url = secrets.token_hex(16), urlsplit(invitation.url)
     content = seal(invitation.key, pb.SyncRequest(nonce=nonce, state=state))
     request = pb.Sealed(cluster=invitation.cluster, name=invitation.name, content=content).SerializeToString()
@@ -49,7 +49,7 @@ def sync_with_manager(invitation: Invitation, state: pb.SenderState) -> pb.SyncR
 
 
 async def query_peer(address: str, port: int, key: str) -> pb.SenderState | None:
-    """Return the state of the notifier at this address, or None if it gives no valid answer."""
+    """Return the state of the notifier at this address, or None if it gives no valid response."""
     nonce = secrets.token_hex(16)
     try:
         async with asyncio.timeout(TIMEOUT_SECONDS):
@@ -65,7 +65,7 @@ async def query_peer(address: str, port: int, key: str) -> pb.SenderState | None
 async def serve_peers(
     address: str | None, port: int, get_key: Callable[[], str], get_state: Callable[[], pb.SenderState]
 ) -> asyncio.Server:
-    """Answer the queries of other notifiers. None listens on all addresses. Raises ``OSError``."""
+    """Serve the queries of other notifiers. An ``address`` of None listens on all addresses. Raises ``OSError``."""
 
     async def handle_query(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with closing(writer), suppress(OSError, ValueError):

@@ -35,15 +35,15 @@ from hasys.v1 import objects_pb2 as objects
 log = logging.getLogger("hasys.notifier")
 
 SYNC_INTERVAL_SECONDS = 1.0
-"""Seconds between two exchanges with the manager and with each peer."""
+"""How often the notifier exchanges state with the manager and with each peer."""
 MANAGER_TIMEOUT_SECONDS = 20.0
-"""Seconds after which the absence of the manager is itself reported. A restart of the manager takes less."""
+"""The manager is reported as unreachable after this long. A restart of the manager takes less time."""
 _TOKEN_FILE, _PEERS_FILE, _SENT_FILE = "notifier.token", "peers", "sent.json"
 _Setting = TypeVar("_Setting", pb.Contact, pb.Rule, pb.SilenceEntry)
 
 
 async def join(directory: Path, notifier_token: str, cluster_token: str) -> Invitation:
-    """Set up a new notifier. Nothing is kept unless both the manager and the cluster accept it."""
+    """Set up a new notifier. Nothing is stored unless both the manager and the cluster accept it."""
     invitation, data_dir = parse_token(notifier_token), DataDirectory(directory)
     if (directory / _TOKEN_FILE).exists():
         raise Refused(f"{directory} already holds a notifier: stop it and remove this directory first")
@@ -78,7 +78,7 @@ async def open_state(directory: Path) -> AsyncIterator[NotificationState]:
 
 
 async def send_test_messages(directory: Path) -> dict[str, tuple[bool, str]]:
-    """Send a test message to every contact. Return for each contact's name whether it was sent, and the answer."""
+    """Send a test message to every contact. Return, by contact name, whether it was sent and the server's response."""
     name = read_invitation(directory).name
     with tempfile.TemporaryDirectory() as scratch:
         # SQLite opens files by their absolute path, which the service's user cannot follow outside of its unit.
@@ -91,7 +91,7 @@ async def send_test_messages(directory: Path) -> dict[str, tuple[bool, str]]:
 
 
 class FallbackNotifier:
-    """Keeps a teller supplied with the manager's settings and with the state of the other senders."""
+    """Supplies a dispatcher with the manager's settings and with the state of the other senders."""
 
     def __init__(
         self,
@@ -174,6 +174,7 @@ class FallbackNotifier:
         return bool(self._dispatcher.store.open_problems(self._cluster.id, "", observed.MANAGER_SUBJECT))
 
     def _report_manager(self, reason: str, message: str, cause: str = "") -> None:
+        """Log a change in the manager's reachability and add it to the incidents."""
         log.warning("%s%s", message, f": {cause}" if cause else "")
         event = objects.Event(
             type=str(observed.SEVERITIES[reason]), reason=reason, message=message, cause=cause,
@@ -184,7 +185,7 @@ class FallbackNotifier:
         self._dispatcher.store.aggregate(self._cluster.id, self._cluster.name, event, 0.0, now)
 
     def _apply_settings(self, settings: pb.NotifierSettings) -> None:
-        """Make the local settings equal to the manager's. Those of a revoked notifier are empty."""
+        """Replace the local settings with the manager's. The settings of a revoked notifier are empty."""
         store = self._dispatcher.store
         if settings.revoked and store.contacts:
             log.warning("the manager has revoked this notifier; deleting all contacts")
@@ -195,6 +196,7 @@ class FallbackNotifier:
         self.peers = pb.NotifierSettings(peers=settings.peers, peer_key=settings.peer_key)
 
     async def save(self) -> None:
+        """Write the list of peers and the coordinator's checkpoint if they have changed."""
         files = {
             _PEERS_FILE: self.peers.SerializeToString(deterministic=True),
             _SENT_FILE: self.coordinator.checkpoint().encode(),
@@ -212,7 +214,7 @@ def _mirror(
     put: Callable[[_Setting], None],
     delete: Callable[[str], None],
 ) -> list[str]:
-    """Store the wanted settings and delete all others. Return the IDs of those that were stored."""
+    """Store the desired settings and delete all others. Return the IDs of the settings that were added or changed."""
     by_id = {setting.id: setting for setting in desired}
     for key in current.keys() - by_id.keys():
         delete(key)
@@ -240,7 +242,7 @@ async def serve(directory: Path) -> None:
         except OSError as error:
             log.error("cannot listen on port %d, so other notifiers will send duplicates: %s", invitation.port, error)
         try:
-            async with asyncio.TaskGroup() as group:  # if one part fails, the process ends and is restarted
+            async with asyncio.TaskGroup() as group:  # if one task fails, the process exits and is restarted
                 tasks = [
                     group.create_task(run()) for run in (dispatcher.run, notifier.follow_manager, notifier.follow_peers)
                 ]

@@ -1,6 +1,6 @@
-"""The invitation of a notifier, and the encryption of what notifiers and the manager exchange.
+"""The invitation of a notifier, and the encryption of the messages between notifiers and the manager.
 
-Messages are encrypted and authenticated with a shared key, and each answer repeats the nonce of its request. They do
+Messages are encrypted and authenticated with a shared key, and each response repeats the nonce of its request. They do
 not depend on TLS, so the manager's certificate can be replaced, or a reverse proxy added, without breaking the alerts.
 """
 
@@ -22,14 +22,13 @@ from hasys.model.errors import Refused
 _Message = TypeVar("_Message", bound=Message)
 _TOKEN_PREFIX = "hasys-notifier."
 PEER_PORT = 7444
-"""The TCP port on which notifiers answer each other."""
+"""The TCP port on which notifiers query each other."""
 MAX_RESPONSE_BYTES = 4 << 20
-"""Bytes of an answer."""
 
 
 @dataclass(frozen=True, slots=True)
 class Invitation:
-    """What a notifier needs to reach its manager."""
+    """The data that a notifier needs to reach its manager. The field names are the JSON keys of the token."""
 
     name: str
     """The cluster member on which the notifier runs."""
@@ -46,13 +45,12 @@ class Invitation:
 
 
 def parse_token(token: str) -> Invitation:
-    """Raises ``Refused`` for anything but a complete token."""
+    """Decode a notifier token. Raises ``Refused`` if the token is incomplete or invalid."""
     try:
         invitation = Invitation(**json.loads(base64.urlsafe_b64decode(token.strip().removeprefix(_TOKEN_PREFIX))))
         Fernet(invitation.key)
-        if DNS_LABEL.fullmatch(invitation.name) and DNS_LABEL.fullmatch(
-            invitation.cluster
-        ):  # the latter names a directory
+        # the cluster ID names a directory
+        if DNS_LABEL.fullmatch(invitation.name) and DNS_LABEL.fullmatch(invitation.cluster):
             return invitation
     except (ValueError, TypeError):
         pass
@@ -64,6 +62,7 @@ def ca_digest(certificate: Path) -> str:
 
 
 def seal(key: str, message: Message) -> bytes:
+    """Encrypt and authenticate a message with a shared key."""
     return Fernet(key).encrypt(message.SerializeToString())
 
 

@@ -20,7 +20,7 @@ from hasys.model.errors import NotFound, Refused
 
 @dataclass(frozen=True, slots=True)
 class NotifierEntry:
-    """One notifier."""
+    """One invited notifier. The field names are the keys of its JSON file."""
 
     name: str
     cluster: str
@@ -31,7 +31,7 @@ class NotifierEntry:
 
 
 class NotifierRegistry:
-    """The directory ``notifiers`` of a manager."""
+    """The invited notifiers, stored in the subdirectory ``notifiers`` of the manager's data directory."""
 
     def __init__(self, data_dir: DataDirectory) -> None:
         self._data_dir = data_dir
@@ -68,7 +68,7 @@ class NotifierRegistry:
         self._write(replace(matches[0], revoked=True))
 
     def record_contact(self, entry: NotifierEntry) -> None:
-        with suppress(OSError):  # this is only for display
+        with suppress(OSError):  # the time is only displayed
             self._path(entry, "seen").touch()
 
     def last_contact(self, entry: NotifierEntry) -> float | None:

@@ -1,4 +1,4 @@
-"""The manager's side: hands each notifier the settings for its cluster, together with the manager's own state."""
+"""The manager's side of the protocol. It sends each notifier its cluster's settings and the manager's own state."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from hasys.manager.telling.book import NotificationState
 from hasys.manager.v1 import manager_pb2 as pb
 
 _CONTACT_RECORD_SECONDS = 30.0
-"""Seconds between two records of a notifier's last contact."""
+"""The minimum interval between two updates of a notifier's last contact time."""
 
 
 class Notifiers:
-    """Needs no session. A notifier proves its identity with the key of its invitation."""
+    """The ``Notifiers`` service. It needs no session, because a notifier authenticates with its invitation's key."""
 
     def __init__(
         self,
@@ -58,14 +58,17 @@ class Notifiers:
         return pb.Sealed(content=seal(entry.key, response))
 
     def _settings_for(self, cluster: str, peers: list[NotifierEntry]) -> pb.NotifierSettings:
-        """Select what applies to one cluster. A notifier never gets the secrets of another cluster's contacts."""
+        """Return the settings that apply to one cluster.
+
+        A notifier never gets the secrets of another cluster's contacts.
+        """
         rules = [
             item
             for item in self._store.rules.values()
             if not item.off and (not item.clusters or cluster in item.clusters)
         ]
         contact_ids = {contact for rule in rules for contact in rule.contacts}
-        # Heartbeats and daily messages show that the manager runs, so a notifier must not send them.
+        # Heartbeats and daily reports show that the manager is running, so a notifier must not send them.
         contacts = [
             item
             for item in self._store.contacts.values()

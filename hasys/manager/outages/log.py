@@ -1,4 +1,4 @@
-"""Stores the periods that the outage trackers observe, and the checkpoints from which they resume."""
+"""Store the periods that the outage trackers observe, and the checkpoints from which the trackers resume."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from hasys.manager.telling.ledger import StateWriter
 from hasys.model.errors import Unavailable
 
 SAVE_INTERVAL_SECONDS = 5.0
-"""Seconds between two checkpoints. If the manager is killed, the time since the last one counts as not observed."""
+"""How often a checkpoint is written. If the manager is killed, the time since the last one counts as unobserved."""
 
 
 class OutageLog:

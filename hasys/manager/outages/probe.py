@@ -1,7 +1,7 @@
-"""Queries every server of a cluster directly while the status stream shows no majority.
+"""Query every server of a cluster directly while the status stream shows no majority.
 
-The stream comes from one server. Without a majority, each member knows only the groups that run on its own node, so
-all of them must be queried.
+The stream comes from one server. Without a majority, each member knows only the groups that run on its own node, so all
+members must be queried.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from hasys.model.records import Phase
 from hasys.v1 import api_pb2 as api
 
 PROBE_INTERVAL_SECONDS = 0.4
-"""Seconds between two queries of the same server."""
+"""The interval between two queries of the same server."""
 PROBE_TIMEOUT_SECONDS = 5.0
 _STATUS_METHOD = "/hasys.v1.Status/Get"
 
@@ -30,7 +30,7 @@ async def probe_servers(
     """Query the servers whenever ``is_needed``, until cancelled. A server that hangs does not delay the others."""
 
     async def query(server: ServerConnection) -> None:
-        with suppress(grpc.aio.AioRpcError, HasysError):  # the tracker notices that answers are missing
+        with suppress(grpc.aio.AioRpcError, HasysError):  # the tracker detects missing responses
             call = server.unary(_STATUS_METHOD, api.StatusResponse)(
                 api.StatusRequest(no_wait=True), timeout=PROBE_TIMEOUT_SECONDS
             )
@@ -47,7 +47,7 @@ async def probe_servers(
 
 
 def merge_responses(responses: Mapping[str, api.StatusResponse]) -> api.StatusResponse:
-    """Combine the answers of members without a majority into one status that shows which groups still serve."""
+    """Combine the responses of members without a majority into one status that shows which groups still serve."""
     merged = api.StatusResponse()
     merged.CopyFrom(responses[max(responses, key=lambda member: (responses[member].resource_version, member))])
     own_views = {

@@ -1,14 +1,16 @@
-"""Tracks whether a cluster and its groups serve while the cluster records no events. Pure: the caller passes the time.
+"""Track whether a cluster and its groups serve while the cluster records no events.
 
-An *episode* begins when no status with a majority has arrived for ``STATUS_TIMEOUT_SECONDS`` seconds, or when the manager itself did not
-run. During an episode each group gets periods in which it was up, down or in an unknown state.
+The module does no I/O, and the caller passes the time.
 
-An unreachable cluster may be down, or only cut off from the manager. Its groups count as down until the cluster is back
-and proves otherwise. There are two proofs:
+An *episode* begins when no status with a majority has arrived for ``STATUS_TIMEOUT_SECONDS``, or when the manager
+itself was not running. During an episode, each group gets periods in which it was up, down or in an unknown state.
+
+An unreachable cluster may be down, or only partitioned from the manager. Its groups count as down until the cluster is
+back and proves otherwise. There are two proofs:
 
 - The leader and its term are unchanged. The majority was never lost, so the events are complete.
 - The group serves, and no event reports that it started. The events arrive later than the status, so the periods are
-  stored as provisional and ``hasys.manager.past.observations`` applies this proof.
+  stored as provisional and :mod:`hasys.manager.past.observations` applies this proof.
 """
 
 from __future__ import annotations
@@ -21,17 +23,17 @@ from hasys.model.records import Phase
 from hasys.v1 import api_pb2 as api
 
 STATUS_TIMEOUT_SECONDS = 2.5
-"""Seconds without a status after which its sender counts as absent. A status stream sends one every second."""
+"""A server counts as absent after this long without a status. A status stream sends one every second."""
 ALERT_AFTER_SECONDS = 7.0
-"""Seconds without a majority after which an alert is raised. An election takes less in every timing profile."""
+"""An alert is raised after this long without a majority. An election takes less time in every timing profile."""
 STALE_STATUS_SECONDS = 1.5
-"""Seconds without a status after which the last one is too old to base a message on."""
+"""A status that is older than this is too old to base a notification on."""
 STALL_SECONDS = 3.0
-"""Seconds between two calls that show that the manager itself was not running."""
+"""A longer pause between two calls of the tracker means that the manager itself was not running."""
 SETTLE_SECONDS = 3.0
-"""Seconds for which a new leader must show an old epoch as running. At first it repeats the stored phase."""
+"""How long a new leader must show an old epoch as running. At first, a new leader repeats the stored phase."""
 _HALF_SAMPLE_MICROS = 500_000
-"""Microseconds. A failure lies between two samples, so the middle is the best estimate of its time."""
+"""Half the interval between two status samples. The midpoint is the best estimate for the time of a failure."""
 _SERVING_PHASES = (Phase.RUNNING, Phase.DEGRADED)
 
 NO_MAJORITY = "the cluster has no majority"
@@ -40,7 +42,7 @@ NOT_OBSERVED = "the manager did not observe the cluster"
 
 
 class Reachability(StrEnum):
-    """The manager's contact with a cluster."""
+    """Whether the manager reaches a cluster, and whether that cluster has a majority."""
 
     PENDING = "pending"
     MAJORITY = "majority"
@@ -58,7 +60,10 @@ class GroupState(StrEnum):
 
 @dataclass(slots=True)
 class Period:
-    """The state of one group during part of an episode. Times are microseconds since 1970 on the cluster's clock."""
+    """The state of one group during part of an episode.
+
+    Times are microseconds since 1970 on the cluster's clock. The field names are column names and checkpoint keys.
+    """
 
     begin: int
     end: int
@@ -72,7 +77,10 @@ class Period:
 
 @dataclass(slots=True)
 class TrackedGroup:
-    """One group as the last status with a majority showed it, and its periods in the current episode."""
+    """One group as the last status with a majority showed it, and its periods in the current episode.
+
+    The field names are keys of the stored checkpoint.
+    """
 
     epoch: int = 0
     serving: bool = False
@@ -125,7 +133,7 @@ class OutageTracker:
     # ------------------------------------------------------------ current state
     @property
     def time_without_majority(self) -> float:
-        """Seconds since the last status with a majority, or since the manager began to look."""
+        """The seconds since the last status with a majority, or since the manager started to observe the cluster."""
         return self._now - self._majority_at
 
     @property
@@ -155,7 +163,7 @@ class OutageTracker:
         return times
 
     def recent_responses(self) -> dict[str, api.StatusResponse]:
-        """Return the recent answers without a majority by member. Members that cannot name themselves share ""."""
+        """Return the recent responses without a majority, by member. Members that send no name share the key ""."""
         return {
             member: status
             for member, (received_at, status) in self._responses.items()
@@ -170,7 +178,7 @@ class OutageTracker:
         return (status.cluster.term, status.resource_version) < (self._leadership[1], self._version)
 
     def observe(self, status: api.StatusResponse, now: float) -> None:
-        """Take a complete status from any server."""
+        """Process a complete status from any server."""
         if self.is_outdated(status, now):
             return
         self._advance(now)
@@ -195,6 +203,7 @@ class OutageTracker:
             )
 
     def _advance(self, now: float) -> None:
+        """Set the current time, and detect whether the manager was stalled since the previous call."""
         stalled = now - self._now > STALL_SECONDS
         self._now = now
         if stalled:
@@ -210,6 +219,7 @@ class OutageTracker:
 
     # ------------------------------------------------------------ without a majority
     def _update_without_majority(self) -> None:
+        """Start or continue an episode, and derive the state of each group from the members' responses."""
         responses = self.recent_responses()
         if self.reachability is Reachability.PENDING and not responses and not self.is_lost:
             return  # the manager has just started and may still be connecting
@@ -233,6 +243,7 @@ class OutageTracker:
                 self._on_down(name, group, responses)
 
     def _on_held(self, name: str, group: TrackedGroup, view: api.GroupView) -> None:
+        """Record that a member reports the group as serving on its own node."""
         responded_at = self._to_cluster_micros(self._responses[view.held_by][0])
         if group.state is not GroupState.UP:
             self._enter_state(group, GroupState.UP, self._serving_since(name, group, view, responded_at))
@@ -251,12 +262,13 @@ class OutageTracker:
         while group.periods and group.state is not GroupState.UP and max(since, episode) <= group.periods[-1].begin:
             if group.periods[-1].cause == NOT_OBSERVED:
                 return responded_at  # the guard may have blocked the address while the manager was not running
-            self._drop_last_period(name, group)  # the holder was slow to answer
+            self._drop_last_period(name, group)  # the holder was slow to respond
         if group.periods:
             return max(since, group.periods[-1].begin)
         return max(since, self._to_cluster_micros(self._down_since[name]) if name in self._down_since else episode)
 
     def _on_down(self, name: str, group: TrackedGroup, responses: dict[str, api.StatusResponse]) -> None:
+        """Record that no member reports the group as serving."""
         cause = NO_MAJORITY if responses else UNREACHABLE
         self._enter_state(group, GroupState.DOWN, self._failure_time(group), cause)
         if group.interrupted or not responses:
@@ -264,7 +276,7 @@ class OutageTracker:
         group.interrupted = bool(group.holder) and group.holder in responses
         is_new = len(group.periods) == 1 and group.periods[0].begin >= (self._episode_start or 0)
         if is_new and self.time_without_majority < ALERT_AFTER_SECONDS + self._lease_seconds:
-            # Surviving members answer only a few seconds after the failure, but they can date it.
+            # Surviving members respond only a few seconds after the failure, but they can date it.
             failed_at = self._leader_lost_at()
             if group.interrupted and not self._has_policy:
                 failed_at = min(self._now, failed_at + self._lease_seconds)  # the holder served until its lease expired
@@ -272,7 +284,7 @@ class OutageTracker:
             self._enter_state(group, GroupState.DOWN, self._to_cluster_micros(failed_at), cause)
 
     def _leader_lost_at(self) -> float:
-        """Return when the members last heard a leader, within the limits that the last status allows."""
+        """Return when the members last had contact with a leader, within the limits that the last status allows."""
         responses = [
             (received_at, status.cluster.silent)
             for received_at, status in self._responses.values()
@@ -285,7 +297,7 @@ class OutageTracker:
         return min(max(lost_at, self._majority_at), self._majority_at + STALE_STATUS_SECONDS)
 
     def _failure_time(self, group: TrackedGroup) -> int:
-        """Estimate when a state that is first noticed now began."""
+        """Estimate the start of a state that is first noticed now."""
         last_seen = group.periods[-1].end if group.periods else self._to_cluster_micros(self._majority_at)
         return min(last_seen + _HALF_SAMPLE_MICROS, self._to_cluster_micros(self._now))
 
@@ -324,7 +336,8 @@ class OutageTracker:
             self._down_since.pop(removed, None)
 
     def _on_majority_restored(self, status: api.StatusResponse, episode_start: int, *, same_leader: bool) -> None:
-        if same_leader:  # Only the manager was cut off. An outage from before this episode stays.
+        """Discard the episode if the leader is unchanged. Otherwise, mark the untracked groups as not observed."""
+        if same_leader:  # only the manager was partitioned; outages before this episode remain
             for name, group in self.groups.items():
                 while group.periods and group.periods[-1].begin >= episode_start:
                     self._drop_last_period(name, group)
@@ -340,7 +353,7 @@ class OutageTracker:
         """End the group's episode as soon as the status shows how it ended. From then on the events are reliable."""
         name = view.name
         if view.stopped or group.state is GroupState.UP:
-            if group.state is GroupState.UP and not group.serving:  # the leader has yet to hear that the group runs
+            if group.state is GroupState.UP and not group.serving:  # the leader does not know yet that the group runs
                 group.periods[-1].end = max(group.periods[-1].end, self._to_cluster_micros(self._now))
             if view.stopped:
                 self._mark_provisional(group, restarted=False)
@@ -366,13 +379,16 @@ class OutageTracker:
             self._close_episode(name, group)
 
     def _mark_provisional(self, group: TrackedGroup, *, restarted: bool) -> None:
-        # Under a two-node policy, a node can reboot and restart a group alone. Only a running manager notices that.
+        """Mark the group's periods of downtime as provisional, unless a restart of the group is known or possible."""
+        # Under a two-node policy, a node can reboot and restart a group without quorum. Only a running manager notices
+        # that.
         provisional = not (group.interrupted or restarted or (self._has_policy and self._resumed))
         for period in group.periods:
             period.provisional = provisional and period.state is not GroupState.UP
 
     # ------------------------------------------------------------ periods
     def _enter_state(self, group: TrackedGroup, state: GroupState, at: int, cause: str = "") -> None:
+        """End the group's current period and start one in ``state``, unless the group is already in that state."""
         if group.state is state:
             return
         if group.periods:
@@ -385,16 +401,18 @@ class OutageTracker:
         return period
 
     def _close_episode(self, name: str, group: TrackedGroup) -> None:
+        """Queue the group's periods for storage and reset its per-episode state."""
         self._changes.update(((name, period.begin), period) for period in group.periods)
         group.periods, group.interrupted, group.restarting, group.forced = [], False, False, False
         self._settling_since.pop(name, None)
 
     def _to_cluster_micros(self, now: float) -> int:
+        """Convert a monotonic time to microseconds since 1970 on the cluster's clock."""
         return round((now + self.clock_offset) * 1e6)
 
     # ------------------------------------------------------------ persistence
     def take_changes(self) -> dict[tuple[str, int], Period | None]:
-        """Return the periods to store, by group and beginning. None marks a period to delete."""
+        """Return the periods to store, by group and start time. None marks a period to delete."""
         changes, self._changes = self._changes, {}
         return changes | {
             (name, period.begin): period for name, group in self.groups.items() for period in group.periods

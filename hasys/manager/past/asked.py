@@ -1,4 +1,4 @@
-"""The search line: words, and ``field:value``. Pure."""
+"""Parse the search syntax for events, which consists of plain words and ``field:value`` filters."""
 
 from __future__ import annotations
 
@@ -15,8 +15,11 @@ _TOKEN = re.compile(r'(-?)(?:(\w+):("[^"]*"?|\S*)|("[^"]*"?|\S+))')
 
 
 def parse_query(query: str, resolve_cluster: Callable[[str], list[str]]) -> SearchQuery:
-    """``reason:NodeLost reason:NodeFenced -node:n1 gateway``: a field given twice may have either value, else all must
-    be so; ``-`` in front: not so. ``resolve_cluster`` tells whom somebody means by a cluster's name. Raises ``Invalid``."""
+    """Parse a query such as ``reason:NodeLost reason:NodeFenced -node:n1 gateway``. Raises ``Invalid``.
+
+    Several values for the same field are alternatives. All other terms must match together, and a leading ``-`` negates
+    a term. ``resolve_cluster`` returns the IDs of the clusters that have a given name.
+    """
     tokens = list(_TOKEN.finditer(query))
     if len(tokens) > _MAX_TOKENS:
         raise Invalid((), f"search: at most {_MAX_TOKENS} words")
@@ -27,7 +30,7 @@ def parse_query(query: str, resolve_cluster: Callable[[str], list[str]]) -> Sear
         negated, field, value = token[1] == "-", (token[2] or "").lower(), (token[3] or token[4] or "").strip('"')
         if field in FILTER_FIELDS:
             if not value:
-                continue  # it is being typed
+                continue  # the user is still typing
             terms = _filter_terms(field, value, resolve_cluster)
             excluded.extend(terms) if negated else fields.setdefault(field, []).extend(terms)
             continue
@@ -40,11 +43,12 @@ def parse_query(query: str, resolve_cluster: Callable[[str], list[str]]) -> Sear
 
 
 def _filter_terms(field: str, value: str, resolve_cluster: Callable[[str], list[str]]) -> list[SearchTerm]:
+    """Return the alternative search terms for one ``field:value`` filter."""
     if field == "grade" and value.capitalize() not in tuple(Severity):
         raise Invalid((), f"grade:{value[:40]}: give {', '.join(Severity)}")
     if field == "cluster":
         return [SearchTerm(field_term(field, cluster_id)) for cluster_id in resolve_cluster(value) or [value]]
-    if field == "group" and "/" in value:  # the same name in another cluster is another group
+    if field == "group" and "/" in value:  # group names are unique only within a cluster
         cluster, _, group = value.partition("/")
         return [
             SearchTerm(field_term("seen", f"{cluster_id}/{group}"))

@@ -1,6 +1,6 @@
-"""The table of events: written once, found by their words, forgotten after a while.
+"""The event store: events are written once, found through a full-text index, and deleted when they expire.
 
-The number of an event here is its time in microseconds, so that the newest of any search come first without sorting.
+The ID of an event is its time in microseconds since 1970, so a search returns the newest events without sorting.
 """
 
 from __future__ import annotations
@@ -26,25 +26,25 @@ SEVERITIES = tuple(Severity)
 MATCH_ALL = SearchQuery()
 _EVENT_NAME = re.compile(r"e[0-9]{1,18}", re.ASCII)
 _BATCH_SIZE = 1_000
-"""Events of one statement."""
+"""The maximum number of events in one SQL statement."""
 _MAX_PREFIX_EXPANSIONS = 50
-"""Words with the same beginning that are looked for one by one."""
+"""A prefix is replaced with the indexed terms that it matches if there are at most this many."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoredEvent:
-    """One event."""
+    """An event with its ID in the store and the ID of its cluster."""
 
     id: int
     cluster: str
     event: pb.Event
     gap_start: int | None
-    """Microseconds since 1970 from which on nothing is known until this one."""
+    """If events are missing before this one, the start of that gap in microseconds since 1970."""
 
 
 @dataclass(frozen=True, slots=True)
 class TimeSpan:
-    """Events with these numbers: microseconds since 1970."""
+    """A half-open range of times, and thus of event IDs, in microseconds since 1970."""
 
     begin: int = 0
     end: int = 2**62
@@ -54,16 +54,19 @@ ALL_TIME = TimeSpan()
 
 
 class EventStore:
-    """Of all clusters."""
+    """Stores and searches the events of all clusters."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
         self._insert_lock = asyncio.Lock()
-        """What is free, and what is new, holds until the end of the transaction."""
+        """Serializes inserts, so that the checks for unused IDs and for duplicates hold until the commit."""
 
     # ------------------------------------------------------------ writing
     async def add(self, cluster: str, received: Sequence[pb.Event], since: int = 0) -> int:
-        """Keep those that are new and not before ``since``; returns how many. All or, with ``Unavailable``, none."""
+        """Store the events that are new and not older than ``since``, and return their number.
+
+        The operation is atomic. If it raises ``Unavailable``, no event was stored.
+        """
 
         def write(connection: sa.Connection) -> int:
             events = sorted((event for event in received if _event_micros(event) >= since), key=_sequence_number)
@@ -83,7 +86,7 @@ class EventStore:
                 raise Unavailable("another manager writes into the same database") from None
 
     async def set_watermarks(self, until: dict[str, int]) -> None:
-        """Everything that these clusters had to tell up to then is here."""
+        """Record, for each given cluster, the time up to which all of its events are stored."""
 
         def write(connection: sa.Connection) -> None:
             connection.execute(sa.delete(EVENT_WATERMARKS).where(EVENT_WATERMARKS.c.cluster.in_(until)))
@@ -95,7 +98,7 @@ class EventStore:
             await self._database.transact(write)
 
     async def prune(self, before: int, limit: int = 5_000) -> int:
-        """Delete older ones, so many at once that nobody waits for it; returns how many."""
+        """Delete events older than ``before`` and return their number. ``limit`` keeps the transaction short."""
 
         def write(connection: sa.Connection) -> int:
             expired = sa.select(EVENTS.c.id).where(EVENTS.c.id < before).order_by(EVENTS.c.id).limit(limit)
@@ -111,7 +114,7 @@ class EventStore:
     async def find(
         self, search: SearchQuery, span: TimeSpan, limit: int, *, oldest_first: bool = False
     ) -> list[StoredEvent]:
-        """The newest of them, newest first; or the ``oldest_first``, oldest first."""
+        """Return up to ``limit`` matching events, starting with the newest or, if ``oldest_first``, with the oldest."""
 
         def read(connection: sa.Connection) -> list[StoredEvent]:
             ids = connection.execute(_select_ids(connection, search, span, oldest_first).limit(limit)).scalars().all()
@@ -125,7 +128,7 @@ class EventStore:
         return await self._database.transact(read)
 
     async def find_by_name(self, cluster: str, name: str) -> StoredEvent | None:
-        """The newest event that the cluster calls so: e1234."""
+        """Return the cluster's newest event with this name, for example ``e1234``, or None."""
         if not _EVENT_NAME.fullmatch(name):
             return None
         matching = sa.select(EVENTS).where(EVENTS.c.cluster == cluster, EVENTS.c.number == int(name[1:]))
@@ -136,7 +139,10 @@ class EventStore:
     async def lifecycle_events(
         self, cluster: str, span: TimeSpan, group: str = "", limit: int = -1, *, newest_first: bool = False
     ) -> list[StoredEvent]:
-        """What tells the course of a group, or of all groups of a cluster: the oldest first, or the newest."""
+        """Return the lifecycle events of one group, or of all groups of the cluster if ``group`` is empty.
+
+        The oldest event comes first unless ``newest_first`` is set. A negative ``limit`` means no limit.
+        """
         query = sa.select(EVENTS).where(EVENTS.c.cluster == cluster, EVENTS.c.id >= span.begin, EVENTS.c.id < span.end)
         query = query.where(EVENTS.c.story == group if group else EVENTS.c.story.is_not(None))
         query = query.order_by(EVENTS.c.id.desc() if newest_first else EVENTS.c.id)
@@ -146,13 +152,17 @@ class EventStore:
         )
 
     async def histogram(self, search: SearchQuery, span: TimeSpan, width: int) -> dict[Severity, dict[int, int]]:
-        """How many of each grade there are in each ``width`` of time, which are numbered from the span's begin on."""
+        """Count the matching events by severity and by bucket.
+
+        Each bucket is ``width`` microseconds wide. Buckets are numbered from the start of the span.
+        """
 
         def read(connection: sa.Connection) -> dict[Severity, dict[int, int]]:
             if search == MATCH_ALL:
                 return {severity: _count_by_range(connection, span, width, severity) for severity in SEVERITIES}
             expanded = _expand_prefixes(connection, search)
-            lowest, *others = SEVERITIES  # most events have the first one: it is what the others leave
+            # most events have the lowest severity, so that count is derived from the total
+            lowest, *others = SEVERITIES
             counts = {
                 severity: _count_matches(
                     connection,
@@ -172,7 +182,9 @@ class EventStore:
         return await self._database.transact(read)
 
     async def coverage(self, clusters: Iterable[str]) -> dict[str, tuple[int, int]]:
-        """Of each cluster the first event, and until when everything is here."""
+        """Return, for each cluster that has events, the time of the first one and the time up to which all are
+        stored.
+        """
 
         def read(connection: sa.Connection) -> dict[str, tuple[int, int]]:
             watermarks = {row.cluster: row.until for row in connection.execute(sa.select(EVENT_WATERMARKS))}
@@ -188,7 +200,7 @@ class EventStore:
         return await self._database.transact(read)
 
     async def gaps(self, cluster: str, span: TimeSpan) -> list[tuple[int, int]]:
-        """Times of which nothing is known."""
+        """Return the start and end of each gap in the cluster's events that overlaps the span."""
         query = sa.select(EVENTS.c.gap, EVENTS.c.id).where(
             EVENTS.c.cluster == cluster, EVENTS.c.gap.is_not(None), EVENTS.c.id >= span.begin, EVENTS.c.gap < span.end
         )
@@ -197,7 +209,7 @@ class EventStore:
         )
 
     async def statistics(self) -> tuple[int, int, int | None]:
-        """How many there are, their bytes on the disk, and the first one's time."""
+        """Return the number of events, the disk usage in bytes, and the time of the oldest event."""
 
         def read(connection: sa.Connection) -> tuple[int, int, int | None]:
             count, first = connection.execute(sa.select(sa.func.count(), sa.func.min(EVENTS.c.id))).one()
@@ -215,7 +227,10 @@ class EventStore:
 
 # ---------------------------------------------------------------- writing
 def _existing_events(connection: sa.Connection, cluster: str, numbers: Sequence[int]) -> set[tuple[int, int]]:
-    """Number and time of record of those that are there, from the one before these numbers on."""
+    """Return the sequence number and recording time of the stored events in the range of the sorted ``numbers``.
+
+    The range includes the event before the first number.
+    """
     if not numbers:
         return set()
     in_range = EVENTS.c.number.between(numbers[0] - 1, numbers[-1])
@@ -226,7 +241,11 @@ def _existing_events(connection: sa.Connection, cluster: str, numbers: Sequence[
 def _insert_events(
     connection: sa.Connection, cluster: str, new: Sequence[pb.Event], recorded: Mapping[int, int]
 ) -> None:
-    """``recorded``: when the cluster recorded the last one that had a number near these."""
+    """Insert events and their search terms, and mark each event whose predecessor is missing.
+
+    ``recorded`` maps the nearby sequence numbers to the time at which the cluster last recorded an event with that
+    number.
+    """
     ids = _allocate_ids(connection, new)
     numbers = {_sequence_number(event) for event in new}
     rows = []
@@ -241,7 +260,7 @@ def _insert_events(
         })  # fmt: skip
     successors = {number + 1 for number in numbers} - numbers
     gap_closed = (EVENTS.c.cluster == cluster) & EVENTS.c.number.in_(successors) & EVENTS.c.gap.is_not(None)
-    connection.execute(sa.update(EVENTS).where(gap_closed).values(gap=None))  # what was missing has come
+    connection.execute(sa.update(EVENTS).where(gap_closed).values(gap=None))  # the missing events have arrived
     connection.execute(sa.insert(EVENTS), rows)
     terms = [index_terms(cluster, event) for event in new]
     if connection.dialect.name == "sqlite":
@@ -259,7 +278,7 @@ def _insert_events(
 
 
 def _gap_start(connection: sa.Connection, cluster: str, event_id: int) -> int | None:
-    """Until when everything is known before this event; None: it is the first one of this cluster."""
+    """Return the time up to which the events before ``event_id`` are complete, or None if there is no earlier event."""
     previous = sa.select(sa.func.max(EVENTS.c.id)).where(EVENTS.c.cluster == cluster, EVENTS.c.id < event_id)
     last = connection.execute(previous).scalar()
     watermark = connection.execute(
@@ -269,7 +288,7 @@ def _gap_start(connection: sa.Connection, cluster: str, event_id: int) -> int | 
 
 
 def _allocate_ids(connection: sa.Connection, events: Sequence[pb.Event]) -> list[int]:
-    """A number for each: its time, or the next one that is free."""
+    """Return an unused ID for each event: its time in microseconds, or the next unused value."""
     ids: dict[int, int] = {}
     taken: set[int] = set()
     for batch in batched(range(len(events))):
@@ -297,7 +316,7 @@ def _recorded_micros(event: pb.Event) -> int:
 
 
 def _event_micros(event: pb.Event) -> int:
-    """When it was; by a wrong clock not later than it was recorded."""
+    """Return the time of the event. In case a clock was wrong, it is capped at the time at which it was recorded."""
     return int(min(event.time.ToMicroseconds(), event.metadata.created.ToMicroseconds()))
 
 
@@ -321,7 +340,7 @@ def _select_ids(
 
 
 def _expand_prefixes(connection: sa.Connection, search: SearchQuery) -> SearchQuery:
-    """With the words that there are in place of beginnings: SQLite would first sort everything that begins so."""
+    """Replace each prefix with the indexed terms that it matches. SQLite would otherwise sort all of its matches."""
     if connection.dialect.name != "sqlite":
         return search
     connection.exec_driver_sql(
@@ -352,7 +371,7 @@ def _match_clause(connection: sa.Connection, search: SearchQuery) -> sa.ColumnEl
 
 
 def _count_by_range(connection: sa.Connection, span: TimeSpan, width: int, severity: Severity) -> dict[int, int]:
-    """Of all events: the index counts a range faster than it sorts its rows into ranges."""
+    """Count all events of one severity per bucket. One index range scan per bucket is faster than ``GROUP BY``."""
     has_severity = EVENTS.c.grade == SEVERITIES.index(severity)
     counts = {
         index: connection.execute(
@@ -366,6 +385,7 @@ def _count_by_range(connection: sa.Connection, span: TimeSpan, width: int, sever
 
 
 def _count_matches(connection: sa.Connection, search: SearchQuery, span: TimeSpan, width: int) -> dict[int, int]:
+    """Count the events that match a search, per bucket."""
     bucket = ((EVENT_TERMS.c.rowid - span.begin) // width).label("bar")
     in_span = (EVENT_TERMS.c.rowid >= span.begin) & (EVENT_TERMS.c.rowid < span.end)
     query = sa.select(bucket, sa.func.count().label("events")).where(_match_clause(connection, search), in_span)
@@ -373,7 +393,7 @@ def _count_matches(connection: sa.Connection, search: SearchQuery, span: TimeSpa
 
 
 def _to_fts5(search: SearchQuery) -> str:
-    """Words have letters, digits and lines alone: nothing in them is syntax."""
+    """Format a search for FTS5. Terms need no escaping, because they contain only letters, digits and underscores."""
     required = " AND ".join(f"({_join_terms(terms, ' OR ', '*')})" for terms in search.required)
     return f"({required}) NOT ({_join_terms(search.excluded, ' OR ', '*')})" if search.excluded else required
 
@@ -389,6 +409,6 @@ def _join_terms(terms: Iterable[SearchTerm], separator: str, prefix_marker: str,
 
 
 def batched(items: Collection[_Item], size: int = _BATCH_SIZE) -> Iterator[list[_Item]]:
-    """So many at a time as one statement takes."""
+    """Yield the items in lists that are small enough for one SQL statement."""
     values = list(items)
     yield from (values[start : start + size] for start in range(0, len(values), size))

@@ -1,4 +1,4 @@
-"""How busy nodes were in the last days: so whoever looks back sees what a machine did when something happened to it."""
+"""Store the node metrics of the last few days, so that users can see a machine's load at the time of an event."""
 
 from __future__ import annotations
 
@@ -20,26 +20,25 @@ from hasys.v1 import monitors_pb2 as pb
 log = logging.getLogger("hasys.manager")
 
 METRIC_COUNT = 6
-"""Processor, memory, received, sent, read, written."""
+"""The metrics are, in order: CPU, memory, network received, network sent, disk read and disk written."""
 STEP_SECONDS = 15
-"""Seconds of one value: the mean of what came in them."""
+"""The resolution. Each stored value is the mean of the samples in one step."""
 STEPS_PER_ROW = 20
-"""Values of one kind in a row of the database."""
+"""The number of values of each metric in one database row."""
 ROW_SECONDS = STEP_SECONDS * STEPS_PER_ROW
 RETENTION_SECONDS = 3 * 86_400
-"""Seconds."""
 SAMPLE_INTERVAL_SECONDS = 3.0
-"""Seconds between two looks: nodes tell new figures so often."""
+"""The sampling interval, which matches the interval at which nodes report their metrics."""
 MAX_PENDING_ROWS = 10_000
-"""Rows at most that wait for a database that takes nothing."""
+"""The maximum number of rows that are buffered while the database is unavailable."""
 MAX_POINTS = 360
-"""Values of one kind in an answer: a screen has no room for more."""
+"""The maximum number of values per metric in a response. A chart has no space for more."""
 UNKNOWN = math.nan
 
 
 @dataclass(slots=True)
 class _OpenRow:
-    """One node in the time that is not written yet."""
+    """The samples of one node for the database row that is still being filled."""
 
     begin: int
     sums: array[float] = field(default_factory=lambda: array("d", bytes(8 * METRIC_COUNT * STEPS_PER_ROW)))
@@ -52,14 +51,14 @@ class _OpenRow:
             self.sums[slot * METRIC_COUNT + metric] += value
 
     def means(self) -> array[float]:
-        """All kinds of the first step, then those of the next one."""
+        """Return the means of all metrics of the first step, then those of the second step, and so on."""
         counts = (self.counts[index // METRIC_COUNT] for index in range(METRIC_COUNT * STEPS_PER_ROW))
         return array("f", (total / count if count else UNKNOWN for total, count in zip(self.sums, counts, strict=True)))
 
 
 @dataclass(frozen=True, slots=True)
 class MetricSeries:
-    """Means of ``step`` seconds each, from ``begin`` on: for each node a list for each kind."""
+    """For each node, one array per metric. Each value is the mean over ``step`` seconds, starting at ``begin``."""
 
     begin: int
     step: int
@@ -67,19 +66,19 @@ class MetricSeries:
 
 
 class NodeMetricsStore:
-    """``sample`` is called all the time, ``series`` when somebody wants to know."""
+    """Samples the metrics of all nodes periodically, stores them, and returns them as time series."""
 
     def __init__(self, database: Database, clusters: Iterable[WatchedCluster], clock: Callable[[], float]) -> None:
         self._database = database
         self._clusters = clusters
         self._clock = clock
         self._open_rows: dict[tuple[str, str], _OpenRow] = {}
-        """Of each node the one that is being filled."""
+        """The row that is being filled, by cluster and node."""
         self._pending_rows: list[dict[str, object]] = []
-        """Those that wait for the database."""
+        """The completed rows that have not been written yet."""
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Sample the metrics periodically until cancelled."""
         while True:
             try:
                 await self.sample()
@@ -88,11 +87,11 @@ class NodeMetricsStore:
             await asyncio.sleep(SAMPLE_INTERVAL_SECONDS)
 
     async def sample(self) -> None:
-        """Take what the nodes tell now. Raises ``Unavailable`` when what was taken before cannot be written yet."""
+        """Take a sample from each node and write the completed rows. Raises ``Unavailable`` if the write fails."""
         for cluster in self._clusters:
             if cluster.error:
                 continue
-            now = int(self._clock() + cluster.clock_skew)  # events have the cluster's time
+            now = int(self._clock() + cluster.clock_skew)  # use the cluster's clock, as events do
             for node in cluster.state.nodes():
                 if not node.HasField("figures"):
                     continue
@@ -119,6 +118,7 @@ class NodeMetricsStore:
             del self._pending_rows[:-MAX_PENDING_ROWS]
 
     async def _write_pending(self) -> None:
+        """Insert the pending rows and delete the expired ones."""
         rows = list(self._pending_rows)
 
         def write(connection: sa.Connection) -> None:
@@ -132,7 +132,9 @@ class NodeMetricsStore:
         del self._pending_rows[: len(rows)]
 
     async def series(self, cluster: str, nodes: Sequence[str], begin: int, end: int) -> MetricSeries:
-        """Seconds since 1970, of which ``begin`` is rounded down."""
+        """Return the metrics of ``nodes`` between two times in seconds since 1970. ``begin`` is rounded down to a
+        step.
+        """
         step = STEP_SECONDS * max(1, math.ceil((end - begin) / STEP_SECONDS / MAX_POINTS))
         begin -= begin % step
         size = math.ceil((end - begin) / step)
@@ -163,7 +165,7 @@ class NodeMetricsStore:
 
 
 class _Resampler:
-    """Of longer steps than those that are kept."""
+    """Averages the stored values of one node over steps that may be longer than the stored ones."""
 
     def __init__(self, size: int) -> None:
         self._size = size
@@ -171,7 +173,7 @@ class _Resampler:
         self._counts = array("L", bytes(8 * size))
 
     def add(self, row: Sequence[float], offset: int, step: int) -> None:
-        """``offset``: seconds from the beginning to that of the row."""
+        """Add a stored row that begins ``offset`` seconds after the start of the series."""
         for slot in range(STEPS_PER_ROW):
             index = (offset + slot * STEP_SECONDS) // step
             values = row[slot * METRIC_COUNT : (slot + 1) * METRIC_COUNT]
@@ -188,7 +190,10 @@ class _Resampler:
 
 
 def _sample_values(metrics: pb.NodeFigures) -> tuple[float, ...]:
-    """Of the interfaces the busiest one: a bond and what it is made of carry the same bytes."""
+    """Return one value per metric.
+
+    Traffic is that of the busiest interface. A sum would count the bytes of a bond and of its members twice.
+    """
     interfaces = [traffic for name, traffic in metrics.traffic.items() if name != "lo"]
     busiest = max(interfaces, key=lambda traffic: traffic.received + traffic.sent, default=pb.TrafficFigures())
     disk = metrics.disk

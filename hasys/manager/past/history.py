@@ -1,4 +1,4 @@
-"""Moves and interruptions of groups, put together from the events that are kept."""
+"""Reconstruct the moves and interruptions of groups from the stored events."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ from hasys.model.records import RECOVERY_JUMP
 from hasys.v1 import objects_pb2 as pb
 
 _MAX_EVENTS = 200
-"""Events of one move that are looked at."""
+"""The maximum number of events that are read for one move, or for the absences of one node."""
 _PAGE_SIZE, _MAX_PAGES = 20, 50
-"""Events that are looked at for the last word on whether a group served."""
+"""The limits of the backward search for the last event that shows whether a group served."""
 
 
 @dataclass(frozen=True, slots=True)
 class MoveRecord:
-    """One move."""
+    """One move of a group. ``id`` is the ID of the event that started it."""
 
     id: int
     cluster: str
@@ -50,7 +50,7 @@ class MoveRecord:
 
 
 class GroupHistory:
-    """Reads what is kept."""
+    """Answers queries about moves and downtime from the event store and the outage log."""
 
     def __init__(self, events: EventStore, outages: OutageLog | None = None) -> None:
         self._events = events
@@ -60,7 +60,7 @@ class GroupHistory:
         return {} if self._outages is None else await self._outages.periods(cluster, span)
 
     async def moves(self, search: SearchQuery, span: TimeSpan, limit: int) -> list[MoveRecord]:
-        """Those that began then, the newest first."""
+        """Return up to ``limit`` matching moves that started within the span, newest first."""
         start_search = replace(search, required=(*search.required, reason_terms(START_REASONS)))
         starts = await self._events.find(start_search, span, limit)
         return [await self._load_move(start) for start in starts]
@@ -73,7 +73,7 @@ class GroupHistory:
         return MoveRecord(start.id, cluster, build_timeline(start.event, _trim_later_moves(start.event, events)))
 
     async def _last_transitions(self, cluster: str, group: str, before: int) -> list[pb.Event]:
-        """Return the last events before that time which say whether the group served, or nothing if there is none.
+        """Return the last events before the given time that show whether the group served. The list may be empty.
 
         If two sites have recently run the group, the result has the last events of each.
         """
@@ -101,7 +101,10 @@ class GroupHistory:
         epochs: dict[str, int],
         include: Callable[[str], bool],
     ) -> dict[str, AvailabilityRecord]:
-        """Of each ``include`` group of a cluster, those too that are gone. ``serving``: whether they do now."""
+        """Return the availability of each group for which ``include`` is true, including deleted groups.
+
+        ``serving`` and ``epochs`` give the current state of the groups that exist.
+        """
         observed = await self._observed_periods(cluster, span)
         by_group: dict[str, list[pb.Event]] = {group: [] for group in serving}
         for stored in await self._events.lifecycle_events(cluster, _extend_span(span, observed)):
@@ -124,7 +127,7 @@ class GroupHistory:
     async def interruptions(
         self, cluster: str, group: str, span: TimeSpan, serving: bool | None, epoch: int
     ) -> Sequence[Interval]:
-        """When one group served nobody. ``serving``: whether it does now; None: nobody knows."""
+        """Return the intervals in which a group did not serve. ``serving`` is its current state, or None if unknown."""
         observed = await self._observed_periods(cluster, span)
         lifecycle = await self._events.lifecycle_events(cluster, _extend_span(span, observed), group)
         events = [*await self._last_transitions(cluster, group, span.begin), *(stored.event for stored in lifecycle)]
@@ -135,7 +138,7 @@ class GroupHistory:
         return result.interruptions
 
     async def node_absences(self, cluster: str, node: str, span: TimeSpan) -> list[Interval]:
-        """When a node was not there."""
+        """Return the intervals in which a node was lost or stopped."""
         search = SearchQuery(
             (
                 reason_terms((*NODE_DOWN_REASONS, NODE_UP_REASON)),
@@ -155,7 +158,10 @@ def _extend_span(span: TimeSpan, observed: Mapping[str, Sequence[Period]]) -> Ti
 
 
 def _trim_later_moves(start: pb.Event, events: list[pb.Event]) -> list[pb.Event]:
-    """Without what belongs to later moves, which follow a minute after the next beginning at the latest."""
+    """Drop the events that belong to later moves.
+
+    The events of a move arrive no more than a minute after the start of the next move.
+    """
     later = [event for event in events if is_move_start(event) and event.epoch > start.epoch]
     if not later:
         return events
@@ -164,17 +170,17 @@ def _trim_later_moves(start: pb.Event, events: list[pb.Event]) -> list[pb.Event]
 
 
 def reason_terms(names: Iterable[str]) -> tuple[SearchTerm, ...]:
-    """One of them."""
+    """Return the search terms that match an event with any of these reasons."""
     return tuple(SearchTerm(field_term("reason", name)) for name in names)
 
 
 def group_terms(cluster: str, group: str) -> tuple[SearchTerm, ...]:
-    """About this group of this cluster; without a group: about none."""
+    """Return the search terms for the events of one group. An empty ``group`` matches the events about no group."""
     return (SearchTerm(field_term("seen", f"{cluster}/{group}")),)
 
 
 def assign_moves(results: Sequence[StoredEvent]) -> dict[int, str]:
-    """To which move each of these events belongs, as far as its beginning is among them too."""
+    """Map the ID of each event to the name of its move, if the move's starting event is among ``results`` too."""
     groups: dict[tuple[str, str], list[StoredEvent]] = {}
     for stored in reversed(results):
         groups.setdefault((stored.cluster, event_group(stored.event)), []).append(stored)

@@ -1,5 +1,7 @@
-"""When a group served nobody, and why: from its events and the manager's observations. Pure.
-Times are microseconds since 1970."""
+"""Compute when and why a group did not serve, from its events and the manager's observations.
+
+The module does no I/O. Times are microseconds since 1970.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,7 @@ FAILURE_REASONS = ("GroupFailed", "GroupBlocked")
 DOWN_REASONS = (*FAILURE_REASONS, INTERRUPTED, "GroupStopped", "GroupUnassigned")
 DELETED_REASON = "GroupDeleted"
 NODE_DOWN_REASONS, NODE_UP_REASON = ("NodeLost", "NodeStopped"), "NodeReady"
-"""Reasons with which a node goes, and is there again."""
+"""The reasons of the events with which a node leaves and returns."""
 TRANSITION_REASONS = (
     *UP_REASONS,
     *DOWN_REASONS,
@@ -30,19 +32,19 @@ TRANSITION_REASONS = (
     "RestartOnNode",
     "OathAdopted",
 )
-"""Reasons after which a group serves, or does not."""
+"""The reasons of the events that can change whether a group serves."""
 
 
 @dataclass(frozen=True, slots=True)
 class Interval:
-    """A time in which the group served, or did not, or nobody knows (None)."""
+    """A time in which a group either served or did not. ``serving`` is None if the state is unknown."""
 
     begin: int
     end: int
     serving: bool | None
     cause: str = ""
     planned: bool = False
-    """Somebody asked for what interrupted it."""
+    """Whether a user requested the interruption."""
 
     @property
     def duration(self) -> int:
@@ -51,12 +53,12 @@ class Interval:
 
 @dataclass(frozen=True, slots=True)
 class AvailabilityRecord:
-    """Of one group in one span."""
+    """The availability of one group in one span. ``known_time`` is the time in which its state is known."""
 
     known_time: int
     interruptions: tuple[Interval, ...]
     unobserved_time: int = 0
-    """Time in which the state of the group is not known."""
+    """The time in which the group's state is unknown because events or observations are missing."""
 
     @property
     def downtime(self) -> int:
@@ -75,9 +77,14 @@ def compute_availability(
     observed: Sequence[Period] = (),
     current_epoch: int = 0,
 ) -> AvailabilityRecord:
-    """``events``: of the group, in the order of their times, from the last turn before the span on. ``gaps``: times of
-    which nothing is known. ``serving_now`` is what is known of a group without events. ``observed`` covers the times
-    in which the cluster could record no events. ``current_epoch`` is the present epoch of the group, if it is known."""
+    """Compute the availability of one group within ``span``.
+
+    - ``events`` are the group's events in time order, starting with the last transition before the span.
+    - ``gaps`` are the times for which events are missing.
+    - ``serving_now`` is the current state. It is used if the latest events contain no transition.
+    - ``observed`` covers the times in which the cluster could not record events.
+    - ``current_epoch`` is the group's current epoch, or 0 if that is unknown.
+    """
     events = drop_masked_outages(drop_ineffective_events(events, _is_transition), _is_transition, current_epoch)
     begin = min([span.begin, *(_event_time(event) for event in events[:1])])
     intervals: list[Interval] = []
@@ -116,7 +123,7 @@ def _fill_gaps(intervals: Sequence[Interval], span: TimeSpan) -> list[Interval]:
 
 
 def _overlay(intervals: Sequence[Interval], period: Period) -> list[Interval]:
-    """Lay an observation over what the events show. Downtime that the events explain keeps its cause."""
+    """Apply an observed period to the intervals from the events. Downtime that the events explain keeps its cause."""
     serving = {GroupState.UP: True, GroupState.DOWN: False, GroupState.UNKNOWN: None}[period.state]
     result: list[Interval] = []
     for interval in intervals:
@@ -144,7 +151,7 @@ def _is_unplanned_downtime(interval: Interval) -> bool:
 
 
 def compute_absences(events: Iterable[pb.Event], span: TimeSpan) -> list[Interval]:
-    """When a node was not there; ``events``: those with which it goes and comes, in their order."""
+    """Return the intervals in which a node was down. ``events`` are its departures and returns in time order."""
     result: list[Interval] = []
     absence: Interval | None = None
     for event in events:
@@ -165,6 +172,7 @@ def compute_absences(events: Iterable[pb.Event], span: TimeSpan) -> list[Interva
 def _intervals_from_events(
     events: Sequence[pb.Event], segment: TimeSpan, initial: bool | None, timelines: dict[int, Timeline]
 ) -> list[Interval]:
+    """Split a gapless segment at the group's transitions. ``initial`` is the state if there are none."""
     transitions = [event for event in events if _is_transition(event)]
     current = Interval(segment.begin, segment.end, _state_before(transitions[0]) if transitions else initial)
     result: list[Interval] = []
@@ -203,24 +211,25 @@ def _is_transition(event: pb.Event) -> bool:
 
 
 def _state_before(event: pb.Event) -> bool | None:
-    """Whether the group served before the first that is known of it."""
+    """Infer from a group's first known transition whether it served until then. None means unknown."""
     if event.reason in ("GroupAssigned", "GroupRunning", RESTORED):
         return None
     return event.reason != "OathAdopted" or None
 
 
 def _failure_start(events: Sequence[pb.Event], failed_at: int) -> int:
-    """When what made the group fail began."""
+    """Return the time of the first resource failure that led to the group's failure at ``failed_at``."""
     times = (_event_time(event) for event in events if event.reason == "ResourceFailed")
     return min((time for time in times if failed_at - LEAD_SECONDS * 1e6 <= time <= failed_at), default=failed_at)
 
 
 def _is_user_action(event: pb.Event) -> bool:
-    """Not hasys itself."""
+    """Return whether a user caused the event, rather than a controller or an agent."""
     return event.actor not in ("", "controller") and not event.actor.startswith("agent/")
 
 
 def _split_at_gaps(span: TimeSpan, gaps: Iterable[tuple[int, int]]) -> Iterable[TimeSpan]:
+    """Yield the parts of the span that lie outside of the gaps."""
     begin = span.begin
     for gap_begin, gap_end in sorted(gaps):
         if gap_end <= begin or gap_begin >= span.end:

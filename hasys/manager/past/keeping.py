@@ -1,4 +1,4 @@
-"""For how long events are kept."""
+"""The retention period of the event history."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from hasys.manager.database.tables import SETTINGS
 from hasys.model.errors import Refused
 
 DEFAULT_RETENTION_DAYS, MAX_RETENTION_DAYS = 400, 3650
-"""Days: so that a month can be compared with the same one a year ago."""
+"""The default exceeds a year, so that a month can be compared with the same month of the previous year."""
 _SETTING_NAME = "events.days"
 _SECONDS_PER_DAY = 86_400
 
 
 class RetentionPolicy:
-    """One setting."""
+    """The number of days for which events are retained. The value is stored in the database and cached."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -29,7 +29,7 @@ class RetentionPolicy:
         return self._days
 
     async def set_days(self, days: int) -> None:
-        """Raises ``Refused``."""
+        """Change the retention period. Raises ``Refused`` if ``days`` is out of range."""
         if not 1 <= days <= MAX_RETENTION_DAYS:
             raise Refused(f"events are kept for 1 to {MAX_RETENTION_DAYS} days")
 
@@ -41,5 +41,5 @@ class RetentionPolicy:
         self._days = days
 
     async def cutoff(self, now: float) -> int:
-        """Microseconds since 1970: what was before is forgotten."""
+        """Return the time before which events have expired, in microseconds since 1970."""
         return max(0, int((now - await self.days() * _SECONDS_PER_DAY) * 1e6))

@@ -1,4 +1,4 @@
-"""The timelines of groups among the events that are kept. Pure."""
+"""Build and interpret the timelines of group moves from stored events. The module does no I/O."""
 
 from __future__ import annotations
 
@@ -12,20 +12,26 @@ TIMELINE_REASONS = (
     *START_REASONS, *END_REASONS, "ResourceFailed", "MonitorFailed", "ResourceStopped", "StopFailed", "Fenced", "StopOverdue",
     "GroupGranted", "GroupPermitted", "ResourceStarted", "ResourceAdopted", "FirstAnswer",
 )  # fmt: skip
-"""Reasons of which timelines are made."""
+"""The reasons of the events that make up a timeline."""
 _LIFECYCLE_REASONS = frozenset(
     (*TIMELINE_REASONS, "GroupStopped", "GroupUnassigned", "GroupDeleted", "GroupInterrupted", "GroupRestored")
 )
 
 
 def lifecycle_group(event: pb.Event) -> str | None:
-    """The group whose course this event tells: where it runs, since when, and what went before."""
+    """Return the event's group if this is a lifecycle event, or else None.
+
+    Lifecycle events show where a group runs, since when, and what led to that.
+    """
     return event_group(event) or None if event.reason in _LIFECYCLE_REASONS else None
 
 
 def group_timelines(events: Sequence[pb.Event]) -> list[Timeline]:
-    """Of one group, whose events are in the order of their times. What lies before the move before is not looked at, so
-    that a group that moved a thousand times takes no longer than a thousand groups."""
+    """Return the timeline of each move in the events of one group, which must be sorted by time.
+
+    Each timeline is built only from the events between the neighboring moves, plus a margin. One group with a thousand
+    moves therefore takes no longer than a thousand groups with one move each.
+    """
     starts = [index for index, event in enumerate(events) if is_move_start(event)]
     timelines = []
     for position, index in enumerate(starts):
@@ -44,8 +50,11 @@ def is_move_start(event: pb.Event) -> bool:
 
 
 def outage_range(move: Timeline) -> tuple[float, float | None] | None:
-    """From when until when nobody was served, in seconds of the timeline; no end: it does not run yet, or failed there.
-    None: there was none, or nothing ran before."""
+    """Return the start and end of the downtime of a move, in seconds on its timeline.
+
+    The end is None if the group does not run yet or has failed on the new node. The result is None if the move caused
+    no downtime, or if the group was not running before.
+    """
     if move.kind in ("start", "adoption"):
         return None
     begin = 0.0
@@ -55,7 +64,7 @@ def outage_range(move: Timeline) -> tuple[float, float | None] | None:
 
 
 def is_caused_by_failure(move: Timeline) -> bool:
-    """Something was wrong before it was decided: nobody merely asked for it."""
+    """Return whether a failure preceded the decision, so that the move was not merely requested."""
     return _failed_before_decision(move) or any(mark.reason == "Detected" for mark in move.marks)
 
 
@@ -65,7 +74,7 @@ def _failed_before_decision(move: Timeline) -> bool:
 
 
 def end_reason(move: Timeline) -> str:
-    """The reason that ended it; empty: it is under way."""
+    """Return the reason of the event that ended the move, or "" if the move is in progress."""
     return next((mark.reason for mark in move.marks if mark.reason in END_REASONS), "")
 
 

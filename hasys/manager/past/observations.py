@@ -1,6 +1,6 @@
-"""Corrects the periods that the manager observed with the events that the cluster reported afterwards. Pure.
+"""Correct the periods that the manager observed with the events that the cluster reported afterwards.
 
-Times are microseconds since 1970.
+The module does no I/O. Times are microseconds since 1970.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _CHANGE_REASONS = frozenset({
     "MoveStarted", "GroupUnassigned", "FailoverStarted", "RestartOnNode", "GuardFenced", "GroupPermitted",
     "StartFailed", "ResourceStarted", "ResourceStopped", "ResourceFailed",
 })  # fmt: skip
-"""The events that show a change in what a group runs."""
+"""The reasons of the events that show a change in what a group runs."""
 _GRACEFUL_STOPS = (["MoveStarted", "ResourceStopped"], ["GroupUnassigned", "ResourceStopped"])
 """The first two changes of a planned move, and of a stop."""
 
@@ -44,9 +44,9 @@ def _split_episodes(periods: Sequence[Period]) -> list[list[Period]]:
 
 
 def _trim_to_graceful_stop(episode: list[Period], events: Sequence[pb.Event]) -> list[Period]:
-    """Drop the provisional time before an orderly stop that found the group running.
+    """Drop the provisional time before a graceful stop that found the group running.
 
-    The stop proves this only after a gap that is too short for a reboot.
+    The stop proves that the group was running only after a gap that is too short for a reboot.
     """
     begin = episode[0].begin
     changes = [

@@ -1,4 +1,7 @@
-"""Writes down what the clusters tell. What cannot be written now is written later: the cluster still has it."""
+"""Copy the events of the clusters into the event store.
+
+A failed write loses nothing. The cluster still has the events, so the recorder fetches them again later.
+"""
 
 from __future__ import annotations
 
@@ -16,17 +19,17 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger("hasys.manager")
 
 RETRY_SECONDS = 5.0
-"""Seconds until what could not be written is tried again."""
+"""The interval of the recorder's loop, and thus the delay before a failed write is retried."""
 WATERMARK_INTERVAL_SECONDS = 60.0
-"""Seconds between two notes that nothing is missing."""
+"""How often the recorder stores the time up to which the events are complete."""
 CONTACT_TIMEOUT_SECONDS = 10.0
-"""Seconds after which silence may hide something."""
+"""After this long without a response from a cluster, events may have been missed."""
 PRUNE_INTERVAL_SECONDS = 3600.0
-"""Seconds between two looks for what is too old."""
+"""How often expired events are deleted."""
 
 
 class EventRecorder:
-    """Is given new events by ``on_events``; ``run`` does the rest."""
+    """Receives new events in :meth:`on_events`. :meth:`run` retries failed writes, sets watermarks and prunes."""
 
     def __init__(
         self,
@@ -42,14 +45,14 @@ class EventRecorder:
         self._clusters = clusters
         self._clock = clock
         self._backlog: dict[str, Sequence[pb.Event]] = {}
-        """Clusters of which something is missing here, with the first of it."""
+        """The clusters that have unwritten events, each with the first batch that could not be written."""
         self._synced: set[str] = set()
-        """Clusters that have told what they have."""
+        """The clusters whose events have been received and stored at least once in this run."""
         self.error = ""
-        """Why nothing can be written now."""
+        """The reason why the database cannot be written. Empty while writes succeed."""
 
     async def on_events(self, cluster: WatchedCluster, events: Sequence[pb.Event]) -> None:
-        """Never raises: that the manager's disk is full is no trouble of the cluster."""
+        """Store new events. A database failure is not raised, because it must not count as an error of the cluster."""
         if cluster.id in self._backlog:
             return
         try:
@@ -61,7 +64,7 @@ class EventRecorder:
             self._backlog[cluster.id] = events
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Retry failed writes, update the watermarks and delete expired events until cancelled."""
         monotonic = asyncio.get_running_loop().time  # the wall clock may be set back
         marked_at = pruned_at = monotonic() - PRUNE_INTERVAL_SECONDS
         while True:
@@ -80,13 +83,13 @@ class EventRecorder:
             await asyncio.sleep(RETRY_SECONDS)
 
     async def catch_up(self) -> None:
-        """Write what waits, then all that the cluster has: what is here already is not written twice."""
+        """Write each cluster's backlog, then all events that the cluster still has. Duplicates are skipped."""
         for cluster in self._clusters:
             if (batch := self._backlog.get(cluster.id)) is None:
                 continue
             try:
                 await self._store(cluster, batch)
-                del self._backlog[cluster.id]  # from now on its news are written again; the list has those before
+                del self._backlog[cluster.id]  # new events are stored again from here on; the list covers the rest
                 response = await cluster.client.list("Event")
                 await self._store(cluster, [obj.event for obj in response.objects])
                 log.info("events of %s are complete again", cluster.name)
@@ -99,7 +102,7 @@ class EventRecorder:
         return cluster in self._backlog
 
     async def update_watermarks(self) -> None:
-        """Of whom nothing is missing now."""
+        """Advance the watermark of each reachable cluster whose events are all stored."""
         complete = self._synced - self._backlog.keys()
         current = [
             cluster
@@ -117,7 +120,11 @@ class EventRecorder:
         await self._events.add(cluster.id, events, since)
 
     async def _prune(self) -> int:
-        """Only what is old by the clock of every cluster too: ours may have jumped years ahead."""
+        """Delete expired outage periods and a batch of expired events. Return the number of deleted events.
+
+        Data must also be expired by the clock of every reachable cluster, because the local clock may have jumped years
+        ahead.
+        """
         times = [
             cluster.leader_time
             for cluster in self._clusters

@@ -1,4 +1,4 @@
-"""Selects the events that describe an interruption of a group on its node. Pure.
+"""Select the events that describe an interruption of a group on its node. The module does no I/O.
 
 While a required resource restarts, the leader records the phase Degraded, which otherwise counts as serving. The agent
 encloses that time in ``GroupInterrupted`` and ``GroupRestored``.
@@ -20,9 +20,9 @@ CONTEXTUAL_REASONS = (INTERRUPTED, RESTORED, DEGRADED)
 
 
 def drop_ineffective_events(events: Sequence[pb.Event], changes_state: Callable[[pb.Event], bool]) -> list[pb.Event]:
-    """Drop the events that do not change whether the group serves. The events are sorted by time.
+    """Drop the interruption events that do not change whether the group serves. ``events`` are sorted by time.
 
-    An agent's event counts only for the epoch that serves, because a node that was cut off reports late.
+    An agent's event counts only for the epoch that serves, because a node that was partitioned reports late.
     """
     latest: dict[int, pb.Event] = {}
     result = []
@@ -31,7 +31,7 @@ def drop_ineffective_events(events: Sequence[pb.Event], changes_state: Callable[
             generation = event.epoch // RECOVERY_JUMP
             previous = latest.get(generation)
             state = previous.reason if previous is not None and previous.epoch == event.epoch else ""
-            serving = state in UP_REASONS or not latest  # Without any earlier event, the agent's report is trusted.
+            serving = state in UP_REASONS or not latest  # without an earlier event, the agent's report is trusted
             is_effective = {INTERRUPTED: serving, RESTORED: state == INTERRUPTED, DEGRADED: state != INTERRUPTED}
             if not is_effective.get(event.reason, True):
                 continue

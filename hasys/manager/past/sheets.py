@@ -1,4 +1,4 @@
-"""Events as files for other programs. What a person or a program wrote is text there, and no formula."""
+"""Export events as CSV, XLSX or JSON. Text from users and programs is never interpreted as a spreadsheet formula."""
 
 from __future__ import annotations
 
@@ -27,13 +27,16 @@ _HEADERS = {
 _KOREAN_SEVERITIES = {"Normal": "알림", "Warning": "경고", "Critical": "심각"}
 _COLUMN_WIDTHS = (22, 10, 14, 14, 12, 20, 70, 40, 20)
 _FORMULA_PREFIXES = ("=", "+", "-", "@", "\t", "\r", "\n", "\uff1d", "\uff0b", "\uff0d", "\uff20")
-"""A spreadsheet that opens a CSV file computes what begins so; the last four are as wide as Korean letters."""
+"""A spreadsheet evaluates a CSV cell that starts with one of these. The last four are the full-width forms."""
 
 
 def export_events(
     file_format: str, events: Sequence[StoredEvent], cluster_name: Callable[[str], str], zone: tzinfo, language: str
 ) -> bytes:
-    """``cluster_name`` tells the name of a cluster. ``file_format``: one of ``MEDIA_TYPES``."""
+    """Return the events as a file in ``file_format``, which is a key of ``MEDIA_TYPES``.
+
+    ``cluster_name`` maps a cluster ID to the name that is shown.
+    """
     if file_format == "json":
         return json.dumps(
             [_to_json_object(stored, cluster_name) for stored in events], ensure_ascii=False, indent=1
@@ -63,7 +66,7 @@ def _to_csv(headers: Sequence[str], rows: Iterator[tuple[datetime, Sequence[str]
     writer.writerow(headers)
     for time, cells in rows:
         writer.writerow((time.isoformat(" ", "milliseconds"), *map(_escape_formula, cells)))
-    return text.getvalue().encode("utf-8-sig")  # by that mark Excel knows Korean letters
+    return text.getvalue().encode("utf-8-sig")  # Excel needs the byte order mark to decode Korean text
 
 
 def _escape_formula(cell: str) -> str:

@@ -1,4 +1,4 @@
-"""What is known of the past, as messages for the page."""
+"""Convert moves and availability records to the protobuf messages of the manager's API."""
 
 from __future__ import annotations
 

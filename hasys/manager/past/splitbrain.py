@@ -1,7 +1,7 @@
-"""Combines the events of two sites that served one group at the same time. Pure.
+"""Combine the events of two sites that served one group at the same time. The module does no I/O.
 
-After a mistaken ``hasys site recover``, each site records its own history, and the manager may receive both. The epoch
-of an event identifies its history.
+After a mistaken ``hasys site recover``, each site records events in its own cluster generation, and the manager may
+receive both. The epoch of an event identifies its generation.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from hasys.v1 import objects_pb2 as pb
 def drop_masked_outages(
     events: Sequence[pb.Event], changes_state: Callable[[pb.Event], bool], current_epoch: int
 ) -> list[pb.Event]:
-    """Drop the events that stop a group in one history while it runs in another.
+    """Drop the events that stop a group in one cluster generation while it runs in another.
 
-    The events are sorted by time. ``current_epoch`` is the present epoch of the group, or 0 if that is not known.
+    The events are sorted by time. ``current_epoch`` is the group's current epoch, or 0 if that is unknown.
     """
     last_index = {
         event.epoch // RECOVERY_JUMP: index
@@ -37,7 +37,7 @@ def drop_masked_outages(
                 running.add(generation)
             else:
                 running.discard(generation)
-                # A site that was destroyed records no stop. An older history therefore counts as running only if it
+                # A site that was destroyed records no stop. An older generation therefore counts as running only if it
                 # records another event later, or if it is the one that has survived.
                 if any(other > generation or last_index[other] > index or other == survivor for other in running):
                     continue

@@ -1,1 +1,5 @@
-"""What the page may ask the manager: a class for each service of proto/hasys/manager/v1/manager.proto."""
+"""The manager's API, with one class for each service in proto/hasys/manager/v1/manager.proto.
+
+Classes and methods are looked up by name (see ``hasys/manager/calls.py``), so their names must match those of the
+services and RPCs.
+"""

@@ -1,4 +1,4 @@
-"""Somebody says that he has seen what is wrong."""
+"""The ``Acknowledgements`` service, with which users acknowledge events and the problems of groups."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ _MAX_COMMENT_LENGTH = 200
 
 
 class Acknowledgements:
-    """For those who may operate the group; what is about no group: for those who operate any."""
+    """Acknowledges events for users who may operate the group.
+
+    An event about no group can be acknowledged by the operator of any group.
+    """
 
     def __init__(
         self, store: AcknowledgementStore, events: EventStore, clusters: ClusterRegistry, accounts: AccountStore
@@ -32,7 +35,7 @@ class Acknowledgements:
         self._accounts = accounts
 
     async def put(self, request: pb.AcknowledgeRequest, requester: Requester) -> pb.Acknowledgement:
-        """Raises ``Denied``, ``NotFound``, ``Refused``."""
+        """Acknowledge an event. Raises ``Denied``, ``NotFound`` or ``Refused``."""
         if len(request.word) > _MAX_COMMENT_LENGTH or not request.word.isprintable():
             raise Refused(f"word: give one line of at most {_MAX_COMMENT_LENGTH} characters")
         cluster = self._clusters.find(request.cluster)
@@ -45,6 +48,7 @@ class Acknowledgements:
         return acknowledgement
 
     async def delete(self, request: pb.AcknowledgeRequest, requester: Requester) -> pb.Acknowledgement:
+        """Withdraw the acknowledgement of an event."""
         cluster = self._clusters.find(request.cluster)
         stored = await self._find_event(cluster, request, requester)
         await self._store.delete(stored.id, cluster.id)
@@ -56,7 +60,10 @@ class Acknowledgements:
     async def _find_event(
         self, cluster: WatchedCluster, request: pb.AcknowledgeRequest, requester: Requester
     ) -> StoredEvent:
-        """The event, for somebody who may say so."""
+        """Return the named event, or the group's latest warning or critical event.
+
+        Raises ``Denied`` or ``NotFound``.
+        """
         group = request.group
         if request.event:
             stored = await self._events.find_by_name(cluster.id, request.event)
@@ -67,9 +74,8 @@ class Acknowledgements:
             )
             of_this_group = group_terms(cluster.id, group)
             newest = await self._events.find(SearchQuery((of_this_group, severe)), ALL_TIME, 1)
-            newest = newest or await self._events.find(
-                SearchQuery((of_this_group,)), ALL_TIME, 1
-            )  # it was never well: nobody told so
+            # a group that was never healthy may have no warning
+            newest = newest or await self._events.find(SearchQuery((of_this_group,)), ALL_TIME, 1)
             stored = newest[0] if newest else None
         if not _can_operate(cluster, requester, group):
             raise Denied(
@@ -81,7 +87,9 @@ class Acknowledgements:
 
 
 def _affected_groups(cluster: WatchedCluster, stored: StoredEvent, requester: Requester) -> Iterator[str]:
-    """Its group; of a node: those that cannot use it, and are his to operate."""
+    """Yield the event's group. For a node event, yield the groups that cannot use the node and that the user
+    operates.
+    """
     event = stored.event
     if group := event_group(event):
         yield group
@@ -92,7 +100,11 @@ def _affected_groups(cluster: WatchedCluster, stored: StoredEvent, requester: Re
 
 
 def _can_operate(cluster: WatchedCluster, requester: Requester, group: str) -> bool:
-    """A cluster that does not know persons lets all who see it do so: nothing there changes by it."""
+    """Return whether the requester may operate the group, or any group if ``group`` is empty.
+
+    In a cluster without per-user permissions every viewer qualifies, because an acknowledgement changes nothing in the
+    cluster.
+    """
     rights = cluster.rights(requester.current_user)
     role = rights.role_in(group) if group else rights.highest_role
     return role >= (Role.OPERATOR if cluster.state.supports_users else Role.VIEWER)

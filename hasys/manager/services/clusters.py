@@ -1,4 +1,4 @@
-"""Which clusters this manager watches."""
+"""The ``Clusters`` service, which lists, adds and removes the clusters that this manager watches."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from hasys.model.errors import Refused
 
 
 class Clusters:
-    """For administrators of the manager, but the list."""
+    """Manages the watched clusters. Every user may list them, but only manager administrators may change them."""
 
     def __init__(self, clusters: ClusterRegistry, accounts: AccountStore) -> None:
         self._clusters = clusters
@@ -26,7 +26,9 @@ class Clusters:
         return pb.ListClustersResponse(clusters=entries)
 
     async def add(self, request: pb.AddClusterRequest, requester: Requester) -> pb.ListClustersResponse:
-        """The token is pasted as people copy it, the command before it included."""
+        """Join a cluster. The token may include the command ``hasys manager join``, because users paste the whole
+        line.
+        """
         token = request.token.strip().removeprefix("hasys manager join")
         if not token.strip():
             raise Refused("paste the token that 'hasys manager invite' prints on a node of the cluster")
@@ -35,7 +37,7 @@ class Clusters:
         return await self.list(pb.ListClustersRequest(), requester)
 
     async def remove(self, request: pb.RemoveClusterRequest, requester: Requester) -> pb.ListClustersResponse:
-        """The cluster goes on, and knows the manager until somebody revokes it there."""
+        """Stop watching a cluster. The cluster keeps running, and accepts this manager until it is revoked there."""
         name = self._clusters.find(request.id).name
         await self._clusters.remove(request.id)
         await self._accounts.audit(requester.name, f"removed the cluster {name}", requester.address)

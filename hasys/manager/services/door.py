@@ -1,4 +1,4 @@
-"""In and out, and a person's own account."""
+"""The ``Door`` service for login and logout, and the ``Own`` service for a user's own account."""
 
 from __future__ import annotations
 
@@ -20,12 +20,15 @@ _LANGUAGES, _THEMES = ("", "ko", "en"), ("", "light", "dark")
 
 
 def csrf_token(session: Session) -> str:
-    """What the page sends with each call, and another site cannot know: it never sees an answer of ours."""
+    """Return the token that the web interface sends with each RPC.
+
+    Another site cannot know the token, because it cannot read the manager's responses.
+    """
     return hashlib.sha256(f"token {session.digest}".encode()).hexdigest()[:32]
 
 
 def visitor_message(user: User | None, session: Session | None, *, unused: bool = False) -> pb.Visitor:
-    """What the page is told about who looks at it."""
+    """Describe the current user to the web interface. ``unused`` means that the manager has no accounts yet."""
     if user is None or user.locked or session is None:
         return pb.Visitor(version=__version__, unused=unused)
     preferences = pb.Preferences(language=user.language, theme=user.theme, time_zone=user.time_zone)
@@ -36,30 +39,34 @@ def visitor_message(user: User | None, session: Session | None, *, unused: bool 
 
 
 class Door:
-    """For everybody."""
+    """The login service. Its methods need no session."""
 
     def __init__(
         self, accounts: AccountStore, sessions: SessionStore, sign_on: SingleSignOn, guest: tuple[str, str] = ("", "")
     ) -> None:
-        """``guest``: a link that opens as often as one likes, without a password, and whose account it is."""
+        """Create the service. ``guest`` is the user name and token of a reusable link that logs in without a
+        password.
+        """
         self._accounts = accounts
         self._sessions = sessions
         self._sign_on = sign_on
         self._guest_user, self._guest_token = guest
 
     async def look(self, request: pb.LookRequest, requester: Requester) -> pb.Visitor:
+        """Return the current user, if any, and the title of the single sign-on button."""
         unused = requester.user is None and not await self._accounts.list_users()
         response = visitor_message(requester.user, requester.session, unused=unused)
         response.sign_on = self._sign_on.title
         return response
 
     async def login(self, request: pb.LoginRequest, requester: Requester) -> pb.Visitor:
+        """Log in with a user name and password."""
         return await self._start_session(
             await self._accounts.login(request.name, request.password, requester.address), requester
         )
 
     async def enter(self, request: pb.EnterRequest, requester: Requester) -> pb.Visitor:
-        """Whoever sets a new password ends what others do with the old one."""
+        """Log in with a link. A one-time link sets a new password and ends all earlier sessions of the user."""
         if self._guest_token and hmac.compare_digest(request.token.encode(), self._guest_token.encode()):
             return await self._start_session(await self._accounts.find(self._guest_user), requester)
         user = await self._accounts.redeem_link(request.token, request.name, request.password)
@@ -68,10 +75,12 @@ class Door:
         return await self._start_session(user, requester)
 
     async def sign_on(self, request: pb.SignOnRequest, requester: Requester) -> pb.SignOnResponse:
+        """Start an OpenID Connect login and return the provider's authorization URL."""
         url, state = await self._sign_on.provider().begin_login(request.back)
         return pb.SignOnResponse(url=url, state=state)
 
     async def signed(self, request: pb.SignedRequest, requester: Requester) -> pb.Visitor:
+        """Complete an OpenID Connect login with the code that the provider returned."""
         if request.error:
             raise Denied(f"the other login refused: {request.error[:200]}")
         identity = await self._sign_on.provider().finish_login(request.state, request.kept, request.code)
@@ -90,7 +99,7 @@ class Door:
         return await self.look(pb.LookRequest(), Requester(requester.address))
 
     async def _start_session(self, user: User, requester: Requester) -> pb.Visitor:
-        """Also for a browser in which somebody was in: what only it knew opens nothing from now on."""
+        """Start a session. The browser's previous session is ended, so that its secret is no longer valid."""
         requester.cookie_secret = await self._sessions.create(
             user.name,
             requester.address,
@@ -103,7 +112,7 @@ class Door:
 
 
 class Own:
-    """For whoever has logged in, about himself."""
+    """The service with which logged-in users manage their own password, preferences and sessions."""
 
     def __init__(self, accounts: AccountStore, sessions: SessionStore) -> None:
         self._accounts = accounts
@@ -115,6 +124,7 @@ class Own:
         return visitor_message(requester.user, requester.session)
 
     async def set(self, request: pb.Preferences, requester: Requester) -> pb.Visitor:
+        """Store the user's preferences."""
         if request.language not in _LANGUAGES or request.theme not in _THEMES or len(request.time_zone) > 64:
             raise Refused("language: ko or en; theme: light or dark; empty: as the browser has it")
         await self._accounts.set_preferences(requester.name, request.language, request.theme, request.time_zone)
@@ -133,6 +143,7 @@ class Own:
         )  # fmt: skip
 
     async def end_session(self, request: pb.EndSessionRequest, requester: Requester) -> pb.ListSessionsResponse:
+        """End one session of the user, or all other sessions if the request has no ID."""
         if request.id:
             await self._sessions.revoke(requester.name, lambda session: session.id == request.id)
         else:
@@ -145,7 +156,7 @@ class Own:
 
 
 def timestamp_from_seconds(seconds: float) -> Timestamp:
-    """A time of the database for a message."""
+    """Convert seconds since 1970 to a protobuf timestamp with millisecond precision."""
     timestamp = Timestamp()
     timestamp.FromNanoseconds(int(seconds * 1e3) * 1_000_000)
     return timestamp

@@ -1,4 +1,4 @@
-"""How busy nodes were, with what happened meanwhile."""
+"""The ``Figures`` service, which returns node metrics together with the moves and interruptions of the same time."""
 
 from __future__ import annotations
 
@@ -20,13 +20,12 @@ from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound
 
 MIN_RANGE_SECONDS = 600
-"""Seconds."""
 MAX_MOVES = 100
 _MICROS_PER_SECOND = 10**6
 
 
 class Figures:
-    """The figures of a node are for everybody who may look at its cluster; moves for those who see the group."""
+    """Serves node metrics to every viewer of the cluster. Moves are included only for groups that the user sees."""
 
     def __init__(
         self,
@@ -44,6 +43,7 @@ class Figures:
         self._filter_for = filter_for
 
     async def course(self, request: pb.CourseRequest, requester: Requester) -> pb.CourseResponse:
+        """Return the recent metrics of one node, or of the nodes of one group."""
         cluster = next((item for item in self._clusters if item.id == request.cluster), None)
         if cluster is None or cluster.rights(requester.current_user).highest_role < Role.VIEWER:
             raise NotFound(f"this manager does not watch a cluster {request.cluster[:64]!r}")
@@ -74,6 +74,7 @@ class Figures:
     async def _group_history(
         self, cluster: WatchedCluster, group: str, span: TimeSpan, can_see: GroupFilter
     ) -> tuple[list[str], list[MoveRecord], list[Interval]]:
+        """Return the group's nodes, moves and interruptions. All are empty if the user may not see the group."""
         update = cluster.state.group(group)
         if not can_see(cluster, update or pb.GroupNews()):
             return [], [], []
@@ -87,6 +88,7 @@ class Figures:
     async def _node_history(
         self, cluster: WatchedCluster, node: str, span: TimeSpan, can_see: GroupFilter
     ) -> tuple[list[str], list[MoveRecord], list[Interval]]:
+        """Return the node, the visible moves to or from it, and the intervals in which it was down."""
         moves = await self._history.moves(
             SearchQuery(((SearchTerm(field_term("cluster", cluster.id)),),)), span, MAX_MOVES
         )

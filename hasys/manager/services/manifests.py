@@ -1,4 +1,4 @@
-"""Manifests for the page's forms: text to objects and back, by the code that the command line uses."""
+"""The ``Manifests`` service, which converts between text and objects with the same code as the command line."""
 
 from __future__ import annotations
 
@@ -19,25 +19,25 @@ from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as objects
 
 SOURCE_NAME = "text"
-"""How messages name what was pasted."""
+"""The file name under which error messages refer to the pasted text."""
 _SERVER_SET_FIELDS = ("uid", "generation", "resource_version", "created", "deleting")
 
 
 class Manifests:
-    """For everybody who has logged in: no cluster is asked."""
+    """Parses, renders and imports manifests for every logged-in user. No method contacts a cluster."""
 
     async def read(self, request: pb.ReadRequest, requester: Requester) -> pb.Manifest:
-        """What is wrong with the text is an answer too: the form shows it."""
+        """Parse a manifest. Errors in the text are part of the response, so that the form can show them."""
         return await asyncio.to_thread(_parse_manifest, request.text, validate=request.rules)
 
     async def write(self, request: pb.WriteRequest, requester: Requester) -> pb.Manifest:
-        """Raises ``Refused``."""
+        """Render objects as YAML and JSON. Raises ``Refused`` if an object has no kind."""
         if any(kind_of(obj) is None for obj in request.objects):
             raise Refused("an object has no kind")
         return await asyncio.to_thread(_render_manifest, request.objects)
 
     async def translate(self, request: pb.TranslateRequest, requester: Requester) -> pb.Translated:
-        """Raises ``Refused``."""
+        """Convert the configuration of another product to a manifest. Raises ``Refused``."""
         if len(request.text) > MAX_INPUT_CHARS:
             raise Refused(f"the settings file is longer than {MAX_INPUT_CHARS >> 10} KiB")
         if not request.nodes:
@@ -72,6 +72,7 @@ def _parse_manifest(text: str, *, validate: bool = False) -> pb.Manifest:
 
 
 def _render_manifest(originals: Iterable[objects.Object]) -> pb.Manifest:
+    """Render copies of the objects without their status and without the metadata that the server sets."""
     cleaned = [copy_object(obj) for obj in originals]
     for obj in cleaned:
         for name in _SERVER_SET_FIELDS:

@@ -1,4 +1,4 @@
-"""Modules for the page: what each asks, and the manifest that it makes of the answers."""
+"""The ``Modules`` service, which lists the parameters of modules and generates manifests from the answers."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from hasys.modules.shelf import builtin_modules
 
 
 def module_message(module: Module) -> pb.Module:
-    """As the page shows it."""
+    """Convert a module to the message from which the web interface builds its form."""
     message = pb.Module(name=module.name, title=module.title, about=module.about)
     for parameter in module.parameters:
         message.questions.add(
@@ -27,14 +27,19 @@ def module_message(module: Module) -> pb.Module:
 
 
 class Modules:
-    """For everybody who has logged in: no cluster is asked."""
+    """Serves the module library to every logged-in user. No method contacts a cluster."""
 
     async def list(self, request: pb.ListModulesRequest, requester: Requester) -> pb.ListModulesResponse:
         modules = await asyncio.to_thread(builtin_modules)
         return pb.ListModulesResponse(modules=map(module_message, modules.values()))
 
     async def make(self, request: pb.MakeRequest, requester: Requester) -> pb.Made:
-        """What is wrong with an answer is an answer too: the form shows it. Raises ``Refused``."""
+        """Generate a manifest from the answers.
+
+        Raises ``Refused`` for an unknown module or an invalid group or node list.
+
+        Errors in the answers are part of the response, so that the form can show them.
+        """
         module = (await asyncio.to_thread(builtin_modules)).get(request.module)
         if module is None:
             raise Refused(f"there is no module {request.module[:40]!r}")
@@ -46,7 +51,10 @@ class Modules:
 
 
 def render_module(module: Module, request: pb.MakeRequest) -> pb.Made:
-    """Pure."""
+    """Validate the answers and return the install command.
+
+    The manifest and the preparation steps are included only if nothing has to be detected or created on a node.
+    """
     answers: dict[str, str] = {}
     faults: dict[str, str] = {}
     is_complete = True
@@ -62,7 +70,7 @@ def render_module(module: Module, request: pb.MakeRequest) -> pb.Made:
                 faults[parameter.name] = str(error)
     if faults:
         return pb.Made(faults=faults)
-    is_complete = is_complete and not filling.needs_new_volume(answers)  # the command makes it
+    is_complete = is_complete and not filling.needs_new_volume(answers)  # only the install command can create a volume
     variables = {**answers, "group": request.group}
     steps = [step.run for step in module.prepare if is_condition_met(step.when, answers)]
     return pb.Made(
@@ -76,12 +84,19 @@ def render_module(module: Module, request: pb.MakeRequest) -> pb.Made:
 
 
 def _is_detected(parameter: Parameter) -> bool:
-    """What the server knows better than a guess: a wrong folder would be kept the same, and the right one lost."""
+    """Return whether an empty answer must be detected on the server instead of taking the default.
+
+    With a guessed directory, for example, the wrong data would be replicated and the right data lost.
+    """
     return bool(parameter.find) and parameter.type != "choice"
 
 
 def _install_command(module: Module, request: pb.MakeRequest, answers: Mapping[str, str]) -> str:
-    """What was left as it is proposed is looked for on the server."""
+    """Return the ``hasys module install`` command for the answers.
+
+    Empty answers and unchanged choices that can be detected are omitted, so that the command detects them on the
+    server.
+    """
     defaults = {item.name: item.default for item in module.parameters if item.find and item.type == "choice"}
     argv = ["hasys", "module", "install", module.name, "--group", request.group]
     argv += [argument for node in request.nodes for argument in ("--node", node)]

@@ -1,4 +1,4 @@
-"""Who is told of what, for administrators of the manager; silences, for everybody who operates the group."""
+"""The ``Notifications`` service: contacts, rules, deliveries and silences."""
 
 from __future__ import annotations
 
@@ -23,18 +23,21 @@ from hasys.model.events import Severity
 
 _Entry = TypeVar("_Entry")
 _PAGE_SIZE = 200
-"""Deliveries in one answer."""
+"""The maximum number of deliveries in one response."""
 _MAX_ENTRIES = 200
-"""Contacts, rules and silences, each."""
+"""The maximum number of contacts, of rules and of silences."""
 _MAX_SILENCE_SECONDS = 366 * 86400
-"""Seconds of a silence: one for ever is a rule that is switched off."""
+"""The longest allowed silence. To stop notifications permanently, a user disables the rule."""
 
 OperatorCheck = Callable[[Requester, str, str], Awaitable[bool]]
-"""May this person operate that group of that cluster?"""
+"""Returns whether a requester may operate a group. The arguments are the requester, the cluster ID and the group."""
 
 
 class Notifications:
-    """Each change is in the log of the manager."""
+    """Manages the notification settings and records each change in the audit log.
+
+    Contacts and rules are for manager administrators. A group can also be silenced by its operators.
+    """
 
     def __init__(
         self,
@@ -52,6 +55,7 @@ class Notifications:
         self._can_operate = can_operate
 
     async def get(self, request: pb.GetNotificationsRequest, requester: Requester) -> pb.NotificationSettings:
+        """Return all rules, and all contacts without their secrets."""
         settings = pb.NotificationSettings(rules=self._store.rules.values())
         for contact in sorted(self._store.contacts.values(), key=lambda contact: contact.name):
             settings.contacts.append(without_secrets(contact))
@@ -68,9 +72,8 @@ class Notifications:
         _check_limit(self._store.contacts, is_new=is_new)
         if is_new:
             contact.id = new_id(self._dispatcher.clock())
-        self._store.last_daily[contact.id] = daily_report_date(
-            contact, self._dispatcher.clock()
-        )  # the first one comes at its next time
+        # the first daily report is sent at its next scheduled time
+        self._store.last_daily[contact.id] = daily_report_date(contact, self._dispatcher.clock())
         self._store.put_contact(contact)
         for rule in _default_rules(contact) if is_new else ():
             rule.id = new_id(self._dispatcher.clock())
@@ -84,18 +87,19 @@ class Notifications:
         return await self._commit(f"deleted contact {name}", requester)
 
     async def test(self, request: pb.Contact, requester: Requester) -> pb.TestResponse:
+        """Send a test message to a contact, which does not have to be saved yet."""
         contact = await self._validated_contact(request)
         await self._accounts.audit(requester.name, f"sent a test message to {contact.name}", requester.address)
         sent, answer = await self._dispatcher.send_test(contact)
         return pb.TestResponse(sent=sent, answer=answer)
 
     async def _validated_contact(self, request: pb.Contact) -> pb.Contact:
-        """With the secrets that are known. Raises ``Refused``."""
+        """Return a validated copy of the contact with its stored secrets filled in. Raises ``Refused``."""
         contact = pb.Contact()
         contact.CopyFrom(request)
         contact.ClearField("trouble")
         restore_secrets(contact, _get_entry(self._store.contacts, contact.id) if contact.id else None)
-        await run_in_thread(lambda: check_contact(contact))  # the first look into Apprise takes a second
+        await run_in_thread(lambda: check_contact(contact))  # the first use of Apprise takes a second
         return contact
 
     # ------------------------------------------------------------ rules
@@ -117,18 +121,22 @@ class Notifications:
         return await self._commit("deleted a rule", requester)
 
     async def _commit(self, action: str, requester: Requester) -> pb.NotificationSettings:
-        """Raises ``Unavailable`` when the disk is full: the change counts, and is written as soon as there is room."""
+        """Persist a change, record it in the audit log and return the new settings.
+
+        Raises ``Unavailable`` if the disk is full. The change still takes effect and is written as soon as there is
+        free space.
+        """
         await self._store.flush()
         await self._accounts.audit(requester.name, action, requester.address)
         return await self.get(pb.GetNotificationsRequest(), requester)
 
-    # ------------------------------------------------------------ what became of it
+    # ------------------------------------------------------------ deliveries
     async def deliveries(self, request: pb.DeliveriesRequest, requester: Requester) -> pb.DeliveriesResponse:
         return pb.DeliveriesResponse(deliveries=await self._store.deliveries(request.before, _PAGE_SIZE))
 
     # ------------------------------------------------------------ silences
     async def silences(self, request: pb.SilencesRequest, requester: Requester) -> pb.SilencesResponse:
-        """Those of groups that he sees, and of whole clusters."""
+        """Return the active silences of whole clusters and of the groups that the user may see."""
         now, can_see, is_administrator = (
             self._dispatcher.clock(),
             self._filter_for(requester),
@@ -151,6 +159,7 @@ class Notifications:
         return any(update is not None and can_see(cluster, update) for cluster, update in candidates)
 
     async def silence(self, request: pb.SilenceEntry, requester: Requester) -> pb.SilencesResponse:
+        """Add or change a silence."""
         await self._authorize_silence(request, requester)
         remaining = request.until.ToNanoseconds() / 1e9 - self._dispatcher.clock()
         if not 0 < remaining <= _MAX_SILENCE_SECONDS:
@@ -177,7 +186,10 @@ class Notifications:
         return await self.silences(pb.SilencesRequest(), requester)
 
     async def _authorize_silence(self, entry: pb.SilenceEntry, requester: Requester) -> None:
-        """Raises ``Denied``. A whole cluster concerns groups of others: that is for administrators of the manager."""
+        """Raise ``Denied`` unless the requester may manage this silence.
+
+        Only manager administrators may silence more than one group, because that affects the groups of other users.
+        """
         if requester.current_user.administrator:
             return
         if not entry.cluster or not entry.group:
@@ -188,8 +200,11 @@ class Notifications:
 
 
 def _default_rules(contact: pb.Contact) -> list[pb.Rule]:
-    """Return the rules of a new contact. Users get warnings at any hour, because the next failure after a lost node or
-    a failover is an outage. Other systems get every event."""
+    """Return the rules of a new contact.
+
+    Users get warnings at any hour, because the next failure after a lost node or a failover is an outage. Other systems
+    get every event.
+    """
     kind = contact.WhichOneof("way")
     if kind == "heartbeat":
         return []
@@ -208,7 +223,7 @@ def _check_limit(entries: Mapping[str, object], *, is_new: bool) -> None:
 
 
 def _get_entry(entries: Mapping[str, _Entry], key: str) -> _Entry:
-    """Raises ``NotFound``."""
+    """Return the entry with this ID. Raises ``NotFound``."""
     if key not in entries:
         raise NotFound("that is not there any more: load the page anew")
     return entries[key]

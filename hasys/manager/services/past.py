@@ -1,4 +1,4 @@
-"""What happened, for those who may see it."""
+"""The ``Past`` service: event search and export, moves, availability reports and the retention setting."""
 
 from __future__ import annotations
 
@@ -30,22 +30,22 @@ from hasys.model.events import Severity
 from hasys.model.records import Phase
 
 DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE = 100, 1_000
-"""Events of one answer."""
+"""The number of events in one response."""
 MOVES_PAGE_SIZE = 50
 MAX_EXPORTED_EVENTS = 100_000
 MAX_BARS = 60
-"""At most so many."""
+"""The maximum number of bars in the event histogram."""
 _MICROS_PER_SECOND = 10**6
 _BAR_WIDTHS = tuple(
     _MICROS_PER_SECOND * s for s in (1, 5, 15, 60, 300, 900, 3600, 10_800, 21_600, 43_200, 86_400, 604_800, 2_592_000)
 )
 _MONTH_PATTERN = re.compile(r"(20\d\d)-(0[1-9]|1[0-2])")
 SERVING_PHASES = (Phase.RUNNING.value, Phase.DEGRADED.value)
-"""Phases of a group that somebody can use."""
+"""The phases in which clients can use a group."""
 
 
 class Past:
-    """People are told of the groups that they see, and of what is about no group."""
+    """Serves the event history. Users get the events of the groups that they may see, and those about no group."""
 
     def __init__(
         self,
@@ -58,7 +58,7 @@ class Past:
         outages: OutageLog | None = None,
         is_behind: Callable[[str], bool] = lambda cluster: False,
     ) -> None:
-        """``is_behind`` returns whether events of a cluster are still waiting for the database."""
+        """Create the service. ``is_behind`` returns whether events of a cluster are still waiting for the database."""
         self._is_behind = is_behind
         self._get_acknowledgement = get_acknowledgement
         self._events = events
@@ -70,6 +70,7 @@ class Past:
 
     # ------------------------------------------------------------ events
     async def events(self, request: pb.EventsRequest, requester: Requester) -> pb.EventsResponse:
+        """Return one page of matching events, newest first, and on request their histogram."""
         search, span = self._build_search(request, requester)
         limit = min(request.limit or DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE)
         page = TimeSpan(span.begin, min(span.end, _parse_cursor(request.after)))
@@ -107,6 +108,7 @@ class Past:
         ]  # fmt: skip
 
     async def export(self, request: pb.ExportRequest, requester: Requester) -> pb.File:
+        """Return the matching events as a file."""
         if request.format not in MEDIA_TYPES:
             raise Invalid((), f"format: give {', '.join(MEDIA_TYPES)}")
         time_zone = _parse_time_zone(request.time_zone)
@@ -118,8 +120,9 @@ class Past:
         day = datetime.fromtimestamp(self._accounts.now(), time_zone)
         return pb.File(name=f"hasys-{day:%Y-%m-%d}.{request.format}", type=MEDIA_TYPES[request.format], data=data)
 
-    # ------------------------------------------------------------ moves, interruptions
+    # ------------------------------------------------------------ moves and availability
     async def moves(self, request: pb.MovesRequest, requester: Requester) -> pb.MovesResponse:
+        """Return one page of moves, newest first."""
         required = self._visibility_terms(requester)
         if request.cluster and request.group:
             required.append(group_terms(request.cluster, request.group))
@@ -133,6 +136,7 @@ class Past:
         return pb.MovesResponse(moves=map(move_message, records[:MOVES_PAGE_SIZE]), after=after)
 
     async def availability(self, request: pb.AvailabilityRequest, requester: Requester) -> pb.AvailabilityResponse:
+        """Return the availability of each visible group in one calendar month."""
         month = _parse_month(request.month, _parse_time_zone(request.time_zone))
         now = round(self._accounts.now() * 1e6)
         can_see = self._filter_for(requester)
@@ -159,19 +163,22 @@ class Past:
             response.until.CopyFrom(timestamp_from_micros(max(span.end for span in spans)))
         return response
 
-    # ------------------------------------------------------------ how long they are kept
+    # ------------------------------------------------------------ retention
     async def kept(self, request: pb.KeptRequest, requester: Requester) -> pb.KeptResponse:
+        """Return the retention period and the size of the event store."""
         count, size, first = await self._events.statistics()
         since = None if first is None else timestamp_from_micros(first)
         return pb.KeptResponse(days=await self._retention.days(), events=count, bytes=size, since=since)
 
     async def keep(self, request: pb.KeepRequest, requester: Requester) -> pb.KeptResponse:
+        """Set the retention period."""
         await self._retention.set_days(request.days)
         await self._accounts.audit(requester.name, f"events are kept for {request.days} days", requester.address)
         return await self.kept(pb.KeptRequest(), requester)
 
-    # ------------------------------------------------------------ who sees what
+    # ------------------------------------------------------------ authorization
     def _build_search(self, request: pb.EventsRequest, requester: Requester) -> tuple[SearchQuery, TimeSpan]:
+        """Return the search and the span of a request, restricted to the events that the requester may see."""
         query = parse_query(
             request.text, lambda name: [cluster.id for cluster in self._clusters if name in (cluster.id, cluster.name)]
         )
@@ -182,7 +189,10 @@ class Past:
         )
 
     def _visibility_terms(self, requester: Requester) -> list[tuple[SearchTerm, ...]]:
-        """Nothing for somebody who sees every group."""
+        """Return the required terms that restrict a search to visible events.
+
+        A user who sees every group needs none.
+        """
         can_see = self._filter_for(requester)
         by_cluster = {cluster.id: self._visible_terms(cluster, can_see) for cluster in self._clusters}
         if all(sees_all for sees_all, _ in by_cluster.values()):
@@ -190,10 +200,8 @@ class Past:
         visible = tuple(term for _, terms in by_cluster.values() for term in terms)
         about_no_group = {term for cluster in by_cluster for term in group_terms(cluster, "")}
         of_groups = tuple(term for term in visible if term not in about_no_group)
-        return [
-            visible or (SearchTerm(field_term("seen", "")),),
-            (*of_groups, *reason_terms(PUBLIC_REASONS)),
-        ]  # no event has an empty mark
+        # the empty scope matches no event
+        return [visible or (SearchTerm(field_term("seen", "")),), (*of_groups, *reason_terms(PUBLIC_REASONS))]
 
     def _redact(self, results: Sequence[StoredEvent], requester: Requester) -> list[StoredEvent]:
         can_see = self._filter_for(requester)
@@ -204,10 +212,11 @@ class Past:
         ]
 
     def _visible_terms(self, cluster: WatchedCluster, can_see: GroupFilter) -> tuple[bool, list[SearchTerm]]:
-        """Whether somebody sees all of a cluster, and what stands for what he sees."""
+        """Return whether the user sees the whole cluster, and the terms that match the events that the user may see."""
         groups = cluster.state.groups()
         visible = [update.view.name for update in groups if can_see(cluster, update)]
-        if len(visible) == len(groups) and can_see(cluster, pb.GroupNews()):  # one that is gone has no labels
+        # the empty group stands for deleted groups
+        if len(visible) == len(groups) and can_see(cluster, pb.GroupNews()):
             return True, [SearchTerm(field_term("cluster", cluster.id))]
         return False, [term for name in ("", *visible) if visible for term in group_terms(cluster.id, name)]
 
@@ -224,18 +233,21 @@ def last_known_serving(cluster: WatchedCluster, update: pb.GroupNews) -> bool:
 def _can_see_group(
     can_see: GroupFilter, cluster: WatchedCluster, existing: Mapping[str, pb.GroupNews], group: str
 ) -> bool:
-    """One that is gone has no name to give rights for: whoever sees all sees it."""
+    """Return whether the user may see a group. A deleted group is visible only to users who see all groups."""
     return can_see(cluster, existing.get(group, pb.GroupNews()))
 
 
 def _parse_time_zone(name: str) -> tzinfo:
-    """Raises ``Refused``: a report in another zone than its reader's would mislead him."""
+    """Return the named time zone.
+
+    Raises ``Refused`` if it is unknown, because a report in another zone would mislead.
+    """
     check_time_zone(name)
     return get_time_zone(name)
 
 
 def _parse_month(text: str, time_zone: tzinfo) -> TimeSpan:
-    """Raises ``Invalid``."""
+    """Return the span of a month such as ``2026-12`` in the given time zone. Raises ``Invalid``."""
     match = _MONTH_PATTERN.fullmatch(text)
     if match is None:
         raise Invalid((), "month: write it like 2026-12")
@@ -248,7 +260,7 @@ def _parse_month(text: str, time_zone: tzinfo) -> TimeSpan:
 
 
 def _parse_cursor(after: str) -> int:
-    """Raises ``Invalid``."""
+    """Return the event ID below which the next page starts. Raises ``Invalid``."""
     if after and not (after.isascii() and after.isdecimal() and len(after) < 19):
         raise Invalid((), "after: give what the last answer had there")
     return int(after) if after else ALL_TIME.end

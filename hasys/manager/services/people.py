@@ -1,4 +1,4 @@
-"""Accounts, for administrators of the manager."""
+"""The ``People`` service, with which manager administrators manage user accounts and read the audit log."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from hasys.manager.signon import SingleSignOn
 from hasys.manager.v1 import manager_pb2 as pb
 
 _PAGE_SIZE = 200
-"""Lines of the log in one answer."""
+"""The maximum number of audit entries in one response."""
 _USER, _GROUP = "user", "group"
 _MAX_SUGGESTED_GROUPS = 50
-"""Of a directory, that are offered for somebody."""
+"""The maximum number of a user's directory groups for which an Access object is suggested."""
 
 
 class People:
-    """Each change is in the log."""
+    """Manages user accounts and records each change in the audit log."""
 
     def __init__(
         self, accounts: AccountStore, sessions: SessionStore, clusters: ClusterRegistry, sign_on: SingleSignOn
@@ -36,6 +36,7 @@ class People:
         self._sign_on = sign_on
 
     async def list(self, request: pb.ListPeopleRequest, requester: Requester) -> pb.ListPeopleResponse:
+        """Return all users with their roles in each cluster."""
         accounts = await self._accounts.list_users()
         names = _suggest_access_names(accounts)
         users = [
@@ -52,6 +53,7 @@ class People:
         return pb.ListPeopleResponse(people=users, trouble=self._sign_on.error or "".join(warnings[-1:]))
 
     async def put(self, request: pb.Person, requester: Requester) -> pb.ListPeopleResponse:
+        """Create an account, or change its flags. Locking an account ends its sessions."""
         name = normalize_name(request.name)
         old = next((user for user in await self._accounts.list_users() if user.name == name), None)
         new = User(name, request.administrator, request.locked)
@@ -69,6 +71,7 @@ class People:
         return await self.list(pb.ListPeopleRequest(), requester)
 
     async def invite(self, request: pb.InviteRequest, requester: Requester) -> pb.InviteResponse:
+        """Create a one-time link with which a user sets a new password."""
         token = await self._accounts.invite(request.name)
         await self._accounts.audit(requester.name, f"made a link for {request.name}", requester.address)
         return pb.InviteResponse(
@@ -76,6 +79,7 @@ class People:
         )
 
     async def log(self, request: pb.LogRequest, requester: Requester) -> pb.LogResponse:
+        """Return one page of the audit log, newest first."""
         rows = await self._accounts.audit_entries(
             int(request.before) if request.before.isdecimal() else 0, _PAGE_SIZE + 1
         )
@@ -93,7 +97,7 @@ class People:
 
 
 def _describe_changes(old: User | None, new: User) -> Iterator[str]:
-    """For the log."""
+    """Yield the audit log text for each difference between two versions of an account."""
     if old is None:
         yield f"added {new.name}"
     before = old or User(new.name)
@@ -106,7 +110,10 @@ def _describe_changes(old: User | None, new: User) -> Iterator[str]:
 def _cluster_roles(
     cluster: WatchedCluster, user: User, requester: Requester, names: Mapping[tuple[str, str], str]
 ) -> pb.Standing:
-    """Groups that the asker does not see show nowhere, here neither."""
+    """Return a user's roles in a cluster. For a user without a role, suggest names for Access objects.
+
+    Groups that the requester may not see are omitted, as they are everywhere else.
+    """
     rights, requester_rights = cluster.rights(user), cluster.rights(requester.current_user)
     status = pb.Standing(cluster=cluster.id)
     if rights.global_role > Role.NOBODY:

@@ -1,4 +1,4 @@
-"""Who somebody is, as the company's own login says: OpenID Connect or LDAP, by a file in the manager's folder."""
+"""Single sign-on through OpenID Connect or LDAP, configured by a file in the manager's data directory."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ __all__ = ["ExternalIdentity", "SingleSignOn"]
 
 
 class SingleSignOn:
-    """The file counts as it is now: no restart. Without it, and with a wrong one, people have passwords here."""
+    """Provides the external login methods of sign-on.yaml.
+
+    Changes to the file take effect without a restart. If the file is missing or invalid, only local passwords work.
+    """
 
     def __init__(self, path: Path, clock: Callable[[], float] = time.time) -> None:
         self._path = path
@@ -26,10 +29,13 @@ class SingleSignOn:
         self._cached: tuple[int, SignOnSettings] = (0, SignOnSettings())
         self._provider: OidcProvider | None = None
         self.warnings: dict[str, str] = {}
-        """What was wrong with the groups at each user's last sign-on, oldest first."""
+        """The warning about each user's groups from that user's last sign-on, oldest first."""
 
     def settings(self) -> SignOnSettings:
-        """Raises ``ConfigRefused`` with file, field and mend in one line."""
+        """Return the current settings, and reload the file if it has changed.
+
+        Raises ``ConfigRefused`` with one line that names the file, the field and the fix.
+        """
         try:
             mtime = self._path.stat().st_mtime_ns
         except FileNotFoundError:
@@ -42,7 +48,7 @@ class SingleSignOn:
 
     @property
     def error(self) -> str:
-        """Why the file does not count; for administrators."""
+        """The reason why the file is ignored, for administrators. Empty if the file is valid or missing."""
         try:
             self.settings()
         except ConfigRefused as error:
@@ -51,23 +57,27 @@ class SingleSignOn:
 
     @property
     def title(self) -> str:
-        """Of the button that leads to the company's login; empty: there is none."""
+        """The title of the button that leads to the OpenID Connect provider. Empty if there is no provider."""
         openid = None if self.error else self.settings().openid
         return (openid.title or openid.issuer.partition("://")[2].partition("/")[0]) if openid else ""
 
     def provider(self) -> OidcProvider:
-        """Raises ``NotFound``, ``ConfigRefused``."""
+        """Return the OpenID Connect provider. Raises ``NotFound`` or ``ConfigRefused``."""
         openid = self.settings().openid
         if openid is None:
             raise NotFound("this manager knows no other login: log in with a password")
         if self._provider is None:
-            from hasys.manager.signon.openid import OidcProvider  # managers without it do without its libraries
+            # load its libraries only if OpenID Connect is configured
+            from hasys.manager.signon.openid import OidcProvider
 
             self._provider = OidcProvider(openid, self._clock)
         return self._provider
 
     async def authenticate(self, name: str, password: str) -> ExternalIdentity | None:
-        """Whom the directory knows by this password. Raises ``Unavailable``."""
+        """Verify a password through LDAP. Return None if it is wrong or LDAP is not configured.
+
+        Raises ``Unavailable``.
+        """
         ldap = None if self.error else self.settings().ldap
         if ldap is None:
             return None

@@ -1,4 +1,4 @@
-"""LDAP: who can log in to the directory with his name and password is who he says."""
+"""Authenticate users by binding to an LDAP server with their name and password."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ from hasys.model.errors import Unavailable
 
 _TIMEOUT_SECONDS = 5
 _GROUP_FILTER = "(|(member={entry})(uniqueMember={entry})(memberUid={name})(member:1.2.840.113556.1.4.1941:={entry}))"
-"""The last one is known to Active Directory alone: groups that his groups are in."""
+"""Matches the groups of a user. The last clause finds nested groups and works only in Active Directory."""
 _ACCOUNT_ERRORS = {
     "530": "the account may not be used at this time", "531": "the account may not be used from here",
     "532": "the password has expired: change it there", "533": "the account is disabled",
     "701": "the account has expired", "773": "choose a new password there first",
 }  # fmt: skip
-"""What Active Directory says of an account whose password was right."""
+"""The Active Directory error codes for an account that cannot log in although its password is correct."""
 
 
 class _VerifiedTls(Tls):  # type: ignore[misc]  # ldap3 has no type annotations
-    """Lets ``ssl`` verify the server's name. From Python 3.12 on, the check of ldap3 rejects every IP address."""
+    """Lets ``ssl`` verify the server's name. From Python 3.12 on, the check in ldap3 rejects every IP address."""
 
     def wrap_socket(self, connection: Any, do_handshake: bool = False) -> None:
         context = ssl.create_default_context(cafile=self.ca_certs_file)
@@ -39,15 +39,19 @@ class _VerifiedTls(Tls):  # type: ignore[misc]  # ldap3 has no type annotations
 
 
 class LdapAuthenticator:
-    """One server."""
+    """Authenticates users against one LDAP server."""
 
     def __init__(self, settings: Ldap) -> None:
         self._settings = settings
 
     async def authenticate(self, name: str, password: str) -> ExternalIdentity | None:
-        """None: the name or the password is wrong. Raises ``Unavailable``."""
+        """Return the user's identity, or None if the name or the password is wrong.
+
+        Raises ``Denied`` if Active Directory reports that the account cannot log in, and ``Unavailable`` if the server
+        cannot be queried.
+        """
         if not name or not password:
-            return None  # a server takes a name without a password for nobody, and says yes
+            return None  # a server would accept an empty password as an anonymous bind
         try:
             return await asyncio.to_thread(self._bind_and_search, name, password)
         except LDAPInvalidCredentialsResult as error:
@@ -74,15 +78,18 @@ class LdapAuthenticator:
             return self._search_identity(connection, bind_name, is_dn)
         finally:
             if connection.socket is not None:
-                connection.socket.close()  # unbind() leaves it open when it was never connected
+                connection.socket.close()  # unbind() leaves the socket open if it never connected
 
     def _search_identity(self, connection: Any, bind_name: str, is_dn: bool) -> ExternalIdentity | None:
-        """His name as the directory spells it: it takes KIM for kim, and here they would be two."""
+        """Return the bound user's groups, and the name as the directory spells it.
+
+        LDAP ignores case, so KIM and kim would otherwise become two accounts in the manager.
+        """
         if is_dn:
             match = re.search(r"(\w+)=\{name\}", self._settings.user)
             attributes, search_filter = [match.group(1) if match else "uid"], "(objectClass=*)"
             connection.search(bind_name, search_filter, BASE, attributes=attributes)
-        else:  # kim@example.com or PLANT\kim; his userPrincipalName may be another one
+        else:  # kim@example.com or PLANT\kim; the userPrincipalName may differ
             attributes, short_name = (
                 ["userPrincipalName", "sAMAccountName"],
                 re.split(r"[@\\]", bind_name)[0 if "@" in bind_name else -1],
@@ -117,6 +124,6 @@ class LdapAuthenticator:
 
 
 def _first_value(entry: Any, attribute: str) -> str:
-    """Value of a field; empty: it has none."""
+    """Return the first value of an attribute, or "" if the entry has none."""
     value = entry["attributes"].get(attribute) or ""
     return str(value[0] if isinstance(value, list) else value)

@@ -1,4 +1,4 @@
-"""What a directory says about somebody."""
+"""The identity of a user as an LDAP directory or an OpenID Connect provider reports it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from hasys.api.schema.formats import check_user_name
 
 @dataclass(frozen=True, slots=True)
 class ExternalIdentity:
-    """Of a directory."""
+    """The name and the directory groups of an externally authenticated user."""
 
     name: str
     groups: tuple[str, ...] = ()
@@ -19,7 +19,7 @@ class ExternalIdentity:
 
 
 def make_identity(name: str, groups: Iterable[object]) -> ExternalIdentity:
-    """Groups whose names no cluster could show are left out."""
+    """Return an identity with sorted groups. Groups whose names a cluster would reject are omitted."""
     return ExternalIdentity(
         name, tuple(sorted({group for group in groups if isinstance(group, str) and not check_user_name(group)}))
     )

@@ -1,4 +1,7 @@
-"""OpenID Connect: the browser goes to the provider and comes back with a code, which is worth one login."""
+"""Log in through OpenID Connect with the authorization code flow.
+
+The browser is redirected to the provider and returns with a code that is valid for one login.
+"""
 
 from __future__ import annotations
 
@@ -24,19 +27,21 @@ from hasys.manager.trust import system_ca_bundle
 from hasys.model.errors import Unavailable
 
 LOGIN_TIMEOUT_SECONDS = 600.0
-"""Seconds for somebody to log in there."""
+"""How long a user has to log in at the provider."""
 _REQUEST_TIMEOUT_SECONDS = 10.0
 _MAX_PENDING_LOGINS = 1000
-"""Logins that are under way."""
+"""The oldest unfinished login is dropped when there are more than this many."""
 _ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512")
-"""With a key that only the provider has."""
+"""Only asymmetric algorithms are accepted, because only the provider has their signing key."""
 _GUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 _CLOCK_LEEWAY_SECONDS = 60
-"""Seconds that two clocks may differ."""
+"""The tolerated difference between the provider's clock and the local one."""
 
 
 @dataclass(frozen=True, slots=True)
 class _PendingLogin:
+    """A login for which the browser has not returned from the provider yet."""
+
     expires: float
     redirect_uri: str
     nonce: str
@@ -44,7 +49,7 @@ class _PendingLogin:
 
 
 class OidcProvider:
-    """One provider. Each login has its own state, nonce and PKCE verifier."""
+    """The client for one OpenID Connect provider. Each login has its own state, nonce and PKCE verifier."""
 
     def __init__(self, settings: OpenID, clock: Callable[[], float]) -> None:
         self._settings = settings
@@ -52,7 +57,10 @@ class OidcProvider:
         self._pending: dict[str, _PendingLogin] = {}
 
     async def begin_login(self, redirect_uri: str) -> tuple[str, str]:
-        """Where the browser goes, and the state that it keeps until it is sent ``redirect_uri``. Raises ``Unavailable``."""
+        """Return the authorization URL, and the state that the browser stores until it returns.
+
+        Raises ``Unavailable``.
+        """
         login = _PendingLogin(
             self._clock() + LOGIN_TIMEOUT_SECONDS, redirect_uri, secrets.token_urlsafe(24), secrets.token_urlsafe(48)
         )
@@ -66,7 +74,11 @@ class OidcProvider:
         return url, state
 
     async def finish_login(self, state: str, browser_state: str, code: str) -> ExternalIdentity:
-        """``browser_state``: the state that this browser got when it began. Raises ``Denied``, ``Unavailable``."""
+        """Redeem the authorization code and return the user's identity. Raises ``Denied`` or ``Unavailable``.
+
+        ``browser_state`` is the state that this browser received from :meth:`begin_login`. It must equal ``state``,
+        which the provider returned.
+        """
         login = self._pending.pop(state, None) if hmac.compare_digest(state.encode(), browser_state.encode()) else None
         if login is None or login.expires < self._clock():
             raise Denied("this login was not begun in this browser, or too long ago: log in again")
@@ -95,6 +107,7 @@ class OidcProvider:
         return ""
 
     async def _call_provider(self, request: Callable[[], Mapping[str, Any]]) -> Mapping[str, Any]:
+        """Run a blocking request in a thread, and convert its errors to ``Unavailable`` or ``Denied``."""
         issuer = self._settings.issuer
         try:
             return await asyncio.to_thread(request)
@@ -106,8 +119,12 @@ class OidcProvider:
         except (JoseError, KeyError, ValueError) as error:
             raise Denied(f"{issuer} sent what does not prove who you are: {error}") from None
 
-    # ------------------------------------------------------------ in a thread
+    # ------------------------------------------------------------ blocking calls
     def _redeem_code(self, login: _PendingLogin, code: str) -> Mapping[str, Any]:
+        """Exchange the code for an ID token, validate that token and return its claims.
+
+        If the name or the groups are missing from the token, the claims of the userinfo endpoint are added.
+        """
         metadata = self._discover()
         session = self._oauth_session(login.redirect_uri)
         token = session.fetch_token(metadata["token_endpoint"], code=code, code_verifier=login.verifier)
@@ -125,6 +142,7 @@ class OidcProvider:
         return {**userinfo, **claims} if userinfo.get("sub") == claims["sub"] else claims
 
     def _discover(self) -> dict[str, Any]:
+        """Fetch the provider's discovery document and verify its issuer."""
         metadata: dict[str, Any] = self._get_json(
             f"{self._settings.issuer.rstrip('/')}/.well-known/openid-configuration"
         )

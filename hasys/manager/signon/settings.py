@@ -1,4 +1,4 @@
-"""``sign-on.yaml`` in the manager's folder."""
+"""Parse ``sign-on.yaml`` in the manager's data directory. The field names of the classes are the keys of that file."""
 
 from __future__ import annotations
 
@@ -18,49 +18,49 @@ _LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
 
 @dataclass(frozen=True, slots=True)
 class OpenID:
-    """A provider of OpenID Connect: Keycloak, Entra ID, Google, GitLab."""
+    """The settings for an OpenID Connect provider, such as Keycloak, Entra ID, Google or GitLab."""
 
     issuer: str
     client: str
     secret: str = ""
     title: str = ""
-    """On the button."""
+    """The label of the login button."""
     scope: str = "openid profile email"
     name: str = "preferred_username"
-    """Claim that people are known by here, and in the clusters."""
+    """The claim that holds the user name for the manager and for the clusters."""
     groups: str = "groups"
-    """Claim with the groups of the directory."""
+    """The claim that holds the user's directory groups."""
     authority: str = ""
-    """File with the certificate that signed the provider's; empty: those that the machine trusts."""
+    """The file with the CA certificate of the provider. Empty selects the CAs that the machine trusts."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ldap:
-    """A server of LDAP: OpenLDAP, Active Directory, FreeIPA."""
+    """The settings for an LDAP server, such as OpenLDAP, Active Directory or FreeIPA."""
 
     server: str
     user: str
-    """With whom the server is asked: uid={name},ou=people,dc=example,dc=com, or {name}@example.com."""
+    """The template for the bind name, such as ``uid={name},ou=people,dc=example,dc=com`` or ``{name}@example.com``."""
     base: str
-    """Where people and groups are looked for."""
+    """The base DN below which users and groups are searched."""
     authority: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class SignOnSettings:
-    """Of both; None: not used."""
+    """The content of sign-on.yaml. A login method that is not configured is None."""
 
     openid: OpenID | None = None
     ldap: Ldap | None = None
 
 
 def is_loopback(url: str) -> bool:
-    """On this machine nobody else reads what is sent in the clear."""
+    """Return whether the URL points to this machine, so that unencrypted traffic does not cross a network."""
     return urlsplit(url).hostname in _LOOPBACK_HOSTS
 
 
 def load_settings(path: Path) -> SignOnSettings:
-    """Raises ``ConfigRefused``."""
+    """Read and validate the file. Raises ``ConfigRefused``."""
     try:
         raw = read_yaml(path.read_text("utf-8"))
     except (OSError, UnicodeDecodeError, yaml.YAMLError) as error:

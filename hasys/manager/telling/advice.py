@@ -1,4 +1,4 @@
-"""What to do about an event: the column of docs/reference/events.md, which is part of the package."""
+"""The recommended action for each event, read from the packaged copy of docs/reference/events.md."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from hasys.v1 import objects_pb2 as objects
 
 
 def advice_for(event: objects.Event) -> str:
-    """In English, with the names of the event; empty: there is nothing to do."""
+    """Return the recommended action in English, with placeholders for names, or "" if no action is needed."""
     text = _advice_table().get(event.reason, "")
     return "" if text.startswith("Nothing") else text
 
 
 def fill_placeholders(text: str, event: objects.Event) -> str:
-    """The commands in it, as they are typed for this event."""
+    """Replace GROUP and NODE in the commands of ``text`` with the event's group and node."""
     group = event.regarding.name if event.regarding.kind == "Group" else event.regarding.group
     return text.replace(" GROUP", f" {group or 'GROUP'}").replace(" NODE", f" {event.node or 'NODE'}")
 

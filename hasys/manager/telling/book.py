@@ -1,4 +1,4 @@
-"""All that being told remembers: settings, incidents and the outbox, in memory and in the database."""
+"""The state of the notification system: settings, open incidents and the outbox, in memory and in the database."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ from hasys.model.events import Severity
 from hasys.v1 import objects_pb2 as objects
 
 _NO_EVENT_YET = 2**62
-"""Of a cluster that was just added: its next event is known by its time alone."""
+"""The cursor of a newly added cluster. Its first event is recognized as new by its time alone."""
 _LOOKBACK_SECONDS = 60.0
-"""Seconds before a cluster was added from which on its events are told."""
+"""Events from this long before a cluster was added still cause notifications."""
 
 
 _AGGREGATOR_FIELDS = tuple(field.name for field in fields(IncidentAggregator) if field.name != "incident")
@@ -32,14 +32,17 @@ _AGGREGATOR_FIELDS = tuple(field.name for field in fields(IncidentAggregator) if
 
 @dataclass(slots=True)
 class EventCursor:
-    """How far the events of a cluster are known."""
+    """The position up to which the events of a cluster have been processed."""
 
     number: int
     time: float
-    """Of the latest, by the cluster's clock; without one: when it was added, by ours."""
+    """The time of the latest event on the cluster's clock. Until there is one, the starting time on the local clock."""
 
     def advance(self, event: objects.Event, clock_skew: float) -> bool:
-        """A cluster that was restored from a backup counts its events from there on: then their times are later."""
+        """Move the cursor to the event if that event is new, and return whether it was.
+
+        A cluster that was restored from a backup reuses sequence numbers, so an event with a later time is new as well.
+        """
         number, time = int(event.metadata.name[1:] or 0), event.time.ToNanoseconds() / 1e9
         if number <= self.number and time <= (self.time + clock_skew if self.number == _NO_EVENT_YET else self.time):
             return False
@@ -48,7 +51,7 @@ class EventCursor:
 
 
 class NotificationState:
-    """Changes are in memory at once, and in the database after ``flush``."""
+    """Holds the notification state. A change takes effect in memory at once, and ``flush`` persists it."""
 
     def __init__(self, database: Database, vault: Vault) -> None:
         self._database = database
@@ -57,7 +60,7 @@ class NotificationState:
         self.flush = self._writer.flush
         self.contacts: dict[str, pb.Contact] = {}
         self.last_daily: dict[str, str] = {}
-        """Contact -> day of its last sign of life, in its time zone."""
+        """The date of each contact's last daily report, in the contact's time zone."""
         self.rules: dict[str, pb.Rule] = {}
         self.silences: dict[str, pb.SilenceEntry] = {}
         self.cursors: dict[str, EventCursor] = {}
@@ -65,7 +68,7 @@ class NotificationState:
         self.outbox = Outbox()
 
     async def load(self) -> None:
-        """What was there when the manager ended, however that was."""
+        """Load the state that the previous run left behind, even if that run crashed."""
         tables = (CONTACTS, RULES, SILENCES, EVENT_CURSORS, OPEN_INCIDENTS, DELIVERIES)
 
         def read(connection: sa.Connection) -> list[list[Mapping[str, object]]]:
@@ -113,7 +116,7 @@ class NotificationState:
         )
 
     def delete_contact(self, contact_id: str) -> None:
-        """Rules that tell nobody else go with it."""
+        """Delete a contact, and every rule that has no other contact."""
         del self.contacts[contact_id]
         self._writer.delete(CONTACTS, contact_id)
         for rule in [rule for rule in self.rules.values() if contact_id in rule.contacts]:
@@ -143,7 +146,7 @@ class NotificationState:
     def add_events(
         self, cluster: str, cluster_name: str, events: Iterable[objects.Event], now: float, clock_skew: float
     ) -> None:
-        """New events of a cluster, whose clock is ``clock_skew`` of ours by so many seconds."""
+        """Aggregate the new events of a cluster whose clock is ``clock_skew`` seconds ahead of the local one."""
         cursor = self.ensure_cursor(cluster, now)
         for event in events:
             if cursor.advance(event, clock_skew):
@@ -151,7 +154,7 @@ class NotificationState:
         self.save_cursor(cluster)
 
     def ensure_cursor(self, cluster: str, now: float) -> EventCursor:
-        """From now on, when it is new."""
+        """Return the cursor of a cluster. The cursor of a new cluster starts shortly before ``now``."""
         return self.cursors.setdefault(cluster, EventCursor(_NO_EVENT_YET, now - _LOOKBACK_SECONDS))
 
     def save_cursor(self, cluster: str) -> None:
@@ -159,6 +162,7 @@ class NotificationState:
         self._writer.put(EVENT_CURSORS, cluster=cluster, event=cursor.number, time=cursor.time)
 
     def aggregate(self, cluster: str, cluster_name: str, event: objects.Event, age: float, now: float) -> None:
+        """Add an event that is ``age`` seconds old to the incident of its group or node."""
         group, node = event_subject(event)
         key = _aggregator_key(cluster, group, node)
         if key not in self.aggregators:
@@ -168,7 +172,7 @@ class NotificationState:
         self.save_aggregator(key)
 
     def open_problems(self, cluster: str, group: str, node: str = "") -> Mapping[str, str]:
-        """Return the open troubles of a group or node, or of the cluster itself if both names are empty."""
+        """Return the open problems of a group or node, or of the cluster itself if both names are empty."""
         aggregator = self.aggregators.get(_aggregator_key(cluster, group, node))
         return aggregator.troubles if aggregator is not None else {}
 
@@ -185,7 +189,7 @@ class NotificationState:
         self._writer.delete(OPEN_INCIDENTS, *key)
 
     def delete_cluster(self, cluster: str) -> None:
-        """It is not watched any more."""
+        """Delete the cursor and the open incidents of a cluster that is no longer watched."""
         del self.cursors[cluster]
         self._writer.delete(EVENT_CURSORS, cluster)
         for key in [key for key in self.aggregators if key[0] == cluster]:
@@ -196,14 +200,14 @@ class NotificationState:
         self.save_entry(self.outbox.add(OutboxEntry(new_id(now), contact, now, incident)))
 
     def enqueue_daily(self, contact: str, day: str, now: float) -> None:
-        """The sign of life of that day."""
+        """Queue the daily report of ``day`` for a contact."""
         self.last_daily[contact] = day
         self.put_contact(self.contacts[contact])
         entry = OutboxEntry(new_id(now), contact, now, pb.Incident(grade=str(Severity.NORMAL)))
         self.save_entry(self.outbox.add(entry))
 
     def save_entry(self, entry: OutboxEntry, state: str = WAITING, ended: float | None = None) -> None:
-        """Also its end, which takes it out of the outbox."""
+        """Record the delivery state of an outbox entry. A final state also removes the entry from the outbox."""
         if state != WAITING:
             del self.outbox.entries[entry.id]
         contact = self.contacts.get(entry.contact)
@@ -220,7 +224,7 @@ class NotificationState:
         )  # fmt: skip
 
     async def deliveries(self, before: str, limit: int) -> list[pb.Delivery]:
-        """The newest first. What the database does not have yet is not among them."""
+        """Return up to ``limit`` deliveries, newest first. Changes that have not been flushed yet are not included."""
         query = sa.select(DELIVERIES.c.body).order_by(DELIVERIES.c.id.desc()).limit(limit)
         if before:
             query = query.where(DELIVERIES.c.id < before)
@@ -228,7 +232,7 @@ class NotificationState:
         return [pb.Delivery.FromString(row) for row in rows]
 
     async def prune(self, before: float) -> None:
-        """Forget what ended before that time."""
+        """Delete the finished deliveries that were created before this time."""
         is_expired = (DELIVERIES.c.state != WAITING) & (DELIVERIES.c.id < new_id(before))
         await self._database.transact(lambda connection: connection.execute(sa.delete(DELIVERIES).where(is_expired)))
 
@@ -238,7 +242,7 @@ def _aggregator_key(cluster: str, group: str, node: str) -> tuple[str, str]:
 
 
 def new_id(now: float) -> str:
-    """Grows with time, and cannot be guessed."""
+    """Return an ID that sorts by time and cannot be guessed."""
     return f"{int(now * 1000):012x}{secrets.token_hex(8)}"
 
 

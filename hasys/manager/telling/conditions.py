@@ -1,4 +1,4 @@
-"""Raises and clears alerts by comparing the observed state of a cluster with the alerts that are open.
+"""Raise and clear alerts by comparing the observed state of a cluster with the alerts that are open.
 
 The comparison is level-based. It needs no event from the cluster, and it gives the same result after a restart of the
 manager, because the open alerts are stored.
@@ -19,19 +19,21 @@ from hasys.model.records import NodeState, Phase
 from hasys.v1 import objects_pb2 as objects
 
 STABLE_SECONDS, MAX_DELAY_SECONDS = 4.0, 15.0
-"""A change of an open alert is reported once the state has been stable for a few seconds, so that the return of a
-cluster and of its groups is one message. Both values are in seconds."""
+"""A change of an open alert is reported once the state is stable, or at the latest after the maximum delay.
+
+The return of a cluster and of its groups thus becomes one message.
+"""
 DOWN_ALERT_SECONDS = 60.0
-"""Seconds after which a group that does not serve is reported even though the cluster has raised no critical event."""
+"""A group that has not served for this long is reported even if the cluster has raised no critical event."""
 FLAP_COUNT, FLAP_WINDOW_SECONDS, FLAP_STABLE_SECONDS = 5, 300.0, 60.0
-"""After so many alerts within the window, the recovery is reported only when it has lasted ``FLAP_STABLE_SECONDS`` seconds."""
+"""After this many alerts within the window, a recovery is reported only when it has lasted ``FLAP_STABLE_SECONDS``."""
 _MAX_NAMES = 5
 """A message names at most this many groups or members."""
 CLUSTER_SUBJECT = ""
 """The subject of alerts about the cluster as a whole. Every other subject is a group name."""
 
 ProblemLookup = Callable[[str], Mapping[str, str]]
-"""Returns the open troubles of a subject, as ``Gathering.troubles`` holds them."""
+"""Returns the open problems of a subject, as ``IncidentAggregator.troubles`` holds them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +78,7 @@ class ConditionMonitor:
         return [_condition_event(cluster, subject, condition) for subject, condition in changes.items()]
 
     def _is_due(self, changes: dict[str, str], now: float) -> bool:
+        """Track the pending changes, and return whether they have been stable for long enough to report."""
         if changes != self._pending:
             self._first_seen = self._first_seen if self._pending else now
             self._pending, self._last_changed = changes, now
@@ -111,7 +114,11 @@ def describe_group(cluster: WatchedCluster, name: str) -> str:
 
 
 def _is_confirmed_down(cluster: WatchedCluster, group: TrackedGroup | None) -> bool:
-    """The groups of an unreachable cluster count as down in the report, but a message must not claim to know that."""
+    """Return whether reachable members confirm that the group is down.
+
+    The availability report counts the groups of an unreachable cluster as down, but a message must not claim to know
+    that.
+    """
     return (
         group is not None
         and group.state is GroupState.DOWN

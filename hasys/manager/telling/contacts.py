@@ -1,4 +1,4 @@
-"""Contacts: what may be in them, and the secrets that never leave the manager but to the server they are for."""
+"""Validate contacts and protect their secrets. A secret leaves the manager only for the server that it belongs to."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 
 _MAX_NAME_LENGTH, _MAX_RECIPIENTS, _MAX_ADDRESS_LENGTH = 64, 50, 2000
-"""Most characters of a name, most recipients of a mail, most characters of anything else."""
+"""The limits for a contact's name, for the recipients of a mail, and for each mail address."""
 
 
 # ------------------------------------------------------------ secrets
 def secret_fields(contact: pb.Contact) -> Iterator[tuple[str, pb.Secret]]:
-    """The secrets of its way, by the names of their fields."""
+    """Yield the field name and the value of each secret of the contact's channel."""
     kind = contact.WhichOneof("way")
     channel: Message | None = getattr(contact, kind) if kind else None
     for field in channel.DESCRIPTOR.fields if channel is not None else ():
@@ -33,7 +33,7 @@ def secret_fields(contact: pb.Contact) -> Iterator[tuple[str, pb.Secret]]:
 
 
 def without_secrets(contact: pb.Contact) -> pb.Contact:
-    """As a browser may see it."""
+    """Return a copy of the contact for the browser, which shows only whether each secret is set."""
     masked = pb.Contact()
     masked.CopyFrom(contact)
     for _, secret in secret_fields(masked):
@@ -42,7 +42,10 @@ def without_secrets(contact: pb.Contact) -> pb.Contact:
 
 
 def restore_secrets(new: pb.Contact, old: pb.Contact | None) -> None:
-    """Fill in those that the browser could not send. Raises ``Refused`` when another server would get them."""
+    """Copy the stored secrets that the browser left unchanged from ``old`` into ``new``.
+
+    Raises ``Refused`` if such a secret is not stored, or if it would be sent to another server.
+    """
     same_channel = old is not None and old.WhichOneof("way") == new.WhichOneof("way")
     stored = dict(secret_fields(old)) if old is not None and same_channel else {}
     is_redirected = (
@@ -61,16 +64,16 @@ def restore_secrets(new: pb.Contact, old: pb.Contact | None) -> None:
 
 
 def _destination(contact: pb.Contact) -> tuple[object, ...]:
-    """Who gets the secrets, and how they are kept from others."""
+    """Return the settings that determine which server receives the secrets and how the connection is protected."""
     channel = getattr(contact, contact.WhichOneof("way") or "")
     return (*(getattr(channel, name, None) for name in ("server", "port", "security")), contact.authority)
 
 
 class Vault:
-    """Encrypts the secrets in the database: a copy of it alone opens nothing."""
+    """Encrypts the secrets of contacts, so that a copy of the database alone does not reveal them."""
 
     def __init__(self, path: Path) -> None:
-        """The key is made at the first start."""
+        """Load the key from ``path``. The key is created on the first start."""
         if not path.exists():
             write_new(path, Fernet.generate_key())
         self._key = Fernet(path.read_bytes())
@@ -81,7 +84,10 @@ class Vault:
         ).decode()
 
     def decrypt_secrets(self, contact: pb.Contact, ciphertext: str) -> None:
-        """Put them into the contact. With another key it has none, and says so when it is used."""
+        """Decrypt the secrets into the contact.
+
+        If they were encrypted with another key, they stay empty, and the error appears when the contact is used.
+        """
         try:
             values = json.loads(self._key.decrypt(ciphertext.encode()))
         except InvalidToken:
@@ -90,9 +96,9 @@ class Vault:
             secret.value, secret.known = values.get(name, ""), False
 
 
-# ------------------------------------------------------------ checks
+# ------------------------------------------------------------ validation
 def check_contact(contact: pb.Contact) -> None:
-    """Raises ``Refused`` with what is wrong. Fills in what answers show of the secrets."""
+    """Validate a contact, and fill in the displayable parts of its secret URLs. Raises ``Refused``."""
     if not contact.name.strip() or len(contact.name) > _MAX_NAME_LENGTH or not contact.name.isprintable():
         raise Refused(f"name: give 1 to {_MAX_NAME_LENGTH} characters in one line")
     if contact.language not in ("ko", "en"):

@@ -1,8 +1,8 @@
-"""Which events belong together, and when somebody is told of them. Pure: times are given.
+"""Aggregate events into incidents and decide when an incident is due. The caller passes the time.
 
-Events about one group, or one node, that come within a short while are one incident. It is told once, when it has gone
-quiet; again only for what follows, and not sooner than after ``REPEAT_SECONDS``, unless it has become worse. An
-outage that the manager observes itself, and its end, are sent without delay.
+Events about one group or one node that arrive close together form one incident, which is sent once no further events
+arrive. Later events form a new incident. That one is not sent before ``REPEAT_SECONDS`` have passed, unless it is more
+severe. An outage that the manager observes itself, and its end, are sent without delay.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ from hasys.model.events import Severity
 from hasys.v1 import objects_pb2 as objects
 
 QUIET_SECONDS, MAX_WAIT_SECONDS = 5.0, 30.0
-"""Seconds without another event after which an incident is told; seconds after which it is told in any case."""
+"""An incident is due after a quiet period without further events, or at the latest after the maximum wait."""
 REPEAT_SECONDS = 300.0
-"""Seconds between two messages about the same group."""
+"""The minimum interval between two messages about the same group or node."""
 LATE_SECONDS = 900.0
-"""Seconds after which an event is no news: what happened while the manager, or its way to the cluster, was off."""
+"""An older event is marked as late. It happened while the manager was down or could not reach the cluster."""
 MAX_EVENTS = 50
-"""Events in one incident: what is normal is left out first."""
+"""The maximum number of events in one incident. Normal events are dropped first."""
 
 SEVERITIES = tuple(map(str, Severity))
-"""From the quietest on."""
+"""The severities in ascending order."""
 RESOLVES: Mapping[str, tuple[str, ...]] = {
     "GroupRunning": (
         "GroupFailed", "GroupBlocked", "GroupDegraded", "StartFailed", "FailoverStarted", "RestartOnNode",
@@ -45,38 +45,41 @@ RESOLVES: Mapping[str, tuple[str, ...]] = {
     "CertificateRenewed": ("CertificateEnds",),
     **observed.RESOLVES,
 }  # fmt: skip
-"""Reason -> the reasons whose trouble is over with it."""
+"""For each event reason, the reasons of the problems that such an event resolves."""
 PROBLEM_REASONS = frozenset(reason for ended in RESOLVES.values() for reason in ended)
-"""Reasons that describe a condition, which lasts until another event ends it."""
+"""The reasons that describe a problem, which lasts until another event resolves it."""
 _GROUP_WIDE_REASONS = ("GroupRunning", "GroupStopped")
-"""They end the troubles of every resource and monitor of the group."""
+"""These reasons resolve the problems of every resource and monitor of the group."""
 
 
 @dataclass(slots=True)
 class IncidentAggregator:
-    """What is known of one group, or one node, and was not told yet."""
+    """Collects the unsent events and tracks the open problems of one group or node.
+
+    The field names are the keys of the JSON state in the database.
+    """
 
     incident: pb.Incident
     first: float = 0.0
     last: float = 0.0
-    """When its first and last untold events came."""
+    """When the first and the last unsent event arrived."""
     told: float | None = None
-    """When somebody was told last."""
+    """When the last notification was queued."""
     told_grade: str = str(Severity.NORMAL)
-    """Only worse than this is told again at once."""
+    """The severity of the last notification. Only a more severe incident skips the repeat interval."""
     owed: str = ""
-    """Grade of a trouble that somebody was told of: he hears of its end too."""
+    """The severity of a notified problem that is still open. Its resolution is sent to the same recipients."""
     troubles: dict[str, str] = field(default_factory=dict)
-    """What is wrong now: reason and object -> grade."""
+    """The severity of each open problem, keyed by :func:`problem_key`."""
 
     def add(self, event: objects.Event, age: float, now: float) -> None:
-        """``age``: seconds since it happened, by the clock of the cluster."""
+        """Add an event that happened ``age`` seconds ago on the cluster's clock."""
         incident = self.incident
         if not incident.events:
             self.first = now
         self.last = now
         incident.events.append(event)
-        incident.events[-1].ClearField("before")  # a manifest that no message has room for
+        incident.events[-1].ClearField("before")  # a manifest is too large for any message
         if len(incident.events) > MAX_EVENTS:
             _drop_one_event(incident)
         incident.late = incident.late or age > LATE_SECONDS
@@ -90,7 +93,7 @@ class IncidentAggregator:
         incident.grade = self._severity_after(event)
 
     def _update_problems(self, event: objects.Event) -> None:
-        """Begin or end a trouble."""
+        """Open or resolve problems according to the event."""
         if event.reason == "GroupDeleted":
             self.troubles.clear()
         for reason in RESOLVES.get(event.reason, ()):
@@ -103,6 +106,10 @@ class IncidentAggregator:
             self.troubles[problem_key(event)] = event.type
 
     def _severity_after(self, event: objects.Event) -> str:
+        """Return the incident's severity after this event.
+
+        A late incident that is already over is at most a warning.
+        """
         worst = max_severity(self.incident.grade or str(Severity.NORMAL), event.type)
         if self.incident.over and self.owed:
             worst = max_severity(worst, self.owed)
@@ -111,7 +118,7 @@ class IncidentAggregator:
         )
 
     def due_at(self) -> float | None:
-        """When to tell; None: there is nothing to tell."""
+        """Return when the incident is due, or None if there are no unsent events."""
         if not self.incident.events:
             return None
         if any(event.reason in observed.SEVERITIES for event in self.incident.events):
@@ -122,12 +129,15 @@ class IncidentAggregator:
         return max(earliest, self.told + REPEAT_SECONDS)
 
     def is_due(self, now: float) -> bool:
-        """Also when the clock was set back meanwhile."""
+        """Return whether the incident is due.
+
+        A due time too far ahead counts as well, because the clock was set back.
+        """
         due = self.due_at()
         return due is not None and not now < due <= now + REPEAT_SECONDS
 
     def take(self, now: float, *, has_recipients: bool) -> pb.Incident:
-        """What there is to tell, which is then no news any more. ``has_recipients``: is there anybody who hears it?"""
+        """Return the incident and start a new one. Only an incident with recipients starts the repeat interval."""
         incident = self.incident
         self.incident = pb.Incident(
             cluster=incident.cluster, cluster_name=incident.cluster_name, group=incident.group, node=incident.node
@@ -142,13 +152,13 @@ class IncidentAggregator:
         return incident
 
     def is_idle(self, now: float) -> bool:
-        """Nothing is wrong, and nothing was told lately: it can be forgotten."""
+        """Return whether the aggregator can be deleted: it has no problems, no events and no recent notification."""
         quiet = self.told is None or not 0 <= now - self.told < REPEAT_SECONDS
         return quiet and not self.troubles and not self.incident.events
 
 
 def merge_incidents(older: pb.Incident, newer: pb.Incident) -> pb.Incident:
-    """Of the same group: what could not be told yet, and what followed."""
+    """Merge an incident that has not been sent yet with a later one about the same subject."""
     merged = pb.Incident()
     merged.CopyFrom(newer)
     del merged.events[:]
@@ -162,7 +172,7 @@ def merge_incidents(older: pb.Incident, newer: pb.Incident) -> pb.Incident:
 
 
 def _drop_one_event(incident: pb.Incident) -> None:
-    """One event: the first normal one, else one from the middle, so that beginning and end stay."""
+    """Drop the first normal event, or else one from the middle, so that the beginning and the end remain."""
     normal = (
         index for index, event in enumerate(incident.events) if event.type == Severity.NORMAL and index < MAX_EVENTS - 1
     )
@@ -171,7 +181,9 @@ def _drop_one_event(incident: pb.Incident) -> None:
 
 
 def problem_key(event: objects.Event, reason: str = "") -> str:
-    """Return the key in ``IncidentAggregator.troubles`` for the event's object and a reason, by default the event's own."""
+    """Return the key in ``IncidentAggregator.troubles`` for the event's object and a reason, by default the event's
+    own.
+    """
     return f"{reason or event.reason} {event.regarding.kind}/{event.regarding.name}"
 
 
@@ -201,7 +213,7 @@ def completed_failover(incident: pb.Incident) -> objects.Event | None:
 
 
 def event_subject(event: objects.Event) -> tuple[str, str]:
-    """The group that it is about, else the node; neither: the cluster."""
+    """Return the group and the node that an event concerns. At most one is set, and neither for a cluster event."""
     group = event.regarding.name if event.regarding.kind == "Group" else event.regarding.group
     if group:
         return group, ""
@@ -209,7 +221,7 @@ def event_subject(event: objects.Event) -> tuple[str, str]:
 
 
 def severity_rank(severity: str) -> int:
-    """0: the quietest. One that a newer version of the cluster has counts as the loudest."""
+    """Return the rank of a severity, from 0 for the lowest. An unknown one from a newer cluster ranks highest."""
     return SEVERITIES.index(severity) if severity in SEVERITIES else len(SEVERITIES) - 1
 
 

@@ -1,4 +1,4 @@
-"""Writes what changed in memory into the database, in one transaction; what a full disk refuses is written later."""
+"""Buffer changed rows and write them in one transaction. Rows that cannot be written stay buffered."""
 
 from __future__ import annotations
 
@@ -14,19 +14,20 @@ _Key = tuple[sa.Table, tuple[object, ...]]
 
 
 class StateWriter:
-    """Rows as they are in memory, by table and key."""
+    """Holds the latest unwritten version of each row, by table and primary key."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
         self._dirty: dict[_Key, Mapping[str, Any] | None] = {}
         self._flush_lock = asyncio.Lock()
-        """Of two transactions the older one must not end last."""
+        """Serializes flushes, so that an older transaction cannot commit after a newer one."""
 
     def put(self, table: sa.Table, **row: Any) -> None:
-        """Make or replace a row."""
+        """Buffer the insertion or replacement of a row."""
         self._dirty[table, tuple(row[column.name] for column in table.primary_key)] = row
 
     def delete(self, table: sa.Table, *key: object) -> None:
+        """Buffer the deletion of the row with this primary key."""
         self._dirty[table, key] = None
 
     def pending_rows(self, table: sa.Table) -> dict[tuple[object, ...], Mapping[str, Any] | None]:
@@ -34,7 +35,7 @@ class StateWriter:
         return {key: row for (row_table, key), row in self._dirty.items() if row_table is table}
 
     async def flush(self) -> None:
-        """Raises ``Unavailable``: then all of it waits for the next time."""
+        """Write all buffered changes. On ``Unavailable``, they all stay buffered for the next flush."""
         async with self._flush_lock:
             batch, self._dirty = self._dirty, {}
             if not batch:

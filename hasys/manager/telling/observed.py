@@ -31,7 +31,10 @@ RESOLVES: Mapping[str, tuple[str, ...]] = {
     **dict.fromkeys((*GROUP_ALERTS, GROUP_RECOVERED), GROUP_ALERTS),
     MANAGER_REACHABLE: (MANAGER_UNREACHABLE,),
 }
-"""A cluster or group has at most one of these alerts at a time, so each event ends the previous one."""
+"""The alerts that each reason resolves.
+
+A cluster or group has at most one alert, so each event ends the previous one.
+"""
 
 ADVICE: Mapping[str, str] = {
     MAJORITY_LOST: "Start or reconnect the missing members. If that is impossible, see 'hasys failover --help' for "

@@ -1,4 +1,4 @@
-"""What waits for each contact, and what may leave now. Pure: times are given."""
+"""The queue of undelivered notifications, and the decision which of them can be sent. The caller passes the time."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.events import Severity
 
 INITIAL_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 30.0, 900.0
-"""Seconds until a message that was not taken is tried again: at first, and at last."""
+"""The limits of the exponential backoff after a failed delivery."""
 GIVE_UP_SECONDS, GIVE_UP_ATTEMPTS = 86400.0, 10
-"""A message is given up after so many seconds and so many attempts: a clock that jumps gives nothing up."""
+"""A delivery is abandoned only when both limits are reached, so a jump of the clock alone abandons nothing."""
 MACHINE_CHANNELS = ("syslog", "trap")
-"""Ways to other systems, which are told everything at any time."""
+"""The channels to other systems. They get every event by default, and silences do not apply to them."""
 SILENCED = "silenced"
 WAITING, DELIVERED, FAILED, DROPPED = "waiting", "delivered", "failed", "dropped"
 
 
 class SendDecision(Enum):
-    """What to do with a parcel that is ready, if other processes can send it too."""
+    """What to do with an outbox entry that is ready, if other processes can send it too."""
 
     SEND = auto()
     WAIT = auto()
@@ -31,29 +31,33 @@ class SendDecision(Enum):
 
 @dataclass(slots=True, eq=False)
 class OutboxEntry:
-    """One incident for one contact. Without events: the sign of life."""
+    """One incident that is queued for one contact. An entry without events is the daily report.
+
+    ``detail`` holds the server's last response, or the reason why the entry is held or was dropped.
+    """
 
     id: str
     contact: str
     created: float
     incident: pb.Incident
     was_silenced: bool = False
-    """A silence held it back: when that ends, only what is still wrong is told."""
+    """Whether a silence has delayed the entry. After the silence, only a problem that is still open is sent."""
     attempts: int = 0
     first_attempt: float | None = None
-    """For the first time."""
+    """The time of the first failed attempt."""
     next_attempt: float = 0.0
     detail: str = ""
     sending: bool = False
     finished_recipients: frozenset[str] = frozenset()
-    """Mail addresses that need no further attempt, while the server defers others."""
+    """The mail addresses that need no further attempt, while the server defers others."""
 
     @property
     def subject(self) -> tuple[str, str, str]:
+        """The cluster, group and node that the incident concerns."""
         return self.incident.cluster, self.incident.group, self.incident.node
 
     def record_failure(self, detail: str, now: float) -> bool:
-        """Note an attempt that failed; False: it was the last one."""
+        """Record a failed attempt and schedule the next one. Return False if the delivery should be abandoned."""
         self.detail, self.sending = detail, False
         self.first_attempt = now if self.first_attempt is None else min(self.first_attempt, now)
         self.next_attempt = now + min(MAX_BACKOFF_SECONDS, INITIAL_BACKOFF_SECONDS * 2 ** min(self.attempts, 10))
@@ -63,27 +67,27 @@ class OutboxEntry:
 
 @dataclass(slots=True)
 class OutboxScan:
-    """What becomes of the parcels now."""
+    """The result of one pass over the outbox."""
 
     ready: dict[str, list[OutboxEntry]] = field(default_factory=dict)
-    """By contact: what one message is to tell."""
+    """The entries that can be sent now, by contact. Those of one contact form one message."""
     held: list[OutboxEntry] = field(default_factory=list)
-    """Those that begin to wait for something; their answer says for what."""
+    """The entries that have a new reason to wait. Their ``detail`` gives that reason."""
     dropped: list[OutboxEntry] = field(default_factory=list)
-    """Those that are not told any more; their answer says why."""
+    """The entries that will not be sent. Their ``detail`` gives the reason."""
 
 
 @dataclass(slots=True)
 class Outbox:
-    """All that was not delivered yet."""
+    """All notifications that have not been delivered yet."""
 
     entries: dict[str, OutboxEntry] = field(default_factory=dict)
 
     def add(self, entry: OutboxEntry) -> OutboxEntry:
-        """What waits about the same group and follows is told together with it. Returns what holds it now."""
+        """Queue an entry, or merge it into a waiting one with the same contact and subject. Return the queued entry."""
         waiting = [other for other in self.entries.values() if other.contact == entry.contact]
         if entry.incident.grade == Severity.CRITICAL or any(other.finished_recipients for other in waiting):
-            reset_backoff(waiting)  # neither an emergency nor a reachable recipient waits for an earlier backoff
+            reset_backoff(waiting)  # a critical incident or a reachable recipient must not wait for an earlier backoff
         for existing in self.entries.values():
             is_same_subject = existing.contact == entry.contact and existing.subject == entry.subject
             if is_same_subject and not existing.sending and existing.incident.events and entry.incident.events:
@@ -102,7 +106,7 @@ class Outbox:
         silences: Sequence[pb.SilenceEntry],
         now: float,
     ) -> OutboxScan:
-        """Look through all of them."""
+        """Classify the entries as ready, held or dropped."""
         result = OutboxScan()
         for entry in self.entries.values():
             if entry.sending:
@@ -122,6 +126,7 @@ class Outbox:
 
 
 def _drop_reason(entry: OutboxEntry, contacts: Mapping[str, pb.Contact], rules: Iterable[pb.Rule]) -> str:
+    """Return why the entry should be dropped, or "" if it should not."""
     contact = contacts.get(entry.contact)
     if contact is None or contact.off:
         return "the contact was deleted or switched off"
@@ -139,7 +144,10 @@ def _drop_reason(entry: OutboxEntry, contacts: Mapping[str, pb.Contact], rules: 
 def _hold_reason(
     entry: OutboxEntry, contact: pb.Contact, rules: Iterable[pb.Rule], silences: Iterable[pb.SilenceEntry], now: float
 ) -> str:
-    """Empty: for nothing. A silence is for people: the records of other systems stay complete."""
+    """Return why the entry must wait, or "" if it need not.
+
+    Silences apply only to users, so that the records of other systems stay complete.
+    """
     if not entry.incident.events:
         return ""
     if contact.WhichOneof("way") not in MACHINE_CHANNELS and is_silenced(silences, entry.incident, now):
@@ -156,8 +164,10 @@ def _is_within_hours(entry: OutboxEntry, rules: Iterable[pb.Rule], now: float) -
 
 
 def _can_attempt(entries: Sequence[OutboxEntry], now: float) -> bool:
-    """One message at a time to each contact, and a pause after one that was not taken, which a clock that was set back
-    does not make longer."""
+    """Return whether a contact's entries can be sent: no message is in flight, and the backoff has ended.
+
+    A clock that was set back does not extend the backoff beyond its maximum.
+    """
     if any(entry.sending for entry in entries):
         return False
     due = max(entry.next_attempt for entry in entries)
@@ -165,6 +175,6 @@ def _can_attempt(entries: Sequence[OutboxEntry], now: float) -> bool:
 
 
 def reset_backoff(entries: Iterable[OutboxEntry]) -> None:
-    """Try at once: somebody changed the contact."""
+    """Make the entries eligible for an immediate attempt, for example after their contact was changed."""
     for entry in entries:
         entry.next_attempt = 0.0

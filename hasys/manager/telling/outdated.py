@@ -1,4 +1,4 @@
-"""Detects a queued incident whose headline is no longer true when its message is finally sent."""
+"""Detect a queued incident whose headline is no longer true when its message is finally sent."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ _RUNNING_REASONS = (
     "GroupRunning", "GroupDegraded", "RedundancyLost", "RedundancyBack", "OathAdopted", "MoveTurnedBack",
     observed.GROUP_RECOVERED,
 )  # fmt: skip
-"""Events that state that the group runs on the event's node."""
+"""The reasons of the events which state that the group runs on the event's node."""
 
 
 def current_state(incident: pb.Incident, cluster: WatchedCluster, problems: Mapping[str, str]) -> str:
     """Return the current state if it contradicts the incident's headline, or else an empty string.
 
-    ``problems`` are the open troubles of the incident's group or node.
+    ``problems`` are the open problems of the incident's group or node.
     """
     event = leading_event(incident)
     if event.reason in PROBLEM_REASONS and problem_key(event) not in problems:

@@ -1,4 +1,7 @@
-"""Who is told of an incident, and when. Pure: the time is given."""
+"""Notification rules and silences, which select the recipients of an incident and the time.
+
+The caller passes the time.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ DAYS_PER_WEEK = 7
 
 
 def rule_matches(rule: pb.Rule, incident: pb.Incident) -> bool:
-    """Is it for the readers of this rule, whatever the time?"""
+    """Return whether the rule selects the incident, regardless of the rule's hours."""
     if rule.off or severity_rank(incident.grade) < severity_rank(rule.grade):
         return False
     if rule.clusters and incident.cluster not in rule.clusters:
@@ -27,12 +30,15 @@ def rule_matches(rule: pb.Rule, incident: pb.Incident) -> bool:
 
 
 def select_contacts(rules: Iterable[pb.Rule], incident: pb.Incident) -> set[str]:
-    """Ids of the contacts that are told of it, now or later."""
+    """Return the IDs of the contacts that are notified of the incident, now or when their hours begin."""
     return {contact for rule in rules if rule_matches(rule, incident) for contact in rule.contacts}
 
 
 def is_rule_active(rule: pb.Rule, now: float) -> bool:
-    """Does it tell at this time? Clock times are those of the rule's zone, also where summer time begins or ends."""
+    """Return whether ``now`` is within the rule's hours.
+
+    The hours are local times in the rule's time zone, so they follow daylight saving time.
+    """
     if not rule.HasField("hours"):
         return True
     hours = rule.hours
@@ -51,7 +57,7 @@ def _is_active_day(days: Sequence[int], local_time: datetime) -> bool:
 
 
 def is_silenced(silences: Iterable[pb.SilenceEntry], incident: pb.Incident, now: float) -> bool:
-    """Did somebody ask not to be told of it now?"""
+    """Return whether an active silence covers the incident."""
     return any(
         not is_expired(silence, now)
         and silence.cluster in ("", incident.cluster)
@@ -66,21 +72,21 @@ def is_expired(silence: pb.SilenceEntry, now: float) -> bool:
 
 @lru_cache(maxsize=64)
 def get_time_zone(name: str) -> tzinfo:
-    """UTC for one that this machine does not know: a message at another hour is better than none."""
+    """Return the named time zone, or UTC if this machine lacks it. A message at the wrong hour is better than none."""
     try:
         return ZoneInfo(name) if name else UTC
-    except (ValueError, OSError, KeyError):  # the last: not installed
+    except (ValueError, OSError, KeyError):  # KeyError: the zone is not installed
         return UTC
 
 
 def check_time_zone(name: str) -> None:
-    """Raises ``Refused``."""
+    """Raise ``Refused`` if this machine does not know the time zone. An empty name is valid."""
     if name and get_time_zone(name) is UTC:
         raise Refused(f"time zone {name[:64]!r} is not known here: write it like Asia/Seoul")
 
 
 def parse_minutes(text: str) -> int:
-    """Since midnight. Raises ``Refused``."""
+    """Convert a time such as ``08:00`` to minutes since midnight. Raises ``Refused``."""
     hour, colon, minute = text.partition(":")
     if colon and hour.isdecimal() and minute.isdecimal() and text.isascii() and len(minute) == 2 and len(hour) <= 2:
         total = int(hour) * 60 + int(minute)
@@ -90,7 +96,7 @@ def parse_minutes(text: str) -> int:
 
 
 def check_rule(rule: pb.Rule) -> None:
-    """Raises ``Refused`` with what is wrong."""
+    """Raise ``Refused`` if the rule is invalid."""
     if not rule.contacts:
         raise Refused("contacts: name somebody who is told")
     if rule.grade not in ("Normal", "Warning", "Critical"):

@@ -1,4 +1,4 @@
-"""The loop that tells people: each turn looks what is due, writes it down, and only then sends it."""
+"""The notification loop. Each pass determines which messages are due, persists that state, and then sends them."""
 
 from __future__ import annotations
 
@@ -31,27 +31,27 @@ from hasys.v1 import objects_pb2 as objects
 log = logging.getLogger("hasys.manager")
 
 PASS_INTERVAL_SECONDS = 1.0
-"""Seconds between two looks."""
+"""The pause between two passes of the loop."""
 FLUSH_TIMEOUT_SECONDS = 3.0
-"""Seconds after which messages are sent although the database has not stored them. It may be down with the cluster."""
+"""Messages are sent after this long even if the database has not stored them. It may be down with the cluster."""
 DELIVERY_RETENTION_SECONDS = 30 * 86400.0
-"""Seconds for which ended deliveries are shown."""
+"""How long finished deliveries remain in the database."""
 _DAILY_GRACE_MINUTES = 4 * 60
-"""Minutes after its time in which a sign of life still comes, when the manager was off."""
+"""A daily report that was missed while the manager was down is still sent this long after its time."""
 
 _MIN_DAILY_INTERVAL_SECONDS = 12 * 3600.0
-"""Seconds between two signs of life at least, also while the clock is set back and forth."""
+"""The minimum interval between two daily reports, even if the wall clock is set back and forth."""
 
 SendFunction = Callable[[pb.Contact, Message], Awaitable[str]]
 
 
 async def send_in_thread(contact: pb.Contact, message: Message) -> str:
-    """How messages leave outside of tests."""
+    """Send a message through the contact's channel in a separate thread. Tests substitute another function."""
     return await run_in_thread(lambda: send(contact, message))
 
 
 class Dispatcher:
-    """Of one manager."""
+    """Turns cluster events and observed outages into messages and delivers them. Each process has one instance."""
 
     def __init__(
         self,
@@ -62,11 +62,13 @@ class Dispatcher:
         send: SendFunction = send_in_thread,
         sender: str = "",
     ) -> None:
-        """``sender`` is the member on which a fallback notifier runs. It is empty in the manager."""
+        """Create a dispatcher. ``sender`` is the member on which a fallback notifier runs, and is empty in the
+        manager.
+        """
         self.decide: Callable[[OutboxEntry], SendDecision] = lambda entry: SendDecision.SEND
         self.on_delivered: Callable[[Sequence[OutboxEntry]], None] = lambda entries: None
         self.last_pass = monotonic()
-        """When the loop last completed a turn."""
+        """When the loop last completed a pass, on the monotonic clock."""
         self._sender = sender
         self.store = store
         self.clock = clock
@@ -77,31 +79,34 @@ class Dispatcher:
         self._monitors: dict[str, ConditionMonitor] = {}
         self._next_heartbeat: dict[str, float] = {}
         self._last_daily_at: dict[str, float] = {}
-        """Contact -> when it got its last sign of life, by the clock that never jumps."""
+        """When each contact's last daily report was queued, on the monotonic clock."""
         self.contact_errors: dict[str, str] = {}
-        """Contact -> why its last message did not arrive."""
+        """The reason why the last message to a contact failed, by contact ID."""
         self._pruned_at = monotonic()
         self._flush_failing = False
         self._flush_task: asyncio.Future[None] | None = None
 
     async def on_events(self, cluster: WatchedCluster, events: Sequence[objects.Event]) -> None:
-        """Listens to the events of all clusters. Never raises: what goes wrong here is no trouble of the cluster."""
+        """Aggregate new events of a cluster.
+
+        Errors are only logged, because they must not count as errors of the cluster.
+        """
         try:
             self.store.add_events(cluster.id, cluster.name, events, self.clock(), cluster.clock_skew)
         except Exception:
             log.exception("notifications: events of %s", cluster.name)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Run passes until cancelled."""
         while True:
             try:
                 await self.run_once()
-            except Exception:  # whatever it is, people want to hear of the next failure
+            except Exception:  # the loop must survive any error to report the next failure
                 log.exception("notifications")
             await asyncio.sleep(PASS_INTERVAL_SECONDS)
 
     async def run_once(self) -> None:
-        """One look."""
+        """Run one pass: queue what is due, persist the state, and start the deliveries."""
         now = self.clock()
         self._observe_clusters(now)
         self._enqueue_due_incidents(now)
@@ -130,19 +135,22 @@ class Dispatcher:
             self._start_task(store.prune(now - DELIVERY_RETENTION_SECONDS))
 
     async def wait_idle(self) -> None:
-        """When all that was begun has ended."""
+        """Wait until all deliveries and other background tasks have finished."""
         while self._tasks:
             await asyncio.wait(set(self._tasks))
 
     async def close(self) -> None:
-        """What is under way is not waited for: it is sent again after the next start, with the same id."""
+        """Cancel the running deliveries and persist the state.
+
+        They are sent again, with the same ID, after a restart.
+        """
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         await self._flush()
 
     async def send_test(self, contact: pb.Contact) -> tuple[bool, str]:
-        """Was it taken, and what did the other side say?"""
+        """Send a test message. Return whether it was accepted, and the server's response or the error."""
         now = self.clock()
         try:
             response = await self._send(contact, MessageFormatter(contact, self._sender).test_message(new_id(now), now))
@@ -153,13 +161,14 @@ class Dispatcher:
         return True, response
 
     def on_contact_changed(self, contact_id: str) -> None:
-        """Somebody mended it: what waits is tried at once."""
+        """Clear the error of a contact that may have been fixed, and retry its waiting messages immediately."""
         self.contact_errors.pop(contact_id, None)
         self._next_heartbeat.pop(contact_id, None)
         reset_backoff(entry for entry in self.store.outbox.entries.values() if entry.contact == contact_id)
 
-    # ------------------------------------------------------------ what there is to tell
+    # ------------------------------------------------------------ queueing
     def _enqueue_due_incidents(self, now: float) -> None:
+        """Queue each due incident for its recipients, and delete the aggregators that are idle."""
         states = {cluster.id: cluster.state for cluster in self._clusters}
         rules = [*self.store.rules.values()]
         for key, aggregator in list(self.store.aggregators.items()):
@@ -201,7 +210,7 @@ class Dispatcher:
                 store.save_cursor(cluster.id)
 
     def _select_sendable(self, entries: Sequence[OutboxEntry], now: float) -> list[OutboxEntry]:
-        """Select the parcels that this process sends now, and discard those that another process has sent.
+        """Select the entries that this process sends now, and discard those that another process has sent.
 
         Messages are held back for the few seconds in which it is unclear whether their cluster is still up.
         """
@@ -217,7 +226,7 @@ class Dispatcher:
         return sendable
 
     def _with_current_state(self, incident: pb.Incident) -> pb.Incident:
-        """Return a copy of a queued incident that names the current state if its headline is outdated."""
+        """Copy a queued incident, and add the current state to the copy if the incident's headline is outdated."""
         updated = pb.Incident()
         updated.CopyFrom(incident)
         for cluster in self._clusters:
@@ -246,7 +255,7 @@ class Dispatcher:
 
     # ------------------------------------------------------------ sending
     async def _deliver(self, contact: pb.Contact, entries: Sequence[OutboxEntry]) -> None:
-        """Whatever goes wrong, the parcels are tried again."""
+        """Send the entries as one message and record the result. After any error they are retried until they expire."""
         failure = ""
         try:
             skipped = frozenset.intersection(*(entry.finished_recipients for entry in entries))
@@ -274,13 +283,13 @@ class Dispatcher:
         await self._flush()
 
     def _set_contact_error(self, contact: pb.Contact, failure: str) -> None:
-        """For the page: does anything reach this contact?"""
+        """Record or clear the contact's delivery error, which the web interface shows."""
         self.contact_errors.pop(contact.id, None)
         if failure:
             self.contact_errors[contact.id] = failure
 
     def _build_message(self, contact: pb.Contact, entries: Sequence[OutboxEntry], now: float) -> Message:
-        """All that is due for this contact. The same parcels have the same id when they are sent again."""
+        """Format one message for the entries. The same entries yield the same message ID when they are sent again."""
         message_id = hashlib.sha256(" ".join(sorted(entry.id for entry in entries)).encode()).hexdigest()[:32]
         incidents = [self._with_current_state(entry.incident) for entry in entries if entry.incident.events]
         if incidents:
@@ -291,7 +300,10 @@ class Dispatcher:
         return MessageFormatter(contact).daily_report(message_id, now, len(groups), unhealthy, unreachable)
 
     def _start_heartbeats(self) -> None:
-        """Heartbeats say that the manager runs, not that all is well."""
+        """Start the heartbeats that are due.
+
+        A heartbeat shows that the manager runs, not that the clusters are healthy.
+        """
         now = self._monotonic()
         for contact in self.store.contacts.values():
             interval = 60.0 * (contact.heartbeat.minutes or 1)
@@ -323,7 +335,7 @@ class Dispatcher:
             log.error("notifications: %r", error)
 
     async def _flush(self) -> None:
-        """When the disk is full people are told all the same."""
+        """Persist the state. A database failure is only logged, so that notifications continue on a full disk."""
         try:
             await self.store.flush()
             self._flush_failing = False
@@ -334,7 +346,7 @@ class Dispatcher:
 
 
 def daily_report_date(contact: pb.Contact, now: float) -> str:
-    """The day whose sign of life should be there by now; empty: none is due at this time."""
+    """Return the date of the daily report that is due for this contact, or "" if none is due at this time."""
     if not contact.daily:
         return ""
     local_time = datetime.fromtimestamp(now, get_time_zone(contact.time_zone))
@@ -347,7 +359,7 @@ def daily_report_date(contact: pb.Contact, now: float) -> str:
 
 
 def _describe_problem(view: api.GroupView) -> str:
-    """How a group is that needs somebody; empty: it needs nobody."""
+    """Describe why a group needs attention, or return "" if it does not."""
     if view.phase != Phase.RUNNING and not view.stopped:
         return f"{view.phase}: {view.reason}" if view.reason else view.phase
     return view.alone

@@ -1,5 +1,4 @@
-"""A thread of its own for each message: a server that does not answer keeps neither the others waiting nor the end of
-the manager."""
+"""Run each delivery in its own daemon thread, so that a hanging server delays neither other messages nor shutdown."""
 
 from __future__ import annotations
 
@@ -13,7 +12,7 @@ _Result = TypeVar("_Result")
 
 
 async def run_in_thread(work: Callable[[], _Result]) -> _Result:
-    """Raises what ``work`` raises."""
+    """Run ``work`` in a new daemon thread, and return its result or raise its exception."""
     loop = asyncio.get_running_loop()
     future: asyncio.Future[_Result] = loop.create_future()
 
@@ -31,7 +30,7 @@ async def run_in_thread(work: Callable[[], _Result]) -> _Result:
             result = work()
         except BaseException as raised:
             error = raised
-        with suppress(RuntimeError):  # the loop has ended meanwhile
+        with suppress(RuntimeError):  # the event loop has been closed
             loop.call_soon_threadsafe(settle, result, error)
 
     threading.Thread(target=run, name="message", daemon=True).start()

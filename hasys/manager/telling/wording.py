@@ -1,6 +1,6 @@
-"""What a message says, in the language of its reader. Pure: times are given.
+"""Format notification messages in the language of their recipient. The caller passes the time.
 
-The subject can be read on a phone; the text says first why, then what to do, then what happened when.
+The subject is short enough for a phone. The body gives the cause, then the recommended action, then the events.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from hasys.model.lines import one_line
 from hasys.v1 import objects_pb2 as objects
 
 MAX_SUBJECT_LENGTH, MAX_LINE_LENGTH, MAX_BRIEF_LENGTH = 100, 500, 300
-"""Most characters of a subject, of a line of the text, and of a text for SMS."""
+"""The limits, in characters, for a subject, for a line of the body, and for the brief text of an SMS."""
 MAX_INCIDENTS, MAX_EVENTS = 20, 30
-"""Most of them in one text; the page has all."""
+"""The limits for one message. The web interface shows all incidents and events."""
 
 _TEMPLATES = {
     "en": {
@@ -59,26 +59,26 @@ _TEMPLATES = {
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """One message to one contact."""
+    """One formatted message to one contact."""
 
     id: str
-    """The same when it is sent again: the other side can know it."""
+    """A retry has the same ID, so the receiver can detect duplicates."""
     created: float
     severity: str
     subject: str
     text: str
     brief: str
-    """For what takes few characters."""
+    """The text for channels with a small length limit."""
     incidents: tuple[pb.Incident, ...] = ()
     finished_recipients: frozenset[str] = frozenset()
-    """Mail addresses for which an earlier attempt was final."""
+    """The mail addresses for which an earlier attempt was final."""
 
 
 class MessageFormatter:
-    """For one contact."""
+    """Formats messages in the language and time zone of one contact."""
 
     def __init__(self, contact: pb.Contact, sender: str = "") -> None:
-        """``sender`` is the member whose fallback notifier sends the message, or empty for the manager."""
+        """Create a formatter. ``sender`` is the member whose fallback notifier sends, or is empty for the manager."""
         self._contact = contact
         self._sender = sender
         self._templates = _TEMPLATES["ko" if contact.language == "ko" else "en"]
@@ -86,7 +86,7 @@ class MessageFormatter:
 
     # ------------------------------------------------------------ messages
     def incident_message(self, incidents: Sequence[pb.Incident], message_id: str, now: float) -> Message:
-        """What happened. The subject is about the worst."""
+        """Format a message about one or more incidents. The subject describes the most important one."""
         ordered = sorted(incidents, key=_chronological_key)
         worst = max(ordered, key=_importance)
         subject = self.headline(worst)
@@ -114,7 +114,7 @@ class MessageFormatter:
         return Message(message_id, now, worst.grade, subject, body, f"{brief}\n{link}".strip(), tuple(ordered))
 
     def test_message(self, message_id: str, now: float) -> Message:
-        """By the button of the page."""
+        """Format the message that a user sends to test a contact."""
         text = self._render("tested", name=self._contact.name)
         return self._plain_message(message_id, now, self._templates["test"], [text, *self._signature()])
 
@@ -126,7 +126,10 @@ class MessageFormatter:
         unhealthy: Iterable[tuple[str, str]],
         unreachable: Iterable[str],
     ) -> Message:
-        """The sign of life. ``unhealthy``: groups, each with how it is; ``unreachable``: clusters."""
+        """Format the daily report, which shows that the manager and the channel work.
+
+        ``unhealthy`` holds pairs of a group name and its problem. ``unreachable`` holds cluster names.
+        """
         lines = [f"{name}: {self._translate(state)}" for name, state in unhealthy]
         outages = [self._render("unheard", name=name) for name in unreachable]
         subject = self._render("daily" if lines else "well", groups=group_count, wrong=len(lines))
@@ -149,9 +152,9 @@ class MessageFormatter:
             truncate(subject, MAX_BRIEF_LENGTH),
         )
 
-    # ------------------------------------------------------------ parts
+    # ------------------------------------------------------------ message parts
     def headline(self, incident: pb.Incident) -> str:
-        """One line for all of it; without events it is the sign of life."""
+        """Summarize an incident in one line. An incident without events is the daily report."""
         events = incident.events
         if not events:
             return self._templates["sign"]
@@ -166,7 +169,9 @@ class MessageFormatter:
         )
 
     def _incident_section(self, incident: pb.Incident, now: float, *, alone: bool) -> list[str]:
-        """Why, what to do, what happened; beside others only the first two."""
+        """Return the lines about one incident: its cause, the recommended action and, if it is ``alone``, its
+        events.
+        """
         problem = None if incident.current or _is_recovery(incident) else _first_problem(incident)
         headline, cause = self.headline(incident), self._cause(incident)
         lines = [headline if alone else f"{self._format_time(incident.events[0], now)}  {headline}"]
@@ -195,7 +200,7 @@ class MessageFormatter:
         return [self._render("sender", node=self._sender)] if self._sender else []
 
     def _cause(self, incident: pb.Incident) -> str:
-        """What began it."""
+        """Return the cause of the incident, or "" if there is none."""
         if (leading := leading_event(incident)).reason in observed.SEVERITIES:
             return self._translate(leading.cause)
         problem = _first_problem(incident)
@@ -205,10 +210,13 @@ class MessageFormatter:
         return self._translate(event.message) or event.reason
 
     def _translate(self, text: str) -> str:
-        """A text of hasys: in one line, whatever programs and people wrote into it."""
+        """Translate a text of hasys for the contact, and reduce it to one line whatever users or programs put into
+        it.
+        """
         return one_line(korean_catalog().translate(text) if self._contact.language == "ko" else text)
 
     def _render(self, template: str, **values: object) -> str:
+        """Fill in the named template. Each value is reduced to one line."""
         return self._templates[template].format(**{name: one_line(str(value)) for name, value in values.items()})
 
     def _format_time(self, event: objects.Event, now: float) -> str:
@@ -229,12 +237,12 @@ def truncate(text: str, limit: int) -> str:
 
 
 def _chronological_key(incident: pb.Incident) -> tuple[int, int]:
-    """What happened first, first: a lost node comes before the groups that left it."""
+    """Return the key that sorts incidents by their start. At equal times, a node precedes the groups that left it."""
     return (incident.events[0].time.ToNanoseconds() if incident.events else 0, bool(incident.group))
 
 
 def _is_recovery(incident: pb.Incident) -> bool:
-    """It tells the end of a trouble that was told before."""
+    """Return whether the incident only reports the end of a problem that was notified earlier."""
     if incident.current:
         return False
     if incident.events and leading_event(incident).reason in observed.RECOVERIES:

@@ -1,4 +1,4 @@
-"""Alembic runs this: the connection comes from :class:`hasys.manager.database.Database`."""
+"""The entry point for Alembic. :class:`hasys.manager.database.Database` provides the connection."""
 
 from __future__ import annotations
 

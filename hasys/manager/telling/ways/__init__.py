@@ -1,4 +1,4 @@
-"""The ways to a contact: one file for each. They block, so each message has a thread of its own."""
+"""The notification channels, one per module. They block, so each message is sent in its own thread."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ _CHANNELS: dict[str, Callable[[pb.Contact, Message], str]] = {
 
 
 def send(contact: pb.Contact, message: Message) -> str:
-    """Returns what the other side said. Raises :class:`SendError` with it, or with why there is no answer."""
+    """Send a message through the contact's channel and return the server's response.
+
+    Raises :class:`SendError` with the server's rejection, or with the reason why there was no response.
+    """
     try:
         return _CHANNELS[contact.WhichOneof("way") or ""](contact, message)
     except ssl.SSLCertVerificationError as error:
@@ -32,5 +35,5 @@ def send(contact: pb.Contact, message: Message) -> str:
         raise SendError("no answer in time") from None
     except OSError as error:
         raise SendError(error.strerror or str(error) or type(error).__name__) from None
-    except ValueError as error:  # an address that cannot be written there
+    except ValueError as error:  # the channel cannot encode an address
         raise SendError(str(error)) from None

@@ -1,4 +1,4 @@
-"""What all ways share: patience, TLS, and how an answer is told."""
+"""Definitions that all channels share: the timeout, errors, TLS, and the formatting of server responses."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from hasys.model.errors import HasysError
 from hasys.model.lines import one_line
 
 TIMEOUT_SECONDS = 20.0
-"""Seconds for each step of a conversation."""
+"""The timeout for each network operation of a delivery."""
 _MAX_RESPONSE_LENGTH = 300
-"""Characters of an answer that are kept."""
+"""Server responses are truncated to this many characters."""
 
 
 class SendError(HasysError):
-    """The message did not arrive; the text is what the other side said."""
+    """A message was not delivered. The text is the server's response or the network error."""
 
 
 class PartialSendError(SendError):
@@ -27,13 +27,16 @@ class PartialSendError(SendError):
 
 
 def format_response(text: bytes | str) -> str:
-    """An answer, as people can read it."""
+    """Return a server's response as one printable line of limited length."""
     decoded = text.decode("utf-8", "replace") if isinstance(text, bytes) else text
     return one_line(" ".join(decoded.split()))[:_MAX_RESPONSE_LENGTH]
 
 
 def create_tls_context(ca_pem: str) -> ssl.SSLContext:
-    """Certificates are always checked: by those that the machine trusts, or by this authority. Raises ``SendError``."""
+    """Return a context that verifies servers with ``ca_pem``, or with the machine's CAs if that is empty.
+
+    Raises ``SendError`` if ``ca_pem`` is not a certificate.
+    """
     try:
         return ssl.create_default_context(cadata=ca_pem or None)
     except ssl.SSLError as error:

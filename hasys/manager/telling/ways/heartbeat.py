@@ -1,4 +1,4 @@
-"""A request at regular times: its receiver tells people when none comes."""
+"""The heartbeat channel: a periodic HTTP request. Its receiver raises an alert when the requests stop."""
 
 from __future__ import annotations
 

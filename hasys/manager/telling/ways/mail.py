@@ -1,4 +1,4 @@
-"""Mail by SMTP."""
+"""The mail channel, which sends messages through SMTP."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ DEFAULT_PORTS = {"starttls": 587, "tls": 465, "none": 25}
 
 
 class _RecordingSmtp(smtplib.SMTP):
-    """Keeps what the server says when it takes a message."""
+    """An SMTP client that records the server's response to the DATA command."""
 
     data_response = b""
 
@@ -35,13 +35,14 @@ class _RecordingSmtp(smtplib.SMTP):
 
 
 class _RecordingSmtpSsl(_RecordingSmtp, smtplib.SMTP_SSL):
-    """The same, with TLS from the first byte."""
+    """A recording SMTP client that uses implicit TLS."""
 
 
 def send(contact: pb.Contact, message: Message) -> str:
-    """Send to all recipients at once. Raises ``PartialSendError`` if the server defers some, for example by greylisting.
+    """Send a mail to all recipients at once and return the server's response.
 
-    A permanent rejection of some recipients is part of the answer.
+    Raises ``PartialSendError`` if the server defers some recipients, for example by greylisting. A permanent rejection
+    of some recipients is part of the response.
     """
     channel = contact.mail
     recipients = [
@@ -81,7 +82,7 @@ def send(contact: pb.Contact, message: Message) -> str:
 
 
 def _login(server: smtplib.SMTP, user: str, password: str) -> None:
-    """smtplib knows only ASCII; AUTH PLAIN takes every letter (RFC 4616)."""
+    """Authenticate to the server. smtplib supports only ASCII, but AUTH PLAIN allows UTF-8 (RFC 4616)."""
     if user.isascii() and password.isascii():
         server.login(user, password)
         return
@@ -93,14 +94,14 @@ def _login(server: smtplib.SMTP, user: str, password: str) -> None:
 
 
 def build_email(contact: pb.Contact, message: Message) -> EmailMessage:
-    """Plain text: nothing in it can be taken for a page, and every phone shows it."""
+    """Build a plain-text mail. Its content cannot be interpreted as HTML, and every phone can display it."""
     mail = EmailMessage(policy=SMTP)
     mail["From"] = _parse_addresses([contact.mail.sender])
     mail["To"] = _parse_addresses(contact.mail.recipients)
     mail["Subject"] = message.subject
     mail["Date"] = format_datetime(datetime.fromtimestamp(message.created, UTC))
     mail["Message-ID"] = f"<{message.id}@hasys.invalid>"
-    mail["Auto-Submitted"] = "auto-generated"  # so that nobody's holiday answers
+    mail["Auto-Submitted"] = "auto-generated"  # suppresses out-of-office replies
     if message.severity == "Critical":
         mail["Importance"] = "high"
     mail.set_content(message.text, cte="quoted-printable" if message.text.isascii() else "base64")
@@ -108,7 +109,7 @@ def build_email(contact: pb.Contact, message: Message) -> EmailMessage:
 
 
 def _parse_addresses(texts: object) -> tuple[Address, ...]:
-    """``Kim <kim@example.com>`` or the address alone. Raises ``ValueError``."""
+    """Parse addresses such as ``Kim <kim@example.com>`` or ``kim@example.com``. Raises ``ValueError``."""
     pairs = getaddresses([str(text) for text in texts])  # type: ignore[attr-defined]
     return tuple(Address(name, addr_spec=address) for name, address in pairs)
 

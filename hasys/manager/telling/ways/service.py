@@ -1,4 +1,4 @@
-"""SMS, chat and others, by Apprise."""
+"""The channel for SMS, chat and other services, which uses the Apprise library."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from hasys.syscalls import memfd_create
 
 logger = logging.getLogger("apprise")
 logger.setLevel(logging.INFO)
-logger.propagate = False  # each answer is told on the page
+logger.propagate = False  # the web interface shows each response
 _MIN_FULL_TEXT_LIMIT = 1000
-"""A service that takes fewer characters gets the brief text."""
+"""A service whose length limit is lower than this gets the brief text."""
 
 
 def send(contact: pb.Contact, message: Message) -> str:
@@ -58,7 +58,10 @@ def _verify_argument(contact: pb.Contact) -> Iterator[str | bool]:
 
 
 class _ThreadLogCapture(logging.Handler):
-    """What Apprise says of the answer, which it tells in no other way. Other threads send at the same time."""
+    """Captures the log records of the current thread, because Apprise reports a server's response only in its log.
+
+    Other threads send messages at the same time.
+    """
 
     def __init__(self) -> None:
         super().__init__(logging.INFO)
@@ -71,12 +74,13 @@ class _ThreadLogCapture(logging.Handler):
 
 
 def service_name(url: str) -> str:
-    """Of the service: all of the URL that may be shown. Raises ``Refused`` for one that Apprise does not know."""
+    """Return the name of the URL's service, the only part that may be shown. Raises ``Refused`` if it is unknown."""
     return str(_create_service(url).service_name)
 
 
 def _create_service(url: str) -> Any:
-    import apprise  # half a second that a manager without such a contact does not spend
+    """Create the Apprise plugin for a URL. Raises ``Refused`` if the service is unknown or the URL names a file."""
+    import apprise  # the import takes half a second, so it is deferred until a contact needs it
 
     asset = apprise.AppriseAsset(app_id="hasys", app_desc="hasys", http_redirects=False, async_mode=False)
     plugin = apprise.Apprise.instantiate(url, asset=asset)
@@ -84,5 +88,5 @@ def _create_service(url: str) -> Any:
         raise Refused("url: Apprise does not know such a service: see https://appriseit.com/services")
     if any(isinstance(value, apprise.AppriseAttachment) and len(value) for value in vars(plugin).values()):
         raise Refused("url: it names a file: the manager sends no file of its machine anywhere")
-    plugin.redirects = False  # also where the URL asks for it
+    plugin.redirects = False  # even if the URL enables them
     return plugin

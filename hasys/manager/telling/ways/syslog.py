@@ -1,4 +1,4 @@
-"""One line for each event, as RFC 5424 writes it: in datagrams, or in a stream of TCP or TLS with counted bytes."""
+"""The syslog channel: one RFC 5424 record per event, over UDP, or over TCP or TLS with octet counting."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from hasys.manager.v1 import manager_pb2 as pb
 
 DEFAULT_PORTS = {"udp": 514, "tcp": 514, "tls": 6514}
 _FACILITY_DAEMON = 3 << 3
-"""The facility."""
+"""The facility ``daemon``, shifted to its position in the priority value."""
 _SYSLOG_SEVERITIES = {"Normal": 5, "Warning": 4, "Critical": 2}
 _MAX_RECORD_BYTES = 2048
-"""Bytes of a line that every receiver should take."""
+"""The record size that every receiver should accept."""
 _REJECTION_WAIT_SECONDS = 0.2
-"""Seconds in which a machine says that nothing listens there."""
+"""How long to wait for an error that shows that the receiver does not listen or rejects the records."""
 
 
 def send(contact: pb.Contact, message: Message) -> str:
@@ -46,12 +46,12 @@ def send(contact: pb.Contact, message: Message) -> str:
             stream.sendall(b"".join(b"%d %s" % (len(record), record) for record in records))
             stream.settimeout(_REJECTION_WAIT_SECONDS)
             with suppress(TimeoutError):
-                stream.recv(1)  # a server that does not want it says so by a reset
+                stream.recv(1)  # a server rejects the records with a connection reset
     return "accepted the connection and the lines"
 
 
 def format_records(message: Message) -> Iterator[bytes]:
-    """Of its events; a message about none is one line."""
+    """Yield one record for each event of the message, or a single record if the message has no incidents."""
     host = socket.gethostname().encode("ascii", "replace").decode()[:255] or "-"
     for incident in message.incidents:
         for event in incident.events:

@@ -1,4 +1,4 @@
-"""One request to a web server. A redirection is not followed: it could lead where nobody meant to send anything."""
+"""Send one HTTP request for a channel. Redirects are not followed, because they could leak the message."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from hasys.manager.telling.ways.answers import TIMEOUT_SECONDS, SendError, creat
 from hasys.model.errors import Refused
 
 _MAX_BODY_BYTES = 2000
-"""Bytes of an answer that are looked at."""
+"""Only this much of a response body is read."""
 
 
 def send_request(
     method: str, url: str, ca_pem: str, body: bytes = b"", headers: Mapping[str, str] | None = None
 ) -> str:
-    """Returns status and answer. Raises ``SendError`` for each status but 2xx."""
+    """Send a request and return the status and the start of the body. Raises ``SendError`` unless the status is 2xx."""
     parts = urlsplit(url)
     hostname = parts.hostname or ""
     connection = http.client.HTTPConnection(hostname, parts.port, timeout=TIMEOUT_SECONDS)
@@ -45,7 +45,7 @@ def send_request(
 
 
 def check_url(url: str) -> None:
-    """Raises ``Refused``."""
+    """Raise ``Refused`` unless ``url`` is a valid HTTP or HTTPS URL without credentials."""
     try:
         parts = urlsplit(url)
         usable = parts.scheme in ("http", "https") and parts.hostname and parts.port != 0 and url.isascii()
@@ -58,6 +58,6 @@ def check_url(url: str) -> None:
 
 
 def url_origin(url: str) -> str:
-    """The part of a URL that may be shown: the rest is often a password."""
+    """Return the scheme and host of a URL. The rest must not be shown, because it often contains a secret."""
     parts = urlsplit(url)
     return f"{parts.scheme}://{parts.netloc}"

@@ -1,4 +1,4 @@
-"""A POST of JSON, signed as https://www.standardwebhooks.com says."""
+"""The webhook channel: an HTTP POST of JSON, signed as specified at https://www.standardwebhooks.com."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _SECRET_PREFIX = "whsec_"
 
 
 def send(contact: pb.Contact, message: Message) -> str:
-    """The id is the same when a message is sent again."""
+    """Post the message. A retry has the same ``webhook-id``, so the receiver can detect duplicates."""
     body = json.dumps(build_payload(message), ensure_ascii=False, separators=(",", ":")).encode("utf-8", "replace")
     timestamp = str(int(message.created))
     headers = {"Content-Type": "application/json", "webhook-id": message.id, "webhook-timestamp": timestamp}
@@ -29,7 +29,7 @@ def send(contact: pb.Contact, message: Message) -> str:
 
 
 def build_payload(message: Message) -> dict[str, Any]:
-    """What is sent. ``text`` is what chat servers show."""
+    """Return the JSON payload of a message. Chat servers display its ``text`` field."""
     return {
         "id": message.id,
         "grade": message.severity,
@@ -40,13 +40,13 @@ def build_payload(message: Message) -> dict[str, Any]:
 
 
 def sign(key: str, message_id: str, timestamp: str, body: bytes) -> str:
-    """``v1,`` and the HMAC-SHA256 of id, time and body."""
+    """Return the signature header: ``v1,`` followed by the HMAC-SHA256 of the ID, the timestamp and the body."""
     mac = hmac.digest(decode_secret(key), b".".join((message_id.encode(), timestamp.encode(), body)), hashlib.sha256)
     return f"v1,{base64.b64encode(mac).decode()}"
 
 
 def decode_secret(key: str) -> bytes:
-    """``whsec_`` and Base64, as other products write it; any other text counts as it is."""
+    """Return the signing key. Base64 after ``whsec_`` is decoded as other products do. Other text is used as is."""
     if key.startswith(_SECRET_PREFIX):
         try:
             return base64.b64decode(key.removeprefix(_SECRET_PREFIX), validate=True)

@@ -1,4 +1,4 @@
-"""Accounts, sessions, and the log of who changed what in the manager."""
+"""Add user accounts, one-time links, sessions and the audit log."""
 
 from __future__ import annotations
 

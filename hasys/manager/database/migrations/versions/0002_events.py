@@ -1,4 +1,4 @@
-"""The events of the clusters, found by their words; settings of the manager."""
+"""Add cluster events, their full-text index, and the settings of the manager."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who is told of what: contacts, rules, silences, and the outbox."""
+"""Add notifications: contacts, rules, silences, open incidents and the outbox."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Events that tell the course of a group are found by the group, without the index of words."""
+"""Add the column ``story``, so that the lifecycle events of a group can be found without the full-text index."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The few events before which some are missing are found without a look at all."""
+"""Add indexes that find a cluster's events by time, and the few events that follow a gap, without a table scan."""
 
 from __future__ import annotations
 

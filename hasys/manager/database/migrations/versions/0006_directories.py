@@ -1,4 +1,4 @@
-"""What a directory says about people, and sessions that end when it should be asked again."""
+"""Add the directory groups of users, and a session expiry that makes directory users authenticate again."""
 
 from __future__ import annotations
 

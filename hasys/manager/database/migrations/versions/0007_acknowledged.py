@@ -1,4 +1,4 @@
-"""What people have seen and take care of."""
+"""Add the acknowledgements of events and groups."""
 
 from __future__ import annotations
 

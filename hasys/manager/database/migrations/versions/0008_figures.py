@@ -1,4 +1,4 @@
-"""How busy nodes were, for some days."""
+"""Add the node metrics of the last few days."""
 
 from __future__ import annotations
 

@@ -27,4 +27,4 @@ def upgrade() -> None:
         sa.Column("state", sa.Text, nullable=False),
     )
     with op.batch_alter_table("followed") as followed:
-        followed.drop_column("silent")  # the open alert in the table "gatherings" records the same
+        followed.drop_column("silent")  # redundant with the open alert in the table "gatherings"
