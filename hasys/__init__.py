@@ -1,4 +1,7 @@
 """hasys: consensus-backed failover for two servers and a witness."""
 
 __version__ = "0.1.0"
-"""The same as in pyproject.toml; here because reading it from there costs the guard 3 MB of locked memory."""
+"""The same version as in pyproject.toml.
+
+Reading it from the package metadata would cost the guard 3 MB of locked memory.
+"""

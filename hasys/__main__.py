@@ -1,7 +1,7 @@
-"""``python -m hasys``: the same as the ``hasys`` command, with this interpreter.
+"""The entry point of ``python -m hasys``, which runs the ``hasys`` command with this interpreter.
 
-The lease of a guard that was killed keeps running while the next one loads its code. The guard therefore loads at
-real-time priority, without garbage collection, and without the command line's parser.
+The lease of a guard that was killed keeps running while the next guard loads its code. The guard therefore loads at
+real-time priority, without garbage collection and without the command-line parser.
 """
 
 import gc

@@ -1,7 +1,7 @@
-"""Who was cancelled: a task, or merely what it waited for.
+"""Distinguish the cancellation of a task from the cancellation of something that the task awaited.
 
-Both reach a coroutine as the same exception. A task group takes one that nobody asked for in silence: asyncio's as the
-orderly end of that one task, anyio's as the end of all of them.
+Both reach a coroutine as the same exception. Task groups silently absorb a cancellation that was not requested: asyncio
+treats it as the normal end of that task, and anyio as the end of all tasks in the group.
 """
 
 from __future__ import annotations
@@ -14,17 +14,20 @@ from hasys.model.errors import HasysError
 
 
 class UnexpectedExit(HasysError):
-    """A part of the process ended without being asked."""
+    """A long-running component of the process ended without being asked to."""
 
 
 def is_task_cancelling() -> bool:
-    """Is it our own task that is being cancelled, and not the call or connection that it waits for?"""
+    """Return whether the current task is being cancelled, as opposed to a call or connection that it awaits."""
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0
 
 
 async def run_until_cancelled(name: str, component: Callable[[], Awaitable[object]]) -> NoReturn:
-    """Run a part of a process until its task is cancelled. Raises what ended it, :class:`UnexpectedExit` without a cause."""
+    """Run a component of a process until its task is cancelled.
+
+    If the component ends earlier, raise its exception, or :class:`UnexpectedExit` if it had none.
+    """
     try:
         await component()
     except asyncio.CancelledError as e:

@@ -1,7 +1,8 @@
-"""Control groups (version 2) of one node: where they are, whether anything runs in them, and how it ends.
+"""Locate, inspect and kill the version 2 control groups of one node.
 
-``<mount>/hasys.<instance>/agent`` holds the agent and its helpers, ``.../groups/<group>/<resource>`` the processes of a
-resource. ``cgroup.kill`` (Linux 5.14) works on stopped processes and on those that fork meanwhile.
+``<mount>/hasys.<instance>/agent`` holds the agent and its helpers, and ``.../groups/<group>/<resource>`` holds the
+processes of a resource. ``cgroup.kill`` (Linux 5.14) also works on stopped processes and on processes that fork
+concurrently.
 """
 
 from __future__ import annotations
@@ -20,8 +21,11 @@ DEFAULT_MOUNT_POINT = "/sys/fs/cgroup"
 
 
 def mount_point(mounts: Path = MOUNTS) -> Path | None:
-    """Where the unified hierarchy is mounted; None when it is not. Below /sys/fs/cgroup if it is there, else the first
-    place: copies in chroots show a part of another tree."""
+    """Return the mount point of the unified hierarchy, or None if it is not mounted.
+
+    A mount under /sys/fs/cgroup is preferred, and otherwise the first one is used, because mounts in chroots show only
+    part of another tree.
+    """
     points = [fields[1] for line in mounts.read_text().splitlines() if (fields := line.split())[2:3] == ["cgroup2"]]
     for path in sorted(points, key=lambda path: not path.startswith(DEFAULT_MOUNT_POINT)):
         return Path(path.encode().decode("unicode_escape"))
@@ -29,18 +33,18 @@ def mount_point(mounts: Path = MOUNTS) -> Path | None:
 
 
 def node_path(root: Path, instance: str) -> Path:
-    """The node's part of the hierarchy."""
+    """Return the node's subtree of the hierarchy."""
     return root / f"hasys.{instance}"
 
 
 def expand(path: str | Path) -> list[str]:
-    """The groups that a path with wildcards means now; without any, itself."""
+    """Return the cgroups that currently match a path with wildcards, or the path itself if it has none."""
     text = str(path)
     return glob(text) if "*" in text or "?" in text else [text]
 
 
 def is_populated(path: str | Path) -> bool:
-    """Whether any process lives in the groups or below. A group that does not exist is empty."""
+    """Return whether any process is in the matching cgroups or below them. A cgroup that does not exist is empty."""
     return any(map(_is_populated, expand(path)))
 
 
@@ -48,14 +52,17 @@ def _is_populated(path: str) -> bool:
     try:
         return b"populated 1" in Path(path, "cgroup.events").read_bytes()
     except OSError as e:
-        if e.errno in (errno.ENOENT, errno.ENODEV):  # the latter: removed while it was read
+        if e.errno in (errno.ENOENT, errno.ENODEV):  # ENODEV: removed during the read
             return False
         raise
 
 
 def has_live_processes(path: str | Path, always_live: str = "") -> bool:
-    """Can anything in the group or below run another instruction? Not what was killed and hangs in the kernel, unless
-    its name is ``always_live``: what it is at may still be done."""
+    """Return whether any process in the cgroup or below it can still execute an instruction.
+
+    A killed process that hangs in the kernel does not count, unless its name is ``always_live``: the operation that
+    such a process started may still complete.
+    """
     if not is_populated(path):
         return False
     return any(
@@ -64,7 +71,7 @@ def has_live_processes(path: str | Path, always_live: str = "") -> bool:
 
 
 def kill(path: str | Path) -> None:
-    """SIGKILL for everything in the groups and below; returns before they are dead. Raises ``OSError``."""
+    """Send SIGKILL to every process in the matching cgroups and below them, without waiting. May raise ``OSError``."""
     for match in expand(path):
         _kill(match)
 
@@ -84,7 +91,7 @@ def _kill(path: str) -> None:
 
 
 def processes(path: str | Path) -> list[int]:
-    """The processes in the group and below, as this process's namespace numbers them (0: not visible in it)."""
+    """Return the PIDs in the cgroup and below it, except those that are not visible in this PID namespace."""
     return [pid for pid in _read_pids(path) if pid]
 
 
@@ -94,17 +101,17 @@ def _read_pids(path: str | Path) -> list[int]:
         try:
             pids += [int(line) for line in Path(directory, "cgroup.procs").read_text().split()]
         except OSError:
-            continue  # removed while it was read
+            continue  # removed during the read
     return pids
 
 
 def contains_self(path: str | Path) -> bool:
-    """Whether the calling process is in the group or below: then it must never be killed by us."""
+    """Return whether the calling process is in the cgroup or below it, in which case it must not kill the cgroup."""
     return os.getpid() in processes(path)
 
 
 def remove(path: str | Path) -> None:
-    """Remove an empty group and those below it; one that is in use stays."""
+    """Remove a cgroup and its descendants, except those that are still in use."""
     for directory, _, _ in os.walk(path, topdown=False):
         try:
             os.rmdir(directory)

@@ -1,4 +1,4 @@
-"""Looks at a replicated volume of this machine. Changes nothing; hasys/model/drbd.py understands what is said."""
+"""Read the state of a DRBD volume on this machine without changing it. :mod:`hasys.model.drbd` parses the output."""
 
 from __future__ import annotations
 
@@ -13,29 +13,32 @@ from hasys.model.drbd import StatusParseError, Volume
 from hasys.model.errors import HasysError
 
 RunCommand = Callable[[tuple[str, ...]], Awaitable[tuple[int | None, str]]]
-"""Runs a program to its end: its exit status, and what it printed. May raise ``HasysError``."""
+"""Runs a program to completion and returns its exit status and output. It may raise ``HasysError``."""
 
 
 class VolumeDown(HasysError):
-    """DRBD does not serve the volume on this node: nothing of it can be Primary here. The text says how to mend it."""
+    """DRBD does not serve the volume on this node, so it cannot be Primary here. The message says how to fix that."""
 
 
 @dataclass(frozen=True, slots=True)
 class DrbdPaths:
-    """Where DRBD is found on a machine; tests bring their own."""
+    """Where to find DRBD on a machine. Tests supply their own values."""
 
     proc: Path = Path("/proc/drbd")
     blocks: Path = Path("/sys/dev/block")
     program_dir: str = ""
-    """Of its programs, with a slash at the end; empty: where programs are."""
+    """The directory of the DRBD programs with a trailing slash, or "" to use the search path."""
     major: int = 147
-    """Of its devices: Linux Documentation/admin-guide/devices.txt."""
+    """The major number of DRBD devices (Linux Documentation/admin-guide/devices.txt)."""
 
     def program(self, name: str) -> str:
         return f"{self.program_dir}{name}"
 
     def minor(self, device: str) -> int | None:
-        """The minor number of a device of DRBD; None: there is no such device. Raises :class:`VolumeDown`."""
+        """Return the minor number of a DRBD device, or None if the device does not exist.
+
+        Raise :class:`VolumeDown` if the path is not a DRBD device.
+        """
         try:
             status = os.stat(device)
         except OSError:
@@ -46,7 +49,10 @@ class DrbdPaths:
 
 
 async def read_volume(resource: str, device: str, run: RunCommand, paths: DrbdPaths) -> Volume:
-    """The volume as it is now. Raises :class:`VolumeDown`, :class:`StatusParseError`, and what ``run`` raises."""
+    """Return the current state of the volume.
+
+    Raise :class:`VolumeDown`, :class:`StatusParseError`, or any error that ``run`` raises.
+    """
     down = VolumeDown(f"{resource} is not up on this node: drbdadm up {resource}")
     try:
         text = paths.proc.read_text("utf-8", "replace")
@@ -61,7 +67,7 @@ async def read_volume(resource: str, device: str, run: RunCommand, paths: DrbdPa
         volume = drbd.from_proc(text, minor, _size_kib(paths.blocks / f"{paths.major}:{minor}" / "size"))
     else:
         volume = drbd.from_json(await _drbdsetup(run, paths, "status", resource, "--json"), resource, minor)
-        if volume is not None and any(peer.is_in_sync for peer in volume.peers):  # Otherwise no protocol matters.
+        if volume is not None and any(peer.is_in_sync for peer in volume.peers):  # otherwise the protocol is irrelevant
             volume = drbd.with_protocols(volume, await _drbdsetup(run, paths, "show", resource))
     if volume is None:
         raise down
@@ -79,7 +85,7 @@ async def _drbdsetup(run: RunCommand, paths: DrbdPaths, command: str, resource: 
 
 
 def _size_kib(file: Path) -> int:
-    """KiB; the kernel counts sectors of 512 bytes. 0: it does not tell."""
+    """Return the size in KiB from a sysfs file that counts 512-byte sectors, or 0 if it is unreadable."""
     try:
         return int(file.read_text()) // 2
     except (OSError, ValueError):

@@ -1,4 +1,4 @@
-"""Files: read as people save them, replaced as a whole, and kept from everybody else."""
+"""File utilities for reading configuration files, replacing files atomically and keeping files private."""
 
 from __future__ import annotations
 
@@ -15,11 +15,14 @@ from hasys.model.encodings import decode
 from hasys.model.errors import ConfigRefused, Refused
 
 PUBLIC_MODE = 0o644
-"""Mode of a file that anybody may read."""
+"""The mode of a world-readable file."""
 
 
 def read_text(path: Path) -> str:
-    """A settings file that people write. Raises ``OSError``, :class:`ConfigRefused` for an encoding that is unclear."""
+    """Read a configuration file that a user wrote.
+
+    Raise ``OSError``, or :class:`ConfigRefused` if its encoding cannot be determined.
+    """
     try:
         return decode(str(path), path.read_bytes())
     except Refused as e:
@@ -27,24 +30,27 @@ def read_text(path: Path) -> str:
 
 
 def replace_file(path: Path, content: bytes, mode: int = 0o600) -> None:
-    """Replace one file, or make it: see :func:`replace_files`."""
+    """Create or replace one file atomically. See :func:`replace_files`."""
     replace_files({path: (content, mode)})
 
 
 def replace_files(contents: Mapping[Path, tuple[bytes, int]]) -> None:
-    """Replace files (path: content and mode), durably when this returns. A crash or a full disk leaves each file old or
-    new, never a part of it; nothing is replaced before every new content is on disk. Raises ``OSError``."""
+    """Replace several files durably. ``contents`` maps each path to its content and mode.
+
+    After a crash or with a full disk, each file is either entirely old or entirely new. No file is replaced until all
+    the new contents are on disk. May raise ``OSError``.
+    """
     staged: dict[Path, Path] = {}
     try:
         for path, (content, mode) in contents.items():
             temporary = path.with_name(f".{path.name}.new")
-            temporary.unlink(missing_ok=True)  # also a link that somebody put there
+            temporary.unlink(missing_ok=True)  # also removes a planted symbolic link
             staged[temporary] = path
             write_new(temporary, content, mode)
         for temporary, path in staged.items():
             temporary.replace(path)
     except OSError:
-        for temporary in staged:  # a full disk needs the room
+        for temporary in staged:  # free the space, as the disk may be full
             with suppress(OSError):
                 temporary.unlink(missing_ok=True)
         raise
@@ -53,9 +59,9 @@ def replace_files(contents: Mapping[Path, tuple[bytes, int]]) -> None:
 
 
 def write_new(path: Path, content: bytes | str, mode: int = 0o600) -> None:
-    """A new file with this mode from its first byte, whole and on disk when this returns. Raises ``OSError``."""
+    """Create a file that has ``mode`` from the start, and write and sync its content. May raise ``OSError``."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
-    with open(descriptor, "wb") as file:  # unlike os.write it writes everything, or raises
+    with open(descriptor, "wb") as file:  # unlike os.write, this writes everything or raises
         os.fchmod(descriptor, mode)
         file.write(content.encode() if isinstance(content, str) else content)
         file.flush()
@@ -64,7 +70,10 @@ def write_new(path: Path, content: bytes | str, mode: int = 0o600) -> None:
 
 @contextmanager
 def memory_file(content: bytes) -> Iterator[BinaryIO]:
-    """To be read by a program as its input. No pipe: that breaks when a program ends before it has read all."""
+    """Yield an in-memory file with this content, for use as the input of a program.
+
+    A pipe would break if the program exited before reading everything.
+    """
     with open(syscalls.memfd_create("hasys"), "w+b") as file:
         file.write(content)
         file.seek(0)
@@ -72,7 +81,7 @@ def memory_file(content: bytes) -> Iterator[BinaryIO]:
 
 
 def sync_directory(directory: Path) -> None:
-    """Return when every rename in the folder survives a power cut."""
+    """Sync a directory, so that every rename in it survives a power failure."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -82,7 +91,7 @@ def sync_directory(directory: Path) -> None:
 
 @contextmanager
 def exclusive_lock(path: Path, busy_message: str) -> Iterator[None]:
-    """Nobody else is in here with this file or folder at the same time. Raises :class:`Refused` with what to say."""
+    """Hold an exclusive lock on a file or directory. Raise :class:`Refused` with ``busy_message`` if it is taken."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         try:
@@ -95,14 +104,16 @@ def exclusive_lock(path: Path, busy_message: str) -> Iterator[None]:
 
 
 def check_private(file: Path) -> None:
-    """Raises :class:`ConfigRefused` for a secret that others may read, like ssh does; OSError when it is missing."""
+    """Raise :class:`ConfigRefused` if other users can access a secret file, as ssh does, or ``OSError`` if it is
+    missing.
+    """
     mode = file.stat().st_mode
     if mode & (stat.S_IRWXG | stat.S_IRWXO):
         raise ConfigRefused(f"{file} can be read by others (mode {stat.S_IMODE(mode):04o}): chmod 600 it")
 
 
 def signature(path: Path) -> tuple[int, int, int] | None:
-    """Another one once the file was replaced or written; None: there is none."""
+    """Return a value that changes whenever the file is replaced or written, or None if the file does not exist."""
     try:
         status = path.stat()
     except OSError:
@@ -111,8 +122,11 @@ def signature(path: Path) -> tuple[int, int, int] | None:
 
 
 def ensure_private_directory(path: Path) -> None:
-    """Make the folder, for its owner alone. Raises :class:`ConfigRefused` for one that somebody else could have
-    prepared: a link, of another user, or one that others may write to."""
+    """Create a directory that only its owner can access, or validate an existing one.
+
+    Raise :class:`ConfigRefused` if another user could have prepared it, which means that it is a symbolic link, belongs
+    to another user, or is writable by others.
+    """
     for parent in reversed(path.parents):
         if not parent.exists():
             parent.mkdir(mode=0o755, exist_ok=True)

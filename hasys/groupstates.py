@@ -1,4 +1,4 @@
-"""The state of the groups on this node, as files in the run directory.
+"""Record the state of the groups on this node as files in the run directory.
 
 Without a majority the agent cannot report to the store, and the guard knows only which groups it permits. The status
 then reads from these files whether a permitted group serves, and since when. They outlive a restart of the agent.
@@ -18,12 +18,12 @@ _DIRECTORY = "group-states"
 
 
 class GroupState(StrEnum):
-    """What a group does on this node."""
+    """The state of a group on this node."""
 
     SERVING = "serving"
     FAILED = "failed"
     INACTIVE = "inactive"
-    """It is starting, stopping or absent. This state has no file."""
+    """The group is starting, stopping or absent. This state has no file."""
 
 
 @dataclass(frozen=True, slots=True)

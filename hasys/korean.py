@@ -1,7 +1,7 @@
-"""Texts of hasys in Korean, by the catalogue ``ko.po``.
+"""Translate the messages of hasys into Korean with the catalog ``ko.po``.
 
-Servers make their messages in English and store them so. They are translated when they are shown, by templates with
-places for names and numbers; what the catalogue lacks stays English.
+Servers create and store their messages in English. A message is translated when it is displayed, by matching it against
+templates with placeholders for names and numbers. Text that is not in the catalog stays in English.
 """
 
 from __future__ import annotations
@@ -13,38 +13,38 @@ from gettext import GNUTranslations
 from pathlib import Path
 
 CATALOG_PATH = Path(__file__).with_name("cli") / "ko.mo"
-"""Made of ``ko.po`` by ``make korean``."""
+"""The compiled catalog, which ``make korean`` builds from ``ko.po``."""
 _PLACEHOLDER = re.compile(r"\{(\w+)\}")
 _WORD = re.compile(r"(?<!\w)[A-Za-z]+(?!\w)")
 _MESSAGE_PLACEHOLDERS = frozenset({"cause", "more"})
-"""Places that hold a text of hasys's own, which is translated too."""
+"""The placeholders that hold another hasys message, which is translated too."""
 _WORD_PLACEHOLDERS = frozenset({"state"})
-"""Places that hold one such word."""
+"""The placeholders that hold a single translatable word."""
 _USER_INPUT = r"""(?:'[^'\n]*'|"[^"\n]*"|\S+?)"""
-"""In quotes, or one word."""
+"""Matches a quoted string or a single word."""
 _ACTOR = r"(?:\S+?|\S[^:;]*? via \S+?)"
-"""Who did something: one word, or the name of a person for whom a manager asked."""
+"""Matches the user who did something: one word, or the name of a user on whose behalf a manager acted."""
 _OUTPUT_PREFIX = re.compile(r"(?:exit status \d+(?: \([^)]*\))?|killed by (?:signal )?\w+): ")
-"""What follows is what a program printed."""
+"""Matches the text that precedes the output of a program."""
 _MIN_SENTENCE_CHARS = 20
-"""Letters of hasys's own from which on a text is a sentence that no program prints."""
+"""The number of fixed characters from which a match is a hasys sentence that no other program would print."""
 _CACHE_SIZE = 10_000
-"""Translations that are kept: a web manager reads for years."""
+"""The number of cached translations. The cache is bounded because a web manager runs for years."""
 _SEPARATORS = ("\n", "; ", ": ", ", ")
-"""Where texts were put together, from the loosest to the closest."""
+"""The separators with which messages are joined, from the loosest to the tightest."""
 
 
 class Template:
-    """A text of the catalogue with ``{places}``."""
+    """A catalog message with ``{placeholders}``."""
 
     def __init__(self, text: str, translation: str) -> None:
         self.text, self._translation = text, translation
         self._fixed = [part for part in _PLACEHOLDER.split(text)[::2] if part]
 
         self.weight = sum(map(len, self._fixed))
-        """How much of it is fixed: the more, the surer a match."""
+        """The number of fixed characters. A higher weight makes a match more reliable."""
         self.keyword = max(_WORD.findall(_PLACEHOLDER.sub("_", text)), key=len, default="")
-        """Stands in each text that was made by it; empty: nothing does."""
+        """A word that occurs in every message built from this template, or "" if there is none."""
 
     @cached_property
     def _pattern(self) -> re.Pattern[str]:
@@ -58,7 +58,7 @@ class Template:
         return re.compile("".join(parts))
 
     def match(self, text: str, catalog: Catalog) -> str | None:
-        """The translation of a text that was made by it."""
+        """Return the translation of ``text`` if it was built from this template, and otherwise None."""
         if not all(part in text for part in self._fixed):
             return None
         matched = self._pattern.fullmatch(text)
@@ -71,7 +71,10 @@ class Template:
 
 
 def _placeholder_pattern(name: str, text: str) -> str:
-    """What may stand in a place of a text. What follows a "; " is another text, unless this one has such itself."""
+    """Return the regular expression for a placeholder in a template.
+
+    Text after "; " belongs to another message, unless the template itself contains that separator.
+    """
     if name in _MESSAGE_PLACEHOLDERS and "; " in text:
         return ".+"
     if name in _MESSAGE_PLACEHOLDERS:
@@ -80,7 +83,7 @@ def _placeholder_pattern(name: str, text: str) -> str:
 
 
 class Catalog:
-    """Texts and their translations."""
+    """Messages and their translations."""
 
     def __init__(self, messages: Mapping[str, str]) -> None:
         self._exact = {text: translation for text, translation in messages.items() if not _PLACEHOLDER.search(text)}
@@ -91,8 +94,10 @@ class Catalog:
         self.translate = lru_cache(_CACHE_SIZE)(self._translate)
 
     def _translate(self, text: str, min_weight: int = 0) -> str:
-        """The text as far as it is known; names, and what programs printed, stay as they are. ``min_weight``: letters that
-        must be the catalogue's."""
+        """Translate the known parts of the text. Names and the output of programs stay unchanged.
+
+        ``min_weight`` is the number of characters that must match the catalog literally.
+        """
         if text[:1].isspace() and text not in self._exact:
             stripped = text.lstrip()
             return text[: len(text) - len(stripped)] + (self.translate(stripped, min_weight) if stripped else "")
@@ -124,7 +129,7 @@ class Catalog:
 
 @cache
 def korean_catalog() -> Catalog:
-    """The catalogue of ``ko.mo``."""
+    """Return the catalog loaded from ``ko.mo``."""
     with CATALOG_PATH.open("rb") as file:
         messages: dict[str, str] = GNUTranslations(file)._catalog  # type: ignore[attr-defined]
     return Catalog({text: translation for text, translation in messages.items() if text})

@@ -1,4 +1,7 @@
-"""Memory that stays: what a process needs to keep a lease is not to be read back from a disk that is busy or gone."""
+"""Lock a process's memory and limit garbage collection pauses.
+
+A process that maintains a lease must never have to read its pages back from a disk that is busy or gone.
+"""
 
 from __future__ import annotations
 
@@ -13,17 +16,17 @@ from contextlib import contextmanager
 from hasys.procfs import has_capability
 
 SMALL_HEAP_OBJECTS = 250_000
-"""Tracked objects that a full collection may look at whoever waits: some 50 ms."""
+"""The number of tracked objects up to which a full collection (about 50 ms) is acceptable even when busy."""
 
 _MCL_CURRENT, _MCL_FUTURE, _MCL_ONFAULT = 1, 2, 4
 _CAP_IPC_LOCK = 14
 
 
 def lock(*, on_fault: bool = False) -> None:
-    """Keep every page of this process in memory, now and later (``mlockall(2)``); children do not inherit it.
+    """Lock all current and future pages of this process in memory (``mlockall(2)``). Children do not inherit this.
 
-    ``on_fault``: from its first use on (``MCL_ONFAULT``), so that pages that are never used take no memory. Raises
-    :class:`OSError` where there is a limit: what is mapped later would fail once it is reached.
+    With ``on_fault``, a page is locked only from its first use (``MCL_ONFAULT``), so unused pages take no memory. Raise
+    :class:`OSError` if locked memory is limited, because later mappings would fail once the limit was reached.
     """
     if resource.getrlimit(resource.RLIMIT_MEMLOCK)[0] != resource.RLIM_INFINITY and not has_capability(_CAP_IPC_LOCK):
         raise OSError(errno.EPERM, "RLIMIT_MEMLOCK is not infinite, and CAP_IPC_LOCK is missing")
@@ -35,12 +38,12 @@ def lock(*, on_fault: bool = False) -> None:
 
 @contextmanager
 def freeze_survivors(is_busy: Callable[[], bool]) -> Iterator[None]:
-    """In this block the collector looks no more at what has survived a full collection (``gc.freeze``) while this
-    process is ``is_busy``.
+    """Within the block, exclude the survivors of a full collection from later ones (``gc.freeze``) while busy.
 
-    A full collection looks at every tracked object: a third of a second with 100,000 stored ones, in which a leader
-    sends no heartbeat. Stored objects refer to nothing in circles and go when they are replaced, frozen or not. Circles
-    that were alive at such a moment wait for a full collection while the process is not busy, or is small.
+    A full collection visits every tracked object. With 100,000 stored objects that takes a third of a second, during
+    which a leader sends no heartbeat. Stored objects have no reference cycles, so they are freed when they are
+    replaced, whether frozen or not. Cycles that were alive when they were frozen are freed by the next full collection
+    during which the process is not busy or is small.
     """
 
     def on_collection(phase: str, collection: Mapping[str, int]) -> None:
@@ -60,7 +63,7 @@ def freeze_survivors(is_busy: Callable[[], bool]) -> Iterator[None]:
 
 
 def tune_collector() -> None:
-    """What was loaded stays for ever: keep it out of every later collection."""
+    """Exclude everything loaded so far from later collections, since it is never freed, and collect less often."""
     gc.collect()
     gc.freeze()
     gc.set_threshold(10_000, 20, 50)

@@ -1,4 +1,4 @@
-"""TLS between nodes: each end shows the certificate that the cluster's own authority gave it."""
+"""Mutual TLS between nodes, in which each side presents a certificate issued by the cluster's CA."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ _NO_CHECK_TIME = ssl.VerifyFlags(0x200000)  # X509_V_FLAG_NO_CHECK_TIME, X509_VE
 
 
 class NotANodeCertificate(HasysError):
-    """The certificate is no node's."""
+    """The certificate does not belong to a node."""
 
 
 def tls_context(ca: Path, certificate: Path, key: Path, *, server: bool) -> ssl.SSLContext:
-    """Mutual TLS 1.3 within the cluster's own authority. Who the peer is, is checked by name afterwards.
+    """Return a context for mutual TLS 1.3 with the cluster's CA. The caller checks the peer's name afterwards.
 
-    A machine without a battery for its clock boots in 1970. Every certificate "begins later" then, and none has ended:
-    such a clock proves nothing, so the member takes part without it, until it is set.
+    A machine without a clock battery boots in 1970. Every certificate then appears not yet valid and none appears
+    expired. Such a clock proves nothing, so the member ignores validity periods until its clock is set.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
@@ -35,7 +35,7 @@ def tls_context(ca: Path, certificate: Path, key: Path, *, server: bool) -> ssl.
 
 
 def node_name(certificate: Mapping[str, Any] | None) -> str:
-    """The node's name in its certificate, as ``getpeercert`` gives it. Raises :class:`NotANodeCertificate`."""
+    """Return the node name in a certificate from ``getpeercert``. Raise :class:`NotANodeCertificate` if it has none."""
     parts: Iterable[Any] = (certificate or {}).get("subject", ())
     subject = {key: value for part in parts for key, value in part}
     if subject.get("organizationalUnitName") != "node" or "commonName" not in subject:

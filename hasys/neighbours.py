@@ -1,7 +1,7 @@
-"""Asks neighbours on one interface for their MAC addresses and hears who claims which address.
+"""Query the neighbors on one interface for their MAC addresses, and receive their address claims.
 
-IPv4 by ARP through a packet socket, IPv6 by neighbour solicitation through a raw ICMPv6 socket: both are answered by
-the other machine's kernel, however busy its programs are, and both stay on the link.
+IPv4 uses ARP on a packet socket, and IPv6 uses neighbor solicitation on a raw ICMPv6 socket. The other machine's kernel
+answers both, however busy its programs are, and neither leaves the link.
 """
 
 from __future__ import annotations
@@ -24,12 +24,15 @@ _ICMP6_FILTER, _SOL_ICMPV6 = 1, 58
 _SOLICITATION, _ADVERTISEMENT = 135, 136
 _SOURCE_MAC, _TARGET_MAC = 1, 2
 _MAX_BATCH_FRAMES = 1024
-"""Most frames read at a time: more than the kernel keeps for a socket (208 KiB, some 270 frames), so that a round hears
-everything that was said before it, and bounded when more come meanwhile."""
+"""The maximum number of frames read at a time.
+
+It exceeds what the kernel buffers for a socket (208 KiB, about 270 frames), so one batch reads everything that arrived
+before it, yet it ends even if more frames keep arriving.
+"""
 
 
 class ArpListener:
-    """IPv4. Raises ``OSError`` when made for an interface that is not there."""
+    """Sends and receives ARP for IPv4. The constructor raises ``OSError`` if the interface does not exist."""
 
     def __init__(self, interface: str) -> None:
         self.socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
@@ -40,11 +43,11 @@ class ArpListener:
             raise
 
     def query(self, target: str, sender: str, mac: bytes) -> None:
-        """Who has ``target``? ``sender`` is an address of ours, empty: nobody's. Raises ``OSError``."""
+        """Ask which machine has ``target``. ``sender`` is a local address, or "" for none. May raise ``OSError``."""
         self.socket.send(_arp_request(target, sender, mac))
 
     def receive(self) -> Iterator[ArpClaim]:
-        """What was said since the last call. Raises ``OSError`` when the interface went away."""
+        """Yield the claims received since the last call. Raise ``OSError`` if the interface has disappeared."""
         for data in _receive_batch(lambda: self.socket.recv(2048)):
             claim = arp.parse_claim(data)
             if claim is not None:
@@ -52,7 +55,10 @@ class ArpListener:
 
 
 class NdpListener:
-    """IPv6, from the interface's link-local address. Raises ``OSError`` when it has none."""
+    """Sends and receives IPv6 neighbor discovery from the interface's link-local address.
+
+    It raises ``OSError`` if the interface has no such address.
+    """
 
     def __init__(self, interface: str) -> None:
         self.socket = socket.socket(socket.AF_INET6, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.IPPROTO_ICMPV6)
@@ -69,7 +75,7 @@ class NdpListener:
             raise
 
     def query(self, target: str, sender: str, mac: bytes) -> None:
-        """Who has ``target``? ``sender`` is a link-local address of ours. Raises ``OSError``."""
+        """Ask which machine has ``target``. ``sender`` is a local link-local address. May raise ``OSError``."""
         packed = ipaddress.IPv6Address(target).packed
         group = str(ipaddress.IPv6Address(ipaddress.IPv6Address("ff02::1:ff00:0").packed[:13] + packed[13:]))
         option = struct.pack("!BB", _SOURCE_MAC, 1) + mac
@@ -79,10 +85,10 @@ class NdpListener:
         self.socket.sendmsg([message], ancillary, 0, (group, 0, 0, self._scope))
 
     def receive(self) -> Iterator[ArpClaim]:
-        """What was said since the last call. Raises ``OSError``."""
+        """Yield the claims received since the last call. May raise ``OSError``."""
         for data, ancillary, _, _ in _receive_batch(lambda: self.socket.recvmsg(2048, 64)):
             hops = [int.from_bytes(value[:1], "little") for _, kind, value in ancillary if kind == socket.IPV6_HOPLIMIT]
-            claim = parse_advertisement(data) if hops == [255] else None  # RFC 4861 7.1.2: from this link
+            claim = parse_advertisement(data) if hops == [255] else None  # RFC 4861 7.1.2: sent on this link
             if claim is not None:
                 yield claim
 
@@ -91,7 +97,7 @@ NeighborListener = ArpListener | NdpListener
 
 
 def parse_advertisement(data: bytes) -> ArpClaim | None:
-    """Who claims which address in an ICMPv6 message; None when it is no neighbour advertisement."""
+    """Return the address claim in an ICMPv6 message, or None if it is not a neighbor advertisement."""
     if len(data) < 24 or data[0] != _ADVERTISEMENT:
         return None
     return ArpClaim(str(ipaddress.IPv6Address(data[8:24])), _target_mac(data[24:]))
@@ -110,7 +116,7 @@ def _receive_batch(receive: Callable[[], T]) -> Iterator[T]:
 
 
 def _icmp6_filter(kind: int) -> bytes:
-    """An ICMPv6 filter (RFC 3542 3.2) that lets one type pass: a bit set is a type blocked."""
+    """Return an ICMPv6 filter (RFC 3542 3.2) that passes only one type. A set bit blocks its type."""
     words = [0xFFFFFFFF] * 8
     words[kind >> 5] &= ~(1 << (kind & 31)) & 0xFFFFFFFF
     return struct.pack("=8I", *words)

@@ -1,6 +1,6 @@
-"""The little of rtnetlink that hasys needs: links and addresses of the network namespace in which a socket was made.
+"""A minimal rtnetlink client for the links and addresses of the network namespace in which its socket was created.
 
-Layouts: netlink(7), rtnetlink(7), linux/if_link.h, linux/if_addr.h, linux/ip.h.
+The message layouts are in netlink(7), rtnetlink(7), linux/if_link.h, linux/if_addr.h and linux/ip.h.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ IFLA_INET_CONF = 1
 IPV4_DEVCONF_PROMOTE_SECONDARIES = 20
 IFA_ADDRESS, IFA_LOCAL, IFA_CACHEINFO, IFA_FLAGS, IFA_PROTO = 1, 2, 6, 8, 11
 IFA_F_SECONDARY, IFA_F_NODAD, IFA_F_DEPRECATED = 0x01, 0x02, 0x20
-"""Secondary: IPv4 alone. No duplicate address detection: IPv6 alone, it costs 1 s or more."""
+"""Secondary applies only to IPv4. NODAD applies only to IPv6 and skips duplicate address detection (1 s or more)."""
 IFF_UP, IFF_LOWER_UP = 0x1, 0x10000
 ETHERNET, INFINIBAND = 1, 32
-"""Types of hardware (linux/if_arp.h)."""
+"""The hardware types from linux/if_arp.h."""
 IFAPROT_HASYS = 0x68
-"""Who put an address there, as the kernel keeps it since Linux 5.18: hasys, of whatever cluster."""
+"""The ``IFA_PROTO`` value that marks an address as added by hasys, of any cluster. Linux stores it since 5.18."""
 
 _SOL_NETLINK, _GET_STRICT_CHK, _SO_ATTACH_FILTER = 270, 12, 26
 
@@ -44,11 +44,11 @@ _CACHEINFO = struct.Struct("=IIII")  # preferred, valid (seconds), created, upda
 INFINITE_LIFETIME = 0xFFFFFFFF
 RECEIVE_BYTES = 256 * 1024
 TIMEOUT_SECONDS = 2.0
-"""Seconds. The kernel answers at once; longer means that something is badly wrong."""
+"""The time limit for a reply. The kernel replies immediately, so a longer wait indicates a serious fault."""
 MAX_BATCH_REQUESTS = 64
-"""Changes in one message: the kernel's answers to all of them fit into the socket's buffer."""
+"""The maximum number of changes per send, chosen so that the replies to all of them fit into the socket buffer."""
 MAX_DUMP_ATTEMPTS = 20
-"""Attempts to read a list during which nothing changes."""
+"""The number of attempts to get a dump that no concurrent change interrupts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,15 +59,15 @@ class Link:
     index: int
     mac: bytes
     up: bool
-    """Set up by the administrator."""
+    """Whether the interface is administratively up."""
     carrier: bool
-    """Cable in, or what counts as that for a virtual one."""
+    """Whether the cable is connected, or the equivalent for a virtual interface."""
     enslaved: bool = False
-    """A port of a bridge or bond, whose frames its master sees too."""
+    """Whether the interface is a port of a bridge or bond, whose master also sees its frames."""
     hardware: int = ETHERNET
     broadcast: bytes = b"\xff" * 6
     port_of: str = ""
-    """The bridge or bond whose port it is: addresses belong there."""
+    """The bridge or bond that this interface is a port of. Addresses belong on that master."""
     is_bridge_port: bool = False
     alternative_names: tuple[str, ...] = ()
     """Set by ``ip link property add ... altname``. Only the agent reads them."""
@@ -75,7 +75,7 @@ class Link:
 
 @dataclass(frozen=True, slots=True)
 class InterfaceAddress:
-    """One address that is on an interface, in canonical spelling."""
+    """An address on an interface, in canonical form."""
 
     index: int
     address: str
@@ -83,7 +83,7 @@ class InterfaceAddress:
     flags: int = 0
     added_by_hasys: bool = False
     created: float = 0.0
-    """Seconds since boot."""
+    """The time at which the address was added, in seconds since boot."""
 
     @property
     def family(self) -> int:
@@ -99,7 +99,7 @@ class InterfaceAddress:
 
 
 class Request(NamedTuple):
-    """One change. Errors that ``ignored_errors`` names say that it is so already."""
+    """One change request. The error numbers in ``ignored_errors`` mean that the change is already in effect."""
 
     kind: int
     flags: int
@@ -108,14 +108,14 @@ class Request(NamedTuple):
 
 
 class Netlink:
-    """Requests to one of the kernel's netlink families, one call at a time. Raises ``OSError``."""
+    """A client for one netlink family, for one call at a time. Methods raise ``OSError``."""
 
     def __init__(self, family: int = NETLINK_ROUTE, sock: socket.socket | None = None) -> None:
-        """``sock``: a connected socket in its place, for tests."""
+        """Open a netlink socket. Tests can pass a connected socket as ``sock`` instead."""
         if sock is None:
             sock = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, family)
             sock.bind((0, 0))
-            with suppress(OSError):  # before Linux 4.20 the kernel does not filter lists: they are only longer
+            with suppress(OSError):  # before Linux 4.20, dumps are unfiltered and merely longer
                 sock.setsockopt(_SOL_NETLINK, _GET_STRICT_CHK, 1)
         sock.settimeout(TIMEOUT_SECONDS)
         self._socket = sock
@@ -125,7 +125,7 @@ class Netlink:
         self._socket.close()
 
     def dump(self, kind: int, body: bytes) -> list[bytes]:
-        """The whole list, as it was at one moment: the kernel says when it changed while it was read."""
+        """Return a consistent dump, retrying if the kernel reports that the list changed while it was read."""
         for _ in range(MAX_DUMP_ATTEMPTS):
             bodies, consistent = self._dump(kind, body)
             if consistent:
@@ -133,7 +133,7 @@ class Netlink:
         raise OSError(errno.EAGAIN, "what is read changes all the time")
 
     def change(self, requests: Sequence[Request]) -> list[int]:
-        """Make these changes in this order, each whatever became of the others; the error number of each, 0: done."""
+        """Apply the changes in order, each regardless of the others. Return the error number of each, or 0."""
         errors: list[int] = []
         for start in range(0, len(requests), MAX_BATCH_REQUESTS):
             errors += self._change(requests[start : start + MAX_BATCH_REQUESTS])
@@ -156,7 +156,7 @@ class Netlink:
         first = self._sequence + 1
         self._send([*requests[:-1], requests[-1]._replace(flags=requests[-1].flags | NLM_F_ACK)])
         errors = [0] * len(requests)
-        for _, _, sequence, content in self._replies(first):  # the last one is always answered, the others if they fail
+        for _, _, sequence, content in self._replies(first):  # only the last is always answered
             code = _error_number(content)
             errors[sequence - first] = 0 if code in requests[sequence - first].ignored_errors else code
             if sequence == self._sequence:
@@ -172,13 +172,13 @@ class Netlink:
         self._socket.send(b"".join(parts))
 
     def _replies(self, first: int) -> Iterator[tuple[int, int, int, bytes]]:
-        """Without what is left over from requests that were given up."""
+        """Yield the replies from sequence number ``first`` on, skipping those to abandoned requests."""
         while True:
             yield from (m for m in messages(self._socket.recv(RECEIVE_BYTES)) if m[2] >= first)
 
 
 class RouteNetlink(Netlink):
-    """Links and addresses."""
+    """An rtnetlink client for links and addresses."""
 
     def links(self) -> list[Link]:
         links, masters = [], dict[int, int]()
@@ -213,7 +213,7 @@ class RouteNetlink(Netlink):
         return addresses
 
     def delete_addresses(self, addresses: Iterable[InterfaceAddress]) -> None:
-        """Take addresses off their interfaces, and no others with them; one that is gone already is no error."""
+        """Delete exactly these addresses from their interfaces. An address that is already gone is not an error."""
         to_delete = list(addresses)
         promote = promote_requests(a.index for a in to_delete if ":" not in a.address)
         codes = self.change([*promote, *(delete_address_request(a.index, a.address, a.prefix) for a in to_delete)])
@@ -223,8 +223,11 @@ class RouteNetlink(Netlink):
 
 
 def add_address_request(index: int, address: str, prefix: int, *, deprecated: bool = False) -> Request:
-    """Put an address on an interface, or change the one that is there. ``deprecated`` (IPv6): the kernel takes it as
-    the sender of this machine's own connections only if there is no other (RFC 6724, rule 3)."""
+    """Return a request that adds an address to an interface, or updates it if it exists.
+
+    The kernel uses a ``deprecated`` IPv6 address as the source of this machine's own connections only if there is no
+    other (RFC 6724, rule 3).
+    """
     family, packed = _packed(address)
     attrs = attribute(IFA_LOCAL, packed) + attribute(IFA_ADDRESS, packed) + attribute(IFA_PROTO, bytes([IFAPROT_HASYS]))
     if family == socket.AF_INET6:
@@ -236,20 +239,23 @@ def add_address_request(index: int, address: str, prefix: int, *, deprecated: bo
 
 
 def link_up_request(index: int) -> Request:
-    """Set an interface up."""
+    """Return a request that sets an interface up."""
     return Request(RTM_SETLINK, 0, _IFINFO.pack(socket.AF_UNSPEC, 0, index, IFF_UP, IFF_UP))
 
 
 def delete_address_request(index: int, address: str, prefix: int) -> Request:
-    """Take an address off an interface; before one of IPv4 goes, :func:`promote_requests`."""
+    """Return a request that deletes an address. For IPv4, send :func:`promote_requests` first."""
     family, packed = _packed(address)
     body = _IFADDR.pack(family, prefix, 0, 0, index) + attribute(IFA_LOCAL, packed)
     return Request(RTM_DELADDR, 0, body, (errno.EADDRNOTAVAIL, errno.ENODEV))
 
 
 def promote_requests(interfaces: Iterable[int]) -> list[Request]:
-    """With the first IPv4 address of a subnet the kernel removes all others of it, whoever made them, unless the
-    interface is told to promote them (ip-sysctl: promote_secondaries). By netlink: /proc/sys may be read-only."""
+    """Return the requests that enable ``promote_secondaries`` (see ip-sysctl) on these interfaces.
+
+    Without it, deleting the first IPv4 address of a subnet deletes all other addresses of that subnet, whoever added
+    them. Netlink is used because /proc/sys may be read-only.
+    """
     setting = attribute(IPV4_DEVCONF_PROMOTE_SECONDARIES, struct.pack("=I", 1))
     spec = attribute(IFLA_AF_SPEC, attribute(socket.AF_INET, attribute(IFLA_INET_CONF, setting)))
     headers = [_IFINFO.pack(socket.AF_UNSPEC, 0, index, 0, 0) for index in sorted({*interfaces})]
@@ -266,7 +272,7 @@ def _error_number(content: bytes) -> int:
 
 
 def messages(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
-    """(type, flags, sequence, body) of each message in one datagram."""
+    """Yield the type, flags, sequence number and body of each message in a datagram."""
     offset = 0
     while offset + HEADER.size <= len(data):
         size, kind, flags, sequence, _ = HEADER.unpack_from(data, offset)
@@ -277,7 +283,10 @@ def messages(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
 
 
 def read_events(events: socket.socket) -> Iterator[bytes]:
-    """What the kernel told since the last call; an empty one: some of it was lost. Raises ``OSError``."""
+    """Yield the datagrams that arrived since the last call. An empty one means that events were lost.
+
+    May raise ``OSError``.
+    """
     while True:
         try:
             data = events.recv(RECEIVE_BYTES)
@@ -291,7 +300,7 @@ def read_events(events: socket.socket) -> Iterator[bytes]:
 
 
 def attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """(type, value) of each attribute."""
+    """Yield the type and value of each attribute."""
     offset = 0
     while offset + 4 <= len(data):
         size, kind = struct.unpack_from("=HH", data, offset)
@@ -306,6 +315,9 @@ def attribute(kind: int, value: bytes) -> bytes:
 
 
 def attach_filter(events: socket.socket, program: Sequence[tuple[int, int, int, int]]) -> None:
-    """Let the kernel drop what a classic BPF program refuses (linux/filter.h): code, two jumps, constant."""
+    """Attach a classic BPF program (linux/filter.h), so that the kernel drops the messages that it rejects.
+
+    Each instruction consists of an opcode, two jump offsets and a constant.
+    """
     code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *step) for step in program))
     events.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, struct.pack("@HP", len(program), ctypes.addressof(code)))

@@ -1,8 +1,9 @@
-"""What a process tells whoever started it: ready, still alive, stopping; and what that keeps open for the next process
-in its place. The protocol of systemd: ``sd_notify(3)``, ``sd_listen_fds(3)``.
+"""The systemd protocols ``sd_notify(3)`` and ``sd_listen_fds(3)``.
 
-A datagram to the socket that ``NOTIFY_SOCKET`` names, or nothing at all where nobody listens. It never blocks and never
-fails: a message that cannot be delivered now is not worth more than the work that waits behind it.
+A process uses them to tell its supervisor that it is ready, alive or stopping, and to have the supervisor keep
+descriptors open for its successor. A notification is a datagram to the socket in ``NOTIFY_SOCKET``; without that
+variable, nothing is sent. Sending never blocks and never fails, because a message that cannot be delivered now matters
+less than the work that it would delay.
 """
 
 from __future__ import annotations
@@ -15,29 +16,32 @@ from collections.abc import Awaitable, Callable, MutableMapping
 READY, ALIVE, STOPPING = "READY=1", "WATCHDOG=1", "STOPPING=1"
 
 LISTEN_FDS_START = 3
-"""Number of the first descriptor that a process is given at its start, beyond its standard ones."""
+"""The first descriptor that a process inherits in addition to the standard ones."""
 _PINGS_PER_TIMEOUT = 3
-"""Signs of life in the time after which the listener counts us as dead: two may be late."""
+"""The number of keep-alive pings within the supervisor's timeout, so that two of them may be late."""
 _IDLE_PING_SECONDS = 10.0
-"""Seconds between signs of life that nobody waits for: with the next one the word that it is ready gets there."""
+"""The interval between pings if the supervisor expects none. Each ping retries an undelivered readiness message."""
 _VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "FDSTORE")
 
 
 class Notifier:
-    """The listener of this process, if there is one."""
+    """Sends notifications to this process's supervisor, if it has one."""
 
     def __init__(self, address: str = "", period: float = 0.0, *, has_fd_store: bool = False) -> None:
-        """``period``: seconds between signs of life; 0: nobody waits for them. ``has_fd_store``: it takes descriptors."""
+        """``period`` is the seconds between pings, or 0 for none.
+
+        ``has_fd_store`` says that descriptors are accepted.
+        """
         self.period, self.has_fd_store = period, has_fd_store
         self._address = "\0" + address[1:] if address.startswith("@") else address
         self._socket: socket.socket | None = None
         self._ready_pending = False
-        if address:  # not connected: the listener may be replaced by another one at the same path
+        if address:  # unconnected, as the listener at this path may be replaced
             self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
 
     @classmethod
     def from_environment(cls, environment: MutableMapping[str, str] = os.environ) -> Notifier:
-        """What the variables say. They are removed: what this process starts must not speak for it."""
+        """Create a notifier from the environment, and remove the variables so that child processes cannot use them."""
         address, period, pid, fd_store = (environment.pop(name, "") for name in _VARIABLES)
         for_us = not pid or pid == str(os.getpid())
         ping_interval = int(period) / 1e6 / _PINGS_PER_TIMEOUT if for_us and period.isdecimal() else 0.0
@@ -46,9 +50,12 @@ class Notifier:
         )
 
     def send(self, message: str, **fds: int | None) -> None:
-        """Send it, if somebody listens and has room. That it is ready is said again with the next sign of life when it
-        did not get there: who waits for that word would end this process. ``fds``: a descriptor by its name, held open
-        from now on and given to the next process in this one's place; None: it need not be any more."""
+        """Send a message if a supervisor is listening and has buffer space.
+
+        An undelivered readiness message is repeated with the next ping, because a supervisor that waits for it would
+        kill this process. ``fds`` maps names to descriptors that the supervisor keeps open and passes to this process's
+        successor. None removes the descriptor of that name.
+        """
         if self._ready_pending and message == ALIVE:
             self.send(READY)
         if self._socket is None:
@@ -66,7 +73,7 @@ class Notifier:
             self._ready_pending &= message != READY
 
     async def run_pings(self, sleep: Callable[[float], Awaitable[None]]) -> None:
-        """It is ready, and its loop turns: returns at once where nobody waits for signs of life."""
+        """Report readiness and then ping periodically. Return immediately if no pings are expected."""
         self.send(READY)
         while self.period:
             self.send(ALIVE)
@@ -79,7 +86,7 @@ class Notifier:
 
 
 def inherited_fds(environment: MutableMapping[str, str] = os.environ) -> dict[str, int]:
-    """Descriptors that were kept for this process when an earlier one in its place ended, by name. To be asked once."""
+    """Return the descriptors that the supervisor kept from this process's predecessor, by name. Call this once."""
     count, names, pid = (environment.pop(name, "") for name in ("LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID"))
     if not count.isdecimal() or (pid and pid != str(os.getpid())):
         return {}

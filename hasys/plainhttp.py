@@ -1,6 +1,7 @@
-"""One page or a few by plain HTTP, to be read and nothing else: bounded in every direction.
+"""A minimal read-only HTTP server for a few pages, with limits on size, time and connections.
 
-Who is slow or says nothing gives way to who comes later, so nobody keeps others out by holding connections open.
+A slow or idle connection is closed in favor of a newer one, so no client can lock others out by holding connections
+open.
 """
 
 from __future__ import annotations
@@ -13,19 +14,19 @@ from dataclasses import dataclass
 log = logging.getLogger(__name__)
 
 MAX_REQUEST_BYTES = 8 * 1024
-"""Most bytes of a request with its headers."""
+"""The maximum size of a request, including its headers."""
 TIMEOUT_SECONDS = 5.0
-"""Seconds that a request, and the sending of the answer, may take."""
+"""The time limit for receiving a request and sending the response."""
 MAX_CONNECTIONS = 64
-"""At once; with one more, the oldest is closed without a word."""
+"""The maximum number of concurrent connections. One more causes the oldest to be closed without a response."""
 BIND_RETRY_SECONDS = 5.0
-"""Seconds until an address that is not there is tried again."""
+"""The delay before binding an unavailable address is retried."""
 TEXT_PLAIN = "text/plain; charset=utf-8"
 
 
 @dataclass(frozen=True, slots=True)
 class HttpResponse:
-    """What a path gives."""
+    """The response for one path."""
 
     code: int
     body: bytes
@@ -33,23 +34,23 @@ class HttpResponse:
 
 
 PageHandler = Callable[[str], Awaitable[HttpResponse]]
-"""By the path without its query."""
+"""Returns the response for a path, which is given without its query string."""
 
 
 class HttpServer:
-    """Serves ``handler`` on one address, or on all with an empty one. ``name`` it is called in the log."""
+    """Serves pages from ``handler`` on one address, or on all if the address is empty. ``name`` is used in the log."""
 
     def __init__(self, handler: PageHandler, address: str, port: int, name: str) -> None:
         self._handler = handler
         self.address, self.port = address, port
         self._name = name
         self._connections: dict[asyncio.StreamWriter, None] = {}
-        """Oldest first."""
+        """The open connections, oldest first."""
         self.ready = asyncio.Event()
-        """It listens."""
+        """Set once the server is listening."""
 
     async def run(self) -> None:
-        """Serve until cancelled; an address that cannot be had yet is tried again."""
+        """Serve until cancelled. If the address is not available yet, keep retrying."""
         last_error = ""
         while True:
             try:
@@ -89,7 +90,7 @@ class HttpServer:
         finally:
             self._connections.pop(writer, None)
             if not writer.is_closing():
-                writer.transport.abort()  # what was not read by then is thrown away
+                writer.transport.abort()  # discard what the client has not read
 
     async def _handle_request(self, reader: asyncio.StreamReader) -> bytes:
         try:

@@ -1,7 +1,8 @@
-"""Which process has a role of this node: a lock that dies with its holder, its pid, and the start time that proves it.
+"""Record which process has a role on this node, with a lock that is released when its holder dies.
 
-Pids are reused; pid and start time together are not (within one boot). The lock is taken by the process that has the
-role, whoever started it, so that two stores, agents or guards of one node can never run beside each other.
+The lock file holds the PID and start time of the process. PIDs are reused, but within one boot the pair is unique. The
+process with the role takes the lock itself, regardless of what started it, so a node can never run two stores, agents
+or guards at the same time.
 """
 
 from __future__ import annotations
@@ -18,26 +19,26 @@ from hasys.model.errors import Refused
 
 
 class AlreadyRunning(Refused):
-    """Another process has this role."""
+    """Another process already has this role."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProcessIdentity:
-    """One process, told apart from every later one with the same pid."""
+    """Identifies one process, and distinguishes it from every later process with the same PID."""
 
     pid: int
     start_time: int
-    """Clock ticks after boot, field 22 of /proc/PID/stat."""
+    """The start time in clock ticks after boot, which is field 22 of /proc/PID/stat."""
 
     @classmethod
     def of(cls, pid: int) -> ProcessIdentity | None:
-        """The living process with this pid, or None. A zombie does not live."""
+        """Return the identity of the live process with this PID, or None. A zombie does not count as live."""
         start_time = procfs.started_at(pid)
         return None if start_time is None else cls(pid, start_time)
 
     @classmethod
     def of_child(cls, pid: int) -> ProcessIdentity:
-        """A child of this process that nobody has waited for: it is itself although it may have ended."""
+        """Return the identity of a child that has not been reaped. Its PID is still valid even if it has exited."""
         status = procfs.stat(pid)
         assert status is not None, "its entry stays until somebody waits for it"
         return cls(pid, status.start_time)
@@ -49,15 +50,15 @@ class ProcessIdentity:
 
 @dataclass(frozen=True, slots=True)
 class LockRecord:
-    """A role that was taken."""
+    """The content of a role's lock file."""
 
     process: ProcessIdentity
     starts: int
-    """How often it was taken, this time included."""
+    """How many times the role has been taken, including this time."""
 
 
 class RoleLock:
-    """Held by the process itself for as long as it lives."""
+    """The lock for one role, which its process holds for as long as it lives."""
 
     def __init__(self, run_dir: Path, role: str) -> None:
         self.role = role
@@ -65,7 +66,7 @@ class RoleLock:
         self._descriptor = -1
 
     def acquire(self) -> None:
-        """Become the one with this role, until the process ends. Raises :class:`AlreadyRunning`."""
+        """Take the role until this process ends. Raise :class:`AlreadyRunning` if another process has it."""
         ensure_private_directory(self.path.parent)
         descriptor = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o644)
         try:
@@ -83,16 +84,19 @@ class RoleLock:
         self._descriptor = descriptor
 
     def holder(self) -> ProcessIdentity | None:
-        """The living process that has the role; None also while it is just taking it."""
+        """Return the live process that has the role, or None if there is none or it is still acquiring the lock."""
         return self.recorded_holder() if self.is_held() else None
 
     def recorded_holder(self) -> ProcessIdentity | None:
-        """The living process that took the role last. Does not touch the lock, which a process may just be taking."""
+        """Return the process that took the role last, if it is alive.
+
+        This does not touch the lock, which another process may be acquiring.
+        """
         record = self.read_record()
         return record.process if record and record.process.alive else None
 
     def read_record(self) -> LockRecord | None:
-        """What the process that took the role last wrote, dead or alive; None: nothing that can be read."""
+        """Return the record of the process that took the role last, dead or alive, or None if it is unreadable."""
         try:
             raw = json.loads(self.path.read_bytes())
             record = LockRecord(ProcessIdentity(int(raw["pid"]), int(raw["startTime"])), int(raw.get("starts", 0)))
@@ -101,7 +105,7 @@ class RoleLock:
         return record if record.process.pid > 0 else None
 
     def starts(self) -> int:
-        """How often the role was taken since the run directory was made: at boot, on most systems."""
+        """Return how many times the role was taken since the run directory was created, which is usually at boot."""
         record = self.read_record()
         return record.starts if record else 0
 

@@ -1,4 +1,4 @@
-"""What the kernel says of one process in ``/proc/PID/stat``, and of its own start."""
+"""Read information about processes and the current boot from ``/proc``."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from typing import NamedTuple
 
 
 class ProcessStat(NamedTuple):
-    """Pids are reused; pid and start time together are not, within one boot."""
+    """Fields of ``/proc/PID/stat``. PIDs are reused, but within one boot the PID and start time together are unique."""
 
     name: str
     state: str
-    """R, S, D, ...; Z and X: it has ended."""
+    """The state letter, such as R, S or D. Z and X mean that the process has exited."""
     start_time: int
-    """Clock ticks after boot."""
+    """The start time in clock ticks after boot."""
     parent: int
 
     @property
@@ -22,24 +22,24 @@ class ProcessStat(NamedTuple):
 
 
 def stat(pid: int) -> ProcessStat | None:
-    """None when there is no such process, not even an ended one."""
+    """Return the status of a process, or None if it does not exist, even as a zombie."""
     try:
         text = Path(f"/proc/{pid}/stat").read_text("utf-8", "replace")
     except OSError:
         return None
-    name, _, rest = text.partition("(")[2].rpartition(") ")  # a name may hold any character
+    name, _, rest = text.partition("(")[2].rpartition(") ")  # a name may contain any character
     fields = rest.split()
     return ProcessStat(name, fields[0], int(fields[19]), int(fields[1]))
 
 
 def started_at(pid: int) -> int | None:
-    """Start time of a living process; None: there is none."""
+    """Return the start time of a live process, or None if there is no such process."""
     status = stat(pid)
     return status.start_time if status is not None and status.is_alive else None
 
 
 def read_value(path: Path | str) -> str:
-    """A file in which the kernel tells something; empty when it cannot be read."""
+    """Return the stripped content of a kernel file, or "" if it cannot be read."""
     try:
         return Path(path).read_text("utf-8", "replace").strip()
     except OSError:
@@ -47,10 +47,10 @@ def read_value(path: Path | str) -> str:
 
 
 def boot_id() -> str:
-    """Of this machine, another one after each start."""
+    """Return the ID of the machine's current boot, which changes with every boot."""
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
 def has_capability(number: int) -> bool:
-    """Has this process the capability that capabilities(7) numbers so?"""
+    """Return whether this process has the capability with this number (see capabilities(7))."""
     return bool(int(read_value("/proc/self/status").partition("CapEff:")[2].split()[0], 16) >> number & 1)

@@ -233,7 +233,7 @@ def disk_usage(path: Path) -> int:
 def copy_tree(source: Path, target: Path) -> None:
     """Copy a file or a tree durably, with owners, modes, extended attributes, links and holes. Raises ``OSError``.
 
-    ``target`` appears only when the copy is whole.
+    ``target`` appears only when the copy is complete.
     """
     partial = target.with_name(f"{target.name}.partial")
     if os.path.lexists(partial):

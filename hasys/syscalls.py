@@ -1,4 +1,4 @@
-"""Calls of Linux that a Python lacks when it was built with the headers of an older system, as conda's is."""
+"""Linux system calls that are missing from a Python built against older system headers, as conda's is."""
 
 from __future__ import annotations
 
@@ -8,25 +8,25 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 P_PIDFD = 3
-"""For waitid(2)."""
+"""The ID type for waitid(2)."""
 LOWEST_PRIORITY = 19
-"""The nice value of who runs when nobody else wants to, as a drill does."""
+"""The nice value for work that should run only when the CPU is otherwise idle, such as a drill."""
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
-"""The same on every machine."""
+"""These system call numbers are the same on every architecture."""
 _MFD_CLOEXEC = 1
 _SETSID = "/usr/bin/setsid"
-"""Of util-linux. It keeps the pid, as whoever is spawned leads no group."""
+"""The util-linux program. It keeps the PID, because the spawned process is not a process group leader."""
 
 
 def pidfd_open(pid: int) -> int:
-    """A descriptor of this process, which no other can take over."""
+    """Return a descriptor for the process, which never refers to another process even if the PID is reused."""
     if hasattr(os, "pidfd_open"):
         return os.pidfd_open(pid)
     return _call("syscall", _PIDFD_OPEN, pid, 0)
 
 
 def pidfd_send_signal(pidfd: int, signum: int) -> None:
-    """Reaches that process, or raises ProcessLookupError."""
+    """Send a signal to exactly that process, or raise ``ProcessLookupError``."""
     if hasattr(signal, "pidfd_send_signal"):
         signal.pidfd_send_signal(pidfd, signum)
     else:
@@ -34,14 +34,14 @@ def pidfd_send_signal(pidfd: int, signum: int) -> None:
 
 
 def memfd_create(name: str) -> int:
-    """A file in memory that ends with its last descriptor."""
+    """Create an in-memory file that is freed when its last descriptor is closed."""
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name)
     return _call("memfd_create", name.encode(), _MFD_CLOEXEC)
 
 
 def spawn(program: str, command: Sequence[str], environment: Mapping[str, str], **options: Any) -> int:
-    """``os.posix_spawn`` of a process in a session of its own."""
+    """Start a process in a new session with ``os.posix_spawn``."""
     try:
         return os.posix_spawn(program, list(command), environment, setsid=True, **options)
     except NotImplementedError:
@@ -49,7 +49,7 @@ def spawn(program: str, command: Sequence[str], environment: Mapping[str, str], 
 
 
 def _call(function: str, *arguments: int | bytes) -> int:
-    import ctypes  # only where something lacks: it costs memory
+    import ctypes  # imported lazily because it costs memory
 
     libc = ctypes.CDLL(None, use_errno=True)
     result = int(libc[function](*(ctypes.c_long(a) if isinstance(a, int) else a for a in arguments)))

@@ -1,5 +1,7 @@
-"""From when until when a certificate is valid, by its file alone: a running process has no use for a library of
-certificates (RFC 5280, section 4.1)."""
+"""Read the validity period of a certificate (RFC 5280, section 4.1) from its file.
+
+The module parses the file itself, because a running process has no other use for a certificate library.
+"""
 
 from __future__ import annotations
 
@@ -13,25 +15,25 @@ from pathlib import Path
 from hasys.model.errors import ConfigRefused
 
 EXPIRY_WARNING_SECONDS = 60 * 86_400.0
-"""Seconds before the end of a certificate from which on it is said."""
+"""How long before a certificate expires the warnings begin."""
 _VERSION, _UTC_TIME = 0xA0, 0x17
-"""Tags: the optional first field of a certificate, and a time with two digits for its year."""
+"""The DER tags of a certificate's optional first field, and of a time with a two-digit year."""
 
 
 @dataclass(frozen=True, slots=True)
 class Validity:
-    """Seconds since 1970."""
+    """The validity period of a certificate, in seconds since 1970."""
 
     not_before: float
     not_after: float
 
 
 def read_validity(certificate: Path) -> Validity:
-    """Raises ``ConfigRefused`` naming the file."""
+    """Return the validity period of a PEM certificate. Raise ``ConfigRefused``, naming the file, on failure."""
     try:
         der = _der(certificate.read_text("ascii"))
         _, body, _ = _read_element(der, 0)
-        tag, offset, end = _read_element(der, body)  # what is signed
+        tag, offset, end = _read_element(der, body)  # the signed part
         tag, _, end = _read_element(der, offset)
         fields = 3 if tag == _VERSION else 2  # serial number, algorithm, issuer
         for _ in range(fields):
@@ -46,20 +48,23 @@ def read_validity(certificate: Path) -> Validity:
 
 
 def is_clock_behind(certificate: Path, now: float | None = None) -> bool:
-    """Is this machine's clock before the begin of its own certificate? Then it is wrong, and no measure of others."""
+    """Return whether this machine's clock is before the start of its own certificate's validity.
+
+    Such a clock is wrong and cannot be used to judge other certificates.
+    """
     try:
         return (time.time() if now is None else now) < read_validity(certificate).not_before
     except ConfigRefused:
-        return False  # nobody can tell
+        return False  # unknown without a readable certificate
 
 
 def days_left(validity: Validity) -> int:
-    """Whole days until the end; negative after it."""
+    """Return the whole days until the certificate expires. The result is negative after that."""
     return math.floor((validity.not_after - time.time()) / 86_400)
 
 
 def wrong_clock_message(certificate: Path) -> str:
-    """What to say of a clock that is behind."""
+    """Return the error message for a clock that is behind."""
     now, not_before = (
         datetime.datetime.fromtimestamp(timestamp, datetime.UTC).strftime("%Y-%m-%d %H:%M")
         for timestamp in (time.time(), read_validity(certificate).not_before)
@@ -77,7 +82,7 @@ def _der(pem: str) -> bytes:
 
 
 def _read_element(der: bytes, offset: int) -> tuple[int, int, int]:
-    """Tag of the element there, where its content begins, and where it ends."""
+    """Return the tag of the DER element at ``offset``, and the offsets at which its content begins and ends."""
     tag, length, begin = der[offset], der[offset + 1], offset + 2
     if length & 0x80:
         size = length & 0x7F
@@ -86,7 +91,7 @@ def _read_element(der: bytes, offset: int) -> tuple[int, int, int]:
 
 
 def _read_time(der: bytes, offset: int) -> tuple[float, int]:
-    """The time there, and where the next element begins."""
+    """Return the time at ``offset``, and the offset of the next element."""
     tag, begin, end = _read_element(der, offset)
     text = der[begin:end].decode("ascii")
     if tag == _UTC_TIME:

@@ -1,1 +1,1 @@
-"""The witness: a third voter that runs nothing, for a machine as small as you have."""
+"""The witness, a third voter that runs no groups and needs only a very small machine."""

@@ -1,4 +1,4 @@
-"""``python -m witness`` in a clone of the repository: the same as the command ``hasys-witness``."""
+"""The entry point of ``python -m witness``, which runs ``hasys-witness`` from a clone of the repository."""
 
 import sys
 

@@ -1,7 +1,8 @@
-"""Tells load balancers of others whether a group serves on this node: ``hasys health run``, if node.yaml asks for it.
+"""The ``hasys health run`` process, which reports to external load balancers whether a group serves on this node.
 
-A process of its own, because it must say no when the others cannot. Whether this node may serve is the guard's word,
-asked for each answer; that ends with the lease, also while the agent hangs or no store answers. What runs here comes
-from the store. The guard itself listens to no stranger, and does not notice when this process dies: then the port is
-closed, which a balancer takes for a no.
+It runs only if node.yaml enables it. It is a separate process, because it must report failure when the other processes
+cannot. For each response, it asks the guard whether this node may serve. That permission ends with the lease, even
+while the agent hangs or no store responds. The state of the group comes from the store. The guard itself accepts no
+outside requests, and is unaffected if this process dies. The port is then closed, which a load balancer treats as a
+failed check.
 """

@@ -1,4 +1,4 @@
-"""The process ``hasys health run``: ``GET /healthz/GROUP`` by plain HTTP, 200 or 503."""
+"""The ``hasys health run`` process, which answers ``GET /healthz/GROUP`` over plain HTTP with 200 or 503."""
 
 from __future__ import annotations
 
@@ -22,26 +22,25 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger("hasys.health")
 
 GUARD_CACHE_SECONDS = 0.2
-"""Seconds for which the guard's word is good enough for the next answer: however many ask, it is asked five times a
-second at most."""
+"""Time for which the guard's status is reused, so that it is queried at most five times per second under any load."""
 GUARD_TIMEOUT_SECONDS = 1.0
-"""Seconds that the guard gets to answer; then it counts as a no."""
+"""Time that the guard has to respond before the check fails."""
 _PATH = re.compile(r"/healthz/([a-z0-9][a-z0-9-]{0,62})")
 
 
 class HealthChecker:
-    """What is known of this node's groups, and the answers."""
+    """Answers health checks from the stored groups and the guard's permits."""
 
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
         self._groups: dict[str, pb.Group] = {}
         self._permits: dict[str, GroupPermit] | None = None
-        """None: the guard does not answer."""
+        """The guard's permits by group, or None if the guard does not respond."""
         self._queried_at = -GUARD_CACHE_SECONDS
         self._query_lock = asyncio.Lock()
 
     def on_watch_response(self, response: api.WatchResponse) -> None:
-        """Groups as the store has them now."""
+        """Update the groups from a watch response."""
         for change in response.changes:
             group = change.object.group
             if change.type == api.WatchResponse.DELETED:
@@ -50,7 +49,7 @@ class HealthChecker:
                 self._groups[group.metadata.name] = group
 
     async def handle(self, path: str) -> HttpResponse:
-        """The answer for one path."""
+        """Return the HTTP response for a request path."""
         match = _PATH.fullmatch(path)
         if match is None:
             return HttpResponse(404, b"there is /healthz/GROUP here and nothing else\n")
@@ -62,7 +61,7 @@ class HealthChecker:
         return HttpResponse(200, f"{name} serves on {node}\n".encode())
 
     async def _get_permits(self) -> dict[str, GroupPermit] | None:
-        """What the guard lets this node run, a moment ago at most."""
+        """Return the guard's permits, querying the guard unless the cached result is recent."""
         async with self._query_lock:
             now = asyncio.get_running_loop().time()
             if now - self._queried_at >= GUARD_CACHE_SECONDS:
@@ -85,7 +84,7 @@ def _parse_permits(status: dict[str, list[dict[str, object]]]) -> dict[str, Grou
 
 
 async def serve(config: NodeConfig, stop: asyncio.Event) -> None:
-    """Answer until ``stop``."""
+    """Answer health checks until ``stop`` is set."""
     settings = config.health
     assert settings is not None, "checked by run"
     checker = HealthChecker(config)
@@ -114,7 +113,7 @@ async def _serve_until_signal(config: NodeConfig) -> None:
 
 
 def run(config: NodeConfig) -> None:
-    """The process. Raises ``ConfigRefused`` when node.yaml does not ask for it."""
+    """Run the process. Raises ``ConfigRefused`` if node.yaml does not enable it."""
     log_to_stderr(config.log.format, "health", config.name)
     if config.health is None or not config.me.runs_groups:
         raise ConfigRefused(f"{config.path}: health: not set: 'hasys docs reference/health' says how")

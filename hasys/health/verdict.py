@@ -1,4 +1,4 @@
-"""Does a group serve on this node? Pure."""
+"""Decide whether a group serves on this node. The module does no I/O."""
 
 from __future__ import annotations
 
@@ -11,15 +11,18 @@ from hasys.v1 import objects_pb2 as pb
 
 @dataclass(frozen=True, slots=True)
 class GroupPermit:
-    """What the guard says of a group."""
+    """The guard's status of one group."""
 
     epoch: int
     permitted: bool
-    """It may run here now."""
+    """Whether the group may run on this node now."""
 
 
 def unhealthy_reason(name: str, node: str, groups: Mapping[str, pb.Group], permits: Mapping[str, GroupPermit]) -> str:
-    """Why clients should go elsewhere, for whoever asks: no other names, no messages. Empty: it serves here."""
+    """Return why clients should go to another node, or "" if the group serves on this one.
+
+    Anyone can request the text, so it contains no other names and no status messages.
+    """
     group = groups.get(name)
     if group is None or "@" in name:
         return "it is not known here"
@@ -32,7 +35,7 @@ def unhealthy_reason(name: str, node: str, groups: Mapping[str, pb.Group], permi
         return "this node may not serve it now"
     assignment = local.status.assignment
     if permit.epoch > assignment.epoch:
-        return ""  # by an operator's word while there is no majority: the store does not know it yet
+        return ""  # held by a quorum override that the store does not know yet
     if assignment.node != node or permit.epoch < assignment.epoch:
         return "it does not run here"
     if local.status.phase not in ("Running", "Degraded"):

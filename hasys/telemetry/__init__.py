@@ -1,6 +1,6 @@
-"""Metrics and traces for others: a process of its own, ``hasys telemetry run``, only where node.yaml asks for it.
+"""Export metrics and traces from a separate process, ``hasys telemetry run``, on nodes whose node.yaml enables it.
 
-It is a client of the API like any other: store, agent and guard know nothing of OpenTelemetry, carry none of its
-weight, and do not notice when this process dies. Every exporter tells the whole cluster, so one that is left is enough;
-what two tell is told under the same names and ids (docs/telemetry.md).
+The process is an ordinary API client. The store, agent and guard do not import OpenTelemetry, carry none of its cost,
+and are unaffected if this process dies. Every exporter reports on the whole cluster, so one surviving exporter is
+enough. Two exporters use the same names and IDs for the same data (docs/telemetry.md).
 """

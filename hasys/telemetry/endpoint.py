@@ -1,4 +1,4 @@
-"""The page that Prometheus reads: GET /metrics, nothing else."""
+"""The HTTP endpoint that Prometheus scrapes. It serves only GET /metrics."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class MetricsEndpoint(plainhttp.HttpServer):
-    """Serves ``render`` on one address."""
+    """Serves the output of ``render`` as /metrics on one address."""
 
     def __init__(self, render: PageRenderer, address: str, port: int) -> None:
         async def handle(path: str) -> HttpResponse:

@@ -1,7 +1,7 @@
-"""From status and events to OpenTelemetry: the only module that knows its SDK.
+"""Convert the cluster's status and events to OpenTelemetry. This is the only module that uses its SDK.
 
-Reading the status costs the leader something, so it is read when somebody asks: at a scrape, and once per interval of
-OTLP. Events are followed all the time, which costs nothing while nothing happens.
+Reading the status puts load on the leader, so it is read only on demand: for a scrape, and once per OTLP interval.
+Events are watched continuously, which costs nothing while nothing happens.
 """
 
 from __future__ import annotations
@@ -32,16 +32,16 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger("hasys.telemetry")
 
 HISTOGRAM_BUCKETS = (0.05, 0.1, 0.2, 0.3, 0.5, 0.75, 1.0, 1.25, 1.5, 2.0, 3.0, 5.0, 10.0, 30.0, 60.0, 300.0)
-"""Upper bounds in seconds of the histograms."""
+"""The upper bounds of the histogram buckets in seconds."""
 MAX_SERIES = 100_000
-"""Most series of one metric: 256 groups on 100 nodes fit."""
+"""Maximum number of series per metric. It is enough for 256 groups on 100 nodes."""
 CARDINALITY_LIMITS: dict[type[Any], int] = dict.fromkeys(
     (sdk.ObservableGauge, sdk.ObservableCounter, sdk.Counter, sdk.Histogram), MAX_SERIES
 )
 
 
 def create_otlp_reader(endpoint: str) -> MetricReader:
-    """A reader that sends when it is flushed, never by itself."""
+    """Return an OTLP metric reader that exports only when it is flushed."""
     from opentelemetry.exporter.otlp.proto.grpc.metric_exporter import OTLPMetricExporter
 
     exporter = OTLPMetricExporter(endpoint=endpoint)
@@ -55,7 +55,7 @@ def create_span_exporter(endpoint: str) -> SpanExporter:
 
 
 def create_prometheus_reader() -> tuple[MetricReader, Callable[[], bytes]]:
-    """A reader, and the page that Prometheus reads."""
+    """Return a Prometheus metric reader, and a function that renders the page that Prometheus scrapes."""
     from opentelemetry.exporter.prometheus import PrometheusMetricReader
     from prometheus_client import CollectorRegistry, generate_latest
 
@@ -67,7 +67,7 @@ def create_prometheus_reader() -> tuple[MetricReader, Callable[[], bytes]]:
 
 
 class Exporter:
-    """Instruments of the table and the tracer. ``status`` is what the next reading shows."""
+    """Owns the instruments for all metrics, and the tracer. The next collection reads its values from ``status``."""
 
     def __init__(
         self, cluster: str, node: str, version: str, readers: Iterable[MetricReader], spans: SpanExporter | None
@@ -95,7 +95,7 @@ class Exporter:
             else:
                 create = meter.create_observable_gauge
                 if metric.kind is MetricType.COUNTER:
-                    create = meter.create_observable_counter  # type: ignore[assignment]  # the same signature
+                    create = meter.create_observable_counter  # type: ignore[assignment]  # same signature
                 create(metric.name, [self._make_observer(metric)], metric.unit, metric.description)
         self._ids = _PresetIdGenerator()
         self._tracer_provider = TracerProvider(resource=resource, id_generator=self._ids, shutdown_on_exit=False)
@@ -116,13 +116,13 @@ class Exporter:
 
         return observe
 
-    # ------------------------------------------------------------ what happened
+    # ------------------------------------------------------------ events
     def count_event(self, event: pb.Event) -> None:
-        """An event was recorded."""
+        """Count an event that the cluster has recorded."""
         self._event_instruments[EVENTS.name].add(1, {"type": event.type, "reason": event.reason})
 
     def record_move(self, timeline: Timeline) -> None:
-        """A group's move has ended."""
+        """Record the metrics and the trace of a group's completed move."""
         attributes = {"group": timeline.group, "what": timeline.kind}
         if timeline.ended is not None:
             self._event_instruments[FAILOVERS.name].record(
@@ -133,7 +133,7 @@ class Exporter:
             self._export_span(span)
 
     def record_reconcile(self, steps: Sequence[pb.Event]) -> None:
-        """A node has done this for a group that stays where it is."""
+        """Record the trace of the steps that a node performed for a group that did not move."""
         for span in build_reconcile_spans(steps, self._cluster) if self._exports_spans else ():
             self._export_span(span)
 
@@ -150,11 +150,12 @@ class Exporter:
             sdk_span.set_status(trace.StatusCode.ERROR)
         sdk_span.end(span.end)
 
-    # ------------------------------------------------------------ life
+    # ------------------------------------------------------------ lifecycle
     def flush(self, timeout: float) -> None:
-        """Send what is to be sent now. Blocks; an end that does not answer is a line in the log, nothing more.
+        """Export the pending data. This blocks; a collector that does not respond only causes a log message.
 
-        Only readers that send are flushed: the page would keep each collection until it is read, and show all of them.
+        Only the push readers are flushed. The Prometheus reader would keep every collection until the next scrape and
+        then show all of them.
         """
         for reader in self._push_readers:
             with _log_export_errors():
@@ -162,7 +163,7 @@ class Exporter:
         self._tracer_provider.force_flush(round(timeout * 1000))
 
     def close(self) -> None:
-        """Send the rest and stop. Blocks; what cannot be sent is a line in the log."""
+        """Export the remaining data and shut down. This blocks; data that cannot be sent only causes a log message."""
         with _log_export_errors():
             self._meter_provider.shutdown(2_000)
         self._tracer_provider.shutdown()
@@ -170,7 +171,7 @@ class Exporter:
 
 @contextmanager
 def _log_export_errors() -> Iterator[None]:
-    """The SDK raises nothing narrower than ``Exception`` when a reader's time is over."""
+    """Log and suppress export errors. The SDK raises a plain ``Exception`` when a reader times out."""
     try:
         yield
     except Exception as e:
@@ -178,7 +179,7 @@ def _log_export_errors() -> Iterator[None]:
 
 
 class _PresetIdGenerator(IdGenerator):
-    """Gives the ids that were derived for the span that is made now."""
+    """Returns the derived IDs that were set for the span that is being created."""
 
     next_ids: tuple[int, int] = (1, 1)
 

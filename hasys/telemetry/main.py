@@ -1,6 +1,6 @@
-"""The process ``hasys telemetry run``: follows the cluster through the API and exports what node.yaml asks for.
+"""The ``hasys telemetry run`` process, which follows the cluster through the API and exports what node.yaml enables.
 
-It may die, hang or be refused its port: nothing of the cluster waits for it, and its supervisor starts it anew.
+The process may die, hang or fail to bind its port. Nothing in the cluster waits for it, and its supervisor restarts it.
 """
 
 from __future__ import annotations
@@ -32,23 +32,23 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger("hasys.telemetry")
 
 NICE = 10
-"""Behind all that keeps a service alive."""
+"""The process runs at a lower priority than everything that keeps a service available."""
 STATUS_CACHE_SECONDS = 1.0
-"""Seconds for which a status that was read is good enough for the next scrape."""
+"""Time for which a status is reused for further scrapes."""
 STATUS_TIMEOUT_SECONDS = 3.0
-"""Seconds that the servers get to answer."""
+"""Timeout for reading the status."""
 SETTLE_SECONDS = 10.0
-"""Seconds after the end of a move in which reports of it may still come; then it is counted and traced."""
+"""Time after the end of a move during which its events may still arrive. The move is then counted and traced."""
 SHUTDOWN_TIMEOUT_SECONDS = 1.0
-"""Seconds that the collector gets for the rest when this process is stopped."""
+"""Time that the collector gets to receive the remaining data when this process stops."""
 _MOVE_CANCELLED = ("GroupUnassigned", "GroupStopped", "GroupDeleted")
-"""After these no move of the group is under way."""
+"""The event reasons after which no move of the group is in progress."""
 MAX_EVENTS = 10_000
-"""Events of which timelines are made."""
+"""Number of recent events from which timelines are built."""
 
 
 class TelemetryCollector:
-    """Status on demand, events as they come."""
+    """Feeds the exporter: with the status on demand, and with events as they arrive."""
 
     def __init__(self, client: Client, exporter: Exporter, settle: float = SETTLE_SECONDS) -> None:
         self._client = client
@@ -59,12 +59,12 @@ class TelemetryCollector:
         self._events: deque[pb.Event] = deque(maxlen=MAX_EVENTS)
         self._ended: set[tuple[str, int]] = set()
         self._moving: dict[str, int] = {}
-        """Group -> the epoch whose move is not told yet: what happens meanwhile belongs to that."""
+        """For each group, the epoch of a move that is not exported yet. Steps in the meantime belong to that move."""
         self._steps: dict[tuple[str, int, str], list[pb.Event]] = {}
-        """What a node is doing now for a group that stays where it is, by group, epoch and node."""
+        """The steps that a node is performing for a group that is not moving, by group, epoch and node."""
 
     async def refresh_status(self) -> None:
-        """Give the exporter a status that is fresh enough, or none."""
+        """Give the exporter a recent status, or None if the status cannot be read."""
         async with self._read_lock:
             loop = asyncio.get_running_loop()
             if loop.time() - self._read_at < STATUS_CACHE_SECONDS:
@@ -78,7 +78,10 @@ class TelemetryCollector:
             self._read_at = loop.time()
 
     async def watch_events(self) -> None:
-        """Count events and, once they have ended, moves. What was recorded before this process is counted by none."""
+        """Count events, and moves once they have ended.
+
+        Events from before the start of this process are not counted.
+        """
         async with asyncio.TaskGroup() as tasks:
             synced = False
             async for response in self._client.watch(["Event"]):
@@ -89,6 +92,7 @@ class TelemetryCollector:
                         self._on_event(change.object.event, tasks if synced else None)
 
     def _on_event(self, event: pb.Event, tasks: asyncio.TaskGroup | None) -> None:
+        """Process one event. ``tasks`` is None for the events of the initial listing, which are not exported."""
         self._events.append(event)
         key = (event.regarding.name, event.epoch)
         ends_move = event.regarding.kind == "Group" and event.reason in END_REASONS and key not in self._ended
@@ -119,7 +123,7 @@ class TelemetryCollector:
             del self._moving[key[0]]
 
     def _collect_step(self, event: pb.Event, tasks: asyncio.TaskGroup) -> None:
-        """Gather what a node does for a group that stays where it is; the first step begins a trace."""
+        """Collect a step that a node performs for a group that is not moving. The first step starts a trace."""
         group = event.regarding.group or event.regarding.name
         if event.reason not in STEP_NAMES or not event.node or group in self._moving:
             return
@@ -139,7 +143,7 @@ def _is_about_group(event: pb.Event, group: str) -> bool:
 
 
 async def _push_loop(collector: TelemetryCollector, exporter: Exporter, interval: float) -> None:
-    """Send by OTLP once per interval."""
+    """Export through OTLP once per interval."""
     while True:
         await collector.refresh_status()
         await asyncio.to_thread(exporter.flush, interval)
@@ -147,7 +151,7 @@ async def _push_loop(collector: TelemetryCollector, exporter: Exporter, interval
 
 
 async def serve(config: NodeConfig, stop: asyncio.Event) -> None:
-    """Export until ``stop``."""
+    """Export until ``stop`` is set."""
     settings = config.telemetry
     assert settings is not None, "checked by run"
     readers = []
@@ -178,6 +182,8 @@ async def serve(config: NodeConfig, stop: asyncio.Event) -> None:
 
 
 def _with_fresh_status(collector: TelemetryCollector, render: Callable[[], bytes]) -> PageRenderer:
+    """Return a renderer that refreshes the status before it renders the page."""
+
     async def render_fresh() -> bytes:
         await collector.refresh_status()
         return render()
@@ -191,11 +197,11 @@ async def _serve_until_signal(config: NodeConfig) -> None:
         asyncio.get_running_loop().add_signal_handler(signum, stop.set)
     await serve(config, stop)
     logging.shutdown()
-    os._exit(0)  # a collector that does not answer keeps threads waiting: the node's stop does not wait for them
+    os._exit(0)  # do not let threads that wait for a dead collector delay the node's stop
 
 
 def run(config: NodeConfig) -> None:
-    """The process. Raises ``ConfigRefused`` when node.yaml asks for nothing of it."""
+    """Run the process. Raises ``ConfigRefused`` if node.yaml does not enable telemetry."""
     log_to_stderr(config.log.format, "telemetry", config.name)
     if config.telemetry is None:
         raise ConfigRefused(f"{config.path}: telemetry: not set: 'hasys docs telemetry' says how")

@@ -1,7 +1,8 @@
-"""Every metric that hasys exports: one table, from which the instruments, the tests and docs/reference/metrics.md come.
+"""The table of all exported metrics, which defines the instruments, the tests and docs/reference/metrics.md.
 
-Gauges and counters are read from one status of the cluster; histograms are fed by what was recorded since this process
-began. Names end in their unit, as Prometheus has it. Nothing here imports OpenTelemetry.
+Gauges and counters are read from one status of the cluster. Histograms are fed by the events that were recorded since
+this process started. Names end in their unit, following the Prometheus convention. This module does not import
+OpenTelemetry.
 """
 
 from __future__ import annotations
@@ -17,12 +18,12 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 
 Sample = tuple[tuple[str, ...], float]
-"""Values of the labels, and the value."""
+"""The label values and the value of one series."""
 SampleReader = Callable[[api.StatusResponse], Iterator[Sample]]
 
 
 class MetricType(StrEnum):
-    """Of a metric, as Prometheus names them."""
+    """The type of a metric, with the names that Prometheus uses."""
 
     GAUGE = "gauge"
     COUNTER = "counter"
@@ -31,33 +32,36 @@ class MetricType(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Metric:
-    """One row of the table."""
+    """The definition of one metric."""
 
     name: str
     kind: MetricType
     labels: tuple[str, ...]
     description: str
     read: SampleReader | None = None
-    """From a status; None: fed by events."""
+    """Reads the samples from a status.
+
+    None for a metric that does not come from the status, such as one fed by events.
+    """
 
     @property
     def unit(self) -> str:
-        """In the notation of OpenTelemetry (UCUM); empty for counts, ratios and what is just true or false."""
+        """The unit in OpenTelemetry's notation (UCUM), or "" for counts, ratios and booleans."""
         return "s" if self.name.endswith("_seconds") else ""
 
 
 def _per_cluster(value: Callable[[api.ClusterView], float]) -> SampleReader:
-    """One figure of the whole cluster."""
+    """Return a reader for one value of the whole cluster."""
     return lambda status: iter([((), float(value(status.cluster)))])
 
 
 def _per_node(value: Callable[[api.NodeView], float], required_field: str = "") -> SampleReader:
-    """One figure of each node; ``required_field``: a field without which the node tells nothing of it."""
+    """Return a reader for one value of each node, skipping nodes that lack ``required_field``."""
     return lambda status: (((n.name,), float(value(n))) for n in status.nodes if _has_field(n, required_field))
 
 
 def _per_group(value: Callable[[api.GroupView], float], required_field: str = "") -> SampleReader:
-    """The same of each group."""
+    """Return a reader for one value of each group, skipping groups that lack ``required_field``."""
     return lambda status: (((g.name,), float(value(g))) for g in status.groups if _has_field(g, required_field))
 
 
@@ -74,7 +78,7 @@ def _per_interface(value: Callable[[mpb.TrafficFigures], float]) -> SampleReader
 
 
 def _per_replica(value: Callable[[api.CopyView], float], *, remote: bool = False) -> SampleReader:
-    """One figure of each copy of a replicated directory, or of those that follow at another site."""
+    """Return a reader for one value of each directory replica, or with ``remote`` only of those at another site."""
     return lambda status: (
         ((group.name, resource.name, replica.node), float(value(replica)))
         for group in status.groups

@@ -1,7 +1,8 @@
-"""One trace per assignment of a group, across all nodes that had a part in it, and one for what a node does later.
+"""Build traces: one for each assignment of a group, across all nodes involved, and one for a node's later steps.
 
-Trace and span ids are derived from cluster, group and epoch, later from the first step too: whoever exports the trace,
-and however often, it is the same trace. Times are those of the timeline, of the leader's clock.
+Trace and span IDs are derived from the cluster, group and epoch, and for later steps also from the first step. The
+trace is therefore the same whichever member exports it, and however often. Times come from the timeline, which uses the
+leader's clock.
 """
 
 from __future__ import annotations
@@ -27,17 +28,17 @@ STEP_NAMES = {
     "DriftRepaired": "{name} is repaired",
     "ForeignAddressRemoved": "{name} is removed",
 }
-"""Reasons of what is done for a group on a node, also while it stays where it is."""
+"""Span names by event reason, for the steps that a node performs for a group, whether or not the group is moving."""
 _FAILURE_REASONS = ("ResourceFailed", "StopFailed")
 
 
 def trace_id(cluster: str, group: str, epoch: int) -> int:
-    """128 bits, the same on every member."""
+    """Return a 128-bit trace ID that is the same on every member."""
     return _digest(f"{cluster}/{group}@{epoch}", 16)
 
 
 def span_id(trace: int, path: str) -> int:
-    """64 bits: the same for the same span of the same trace."""
+    """Return a 64-bit span ID that depends only on the trace and the span's path."""
     return _digest(f"{trace:032x}/{path}", 8)
 
 
@@ -47,12 +48,12 @@ def _digest(text: str, size: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """One span, ready to be exported. Times in nanoseconds since 1970."""
+    """One span that is ready for export. Times are nanoseconds since the Unix epoch."""
 
     trace: int
     id: int
     parent: int
-    """0: the root."""
+    """The ID of the parent span, or 0 for the root."""
     name: str
     begin: int
     end: int
@@ -62,7 +63,7 @@ class Span:
 
 
 def build_move_spans(timeline: Timeline, cluster: str) -> list[Span]:
-    """Root, detection, wait for the lease, and per node its reconcile with a span for each step."""
+    """Return the spans of a move: root, detection, wait for the lease, and each node's reconcile with its steps."""
     trace = trace_id(cluster, timeline.group, timeline.epoch)
     common: Attributes = {"hasys.cluster": cluster, "hasys.group": timeline.group, "hasys.epoch": timeline.epoch}
     root = span_id(trace, "")
@@ -111,7 +112,7 @@ def build_move_spans(timeline: Timeline, cluster: str) -> list[Span]:
 
 
 def build_reconcile_spans(steps: Sequence[pb.Event], cluster: str) -> list[Span]:
-    """What one node did for a group that stayed where it was: a root, and a span for each step that took time."""
+    """Return the spans of a node's work for a group that did not move: a root, and one per step that took time."""
     first = steps[0]
     group = first.regarding.group or first.regarding.name
     trace = _digest(f"{cluster}/{group}@{first.epoch}/{first.node}/{first.time.ToNanoseconds()}", 16)
@@ -137,7 +138,7 @@ def build_reconcile_spans(steps: Sequence[pb.Event], cluster: str) -> list[Span]
 
 
 def _steps_by_node(timeline: Timeline) -> list[tuple[str, list[TimelineMark]]]:
-    """What each node's agent did, by node."""
+    """Return the steps that each node's agent performed."""
     steps = [m for m in timeline.marks if m.reason in ("GroupPermitted", "ResourceStarted", "ResourceStopped")]
     steps.sort(key=lambda mark: (mark.node, mark.begin))
     return [(node, list(marks)) for node, marks in groupby(steps, key=lambda mark: mark.node)]
