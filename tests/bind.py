@@ -1,4 +1,4 @@
-"""A BIND of its own, for a network namespace of the test."""
+"""A private BIND name server that runs in a network namespace of a test."""
 
 from __future__ import annotations
 
@@ -36,10 +36,10 @@ alias IN CNAME www.{ZONE}.
 
 
 class NameServer:
-    """Has :data:`ZONE`, and takes updates of ``www`` in it with the key."""
+    """A name server for :data:`ZONE` that accepts updates to ``www`` if they are signed with the key."""
 
     def __init__(self, directory: Path, address: str, command_prefix: Sequence[str] = ()) -> None:
-        """``command_prefix``: the words that run a program in its network."""
+        """Write the configuration. ``command_prefix`` is the command that runs a program in the server's network."""
         self.address, self.directory, self._command_prefix = address, directory, command_prefix
         directory.mkdir()
         self.key = directory / "key"
@@ -63,14 +63,14 @@ class NameServer:
         until(lambda: self.query(ZONE, "SOA") != [], 20, "the name server to answer")
 
     def stop(self) -> None:
-        """In order, with its journal."""
+        """Stop the server gracefully, so that its journal is preserved."""
         if self._process is not None:
             self._process.terminate()
             self._process.wait(20)
             self._process = None
 
     def query(self, name: str, kind: str = "A") -> list[str]:
-        """What it says of a name."""
+        """Return the sorted records for a name, or an empty list if the query fails."""
         argv = [
             *self._command_prefix,
             "dig",

@@ -1,7 +1,8 @@
-"""No loop waits: a disk, a program, another machine or a sleep would keep every other task of its process waiting.
+"""Detect blocking calls on event loops.
 
-Whoever waits in the loop of an agent, a guard or a store gets a ``BlockingError``, in each test whose loop runs that
-code in the process of the test. Small files that only memory holds may be read.
+A wait for a disk, a program, another machine or a sleep would stall every other task of the process. A blocking call on
+the loop of an agent, a guard or a store raises ``BlockingError`` in any test that runs that code in the test process.
+Reading small files that exist only in memory is allowed.
 """
 
 from __future__ import annotations
@@ -17,17 +18,18 @@ BLOCKING_CALLS = (
     "socket.getaddrinfo",
 )
 SOCKET_CALLS = ("accept", "connect", "recv", "recvfrom", "sendall")
-"""What a socket does at once, or after a wait unless it was told not to."""
+"""The socket methods that may block unless the socket is non-blocking."""
 WATCHED_PACKAGES = [
     f"hasys.{part}" for part in ("api", "guard", "monitors", "reconciler", "resources", "store", "telemetry")
 ]
 
 
 def forbid() -> None:
-    """From now on, in this process."""
+    """Make blocking calls on an event loop raise for the rest of this process's lifetime."""
     socket_predicates = {
         f"socket.socket.{name}": lambda sock, *_, **__: not sock.getblocking() for name in SOCKET_CALLS
     }
     for name, is_allowed in {**dict.fromkeys(BLOCKING_CALLS, lambda *_, **__: False), **socket_predicates}.items():
         call = BlockBusterFunction(None, name, scanned_modules=WATCHED_PACKAGES, can_block_predicate=is_allowed)
-        call.can_block_in("hasys/store/restore.py", "restore").activate()  # a command, with no loop of its own
+        # Restore is a command with no loop of its own.
+        call.can_block_in("hasys/store/restore.py", "restore").activate()

@@ -1,4 +1,4 @@
-"""Certificates for tests: an authority and what it issues, as files."""
+"""Create certificate authorities for tests and issue certificates as files."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 @dataclass(frozen=True, slots=True)
 class ClusterCa:
-    """A certificate authority: one per cluster."""
+    """The certificate authority of one cluster."""
 
     cluster_id: str
     certificate: x509.Certificate
@@ -24,7 +24,7 @@ class ClusterCa:
 
 @dataclass(frozen=True, slots=True)
 class CertificateFiles:
-    """Where a certificate, its key and its authority were written."""
+    """The paths of a certificate, its key and its CA certificate."""
 
     ca: Path
     certificate: Path
@@ -32,7 +32,7 @@ class CertificateFiles:
 
 
 def make_ca(cluster_id: str = "test-cluster") -> ClusterCa:
-    """A fresh authority; two of them never trust each other's certificates, whatever their names."""
+    """Return a new CA. Two CAs never trust each other's certificates, even if they have the same name."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"hasys {cluster_id}")])
     certificate = (
@@ -47,7 +47,10 @@ def make_ca(cluster_id: str = "test-cluster") -> ClusterCa:
 def issue(
     ca: ClusterCa, directory: Path, name: str, *, ou: str = "node", ips: tuple[str, ...] = (), valid_days: int = 365
 ) -> CertificateFiles:
-    """Write ca.crt, node.crt and node.key (mode 0600) to ``directory``. Negative ``valid_days``: already expired."""
+    """Write ca.crt, node.crt and node.key (mode 0600) to ``directory``.
+
+    A negative ``valid_days`` produces a certificate that has already expired.
+    """
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name(
         [

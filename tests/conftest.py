@@ -1,5 +1,8 @@
-"""Settings of every test: random examples are the same in every run until the test changes (``HYPOTHESIS=new`` draws
-others), and judged by what they show, never by how long the machine took."""
+"""Settings that apply to every test.
+
+Hypothesis generates the same examples in every run until the test changes; ``HYPOTHESIS=new`` draws different ones. An
+example never fails because the machine was slow.
+"""
 
 from __future__ import annotations
 
@@ -20,14 +23,15 @@ settings.register_profile(
     suppress_health_check=[HealthCheck.too_slow],
 )
 settings.load_profile("any-machine")
-# Tests fork beside gRPC, as no process of hasys does. Its threads would start again in the child, and end that.
+# Unlike the hasys processes, tests fork while gRPC is running. With fork support, the gRPC threads would restart in the
+# child and terminate it.
 os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
 loops.install()
-gc.disable()  # until everything is collected: thousands of tests, and no garbage among them
+gc.disable()  # Collection creates thousands of tests and no garbage.
 
 
 def pytest_collection_finish() -> None:
-    """They stay until the end, so that no search for garbage needs to look at them."""
+    """Freeze the collected tests, which live until the end, so that the garbage collector never scans them."""
     gc.freeze()
     gc.set_threshold(10_000, 20, 50)
     gc.enable()
@@ -35,5 +39,5 @@ def pytest_collection_finish() -> None:
 
 @pytest.fixture
 def anyio_backend() -> str:
-    """As hasys runs. Folders whose time is virtual say otherwise."""
+    """Use asyncio, as hasys does. Directories that run in virtual time override this fixture."""
     return "asyncio"

@@ -1,4 +1,4 @@
-"""Real servers of etcd, as tests start them: on loopback, with mutual TLS."""
+"""Start real etcd servers for tests, on loopback and with mutual TLS."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.ports import free_ports
 
 
 class EtcdServer:
-    """A cluster of one. What it stored survives :meth:`stop`."""
+    """A single-member etcd cluster. Its data survives :meth:`stop`."""
 
     def __init__(self, directory: Path, options: Sequence[str] = (), address: str = "127.0.0.1") -> None:
         self._directory, self._options, self._address = directory / "etcd", options, address
@@ -34,11 +34,11 @@ class EtcdServer:
         self.endpoint = f"{address}:{self.port}"
 
     def issue(self, name: str) -> CertificateFiles:
-        """Certificate and key of a client."""
+        """Issue a certificate and key for a client."""
         return issue(self._ca, self._directory / "tls" / name, name, ips=(self._address,))
 
     async def start(self) -> None:
-        """Return when it serves."""
+        """Start the server and wait until it answers."""
         files = self.issue("server")
         client, peer = f"https://{self.endpoint}", f"http://127.0.0.1:{self._peer_port}"
         argv = [
@@ -53,19 +53,20 @@ class EtcdServer:
         await self._header()
 
     def config_for(self, name: str) -> EtcdConfig:
-        """What the node.yaml of that member says of it."""
+        """Return the etcd settings that the node.yaml of the named member would contain."""
         files = self.issue(name)
         return EtcdConfig((self.endpoint,), files.ca, files.certificate, files.key, "/hasys/test/")
 
     async def set_quota_alarm(self, *, on: bool) -> None:
-        """Raise the alarm that etcd raises when it reaches its quota, or take it back as an operator does."""
+        """Raise the alarm that etcd raises when it reaches its quota, or clear it as an operator would."""
         action = pb.AlarmRequest.ACTIVATE if on else pb.AlarmRequest.DEACTIVATE
         alarm = pb.AlarmRequest(action=action, memberID=(await self._header()).member_id, alarm=pb.NOSPACE)
         await self._call("Maintenance/Alarm", alarm.SerializeToString())
 
     async def enable_auth(self, prefix: str, *names: str) -> None:
-        """Turn etcd's accounts on: each of these clients, known by its certificate, may have the keys below
-        ``prefix`` and nothing else."""
+        """Enable authentication. Each named client, identified by its certificate, may access only the keys below
+        ``prefix``.
+        """
         end = prefix_end(prefix.encode()).decode()
         steps: list[tuple[str, dict[str, object]]] = [
             ("user/add", {"name": "root", "password": "x"}),
@@ -85,12 +86,12 @@ class EtcdServer:
             await asyncio.to_thread(self._post_auth, step, body)
 
     async def add_role(self, name: str) -> None:
-        """A change of the accounts while they are on, by the administrator."""
+        """Add a role as the administrator, which changes the accounts while authentication is enabled."""
         encoded = name.encode()
         await self._call("Auth/RoleAdd", b"\x0a" + bytes([len(encoded)]) + encoded, "root")
 
     def _post_auth(self, step: str, body: Mapping[str, object]) -> None:
-        """By HTTP, which etcd takes until the accounts are on."""
+        """Call the auth API over HTTP, which etcd accepts until authentication is enabled."""
         files = self.issue("operator")
         tls = ssl.create_default_context(cafile=str(files.ca))
         tls.load_cert_chain(files.certificate, files.key)
@@ -99,10 +100,10 @@ class EtcdServer:
             response.read()
 
     async def compact(self) -> None:
-        """Forget the history up to now."""
+        """Compact the key history up to the current revision."""
         request = pb.ResponseHeader(
             cluster_id=(await self._header()).revision
-        )  # CompactionRequest has it as field 1 too
+        )  # The revision is field 1 of CompactionRequest too.
         await self._call("KV/Compact", request.SerializeToString())
 
     async def _header(self) -> pb.ResponseHeader:
@@ -120,11 +121,11 @@ class EtcdServer:
             )
 
     def wipe(self) -> None:
-        """Everything that was stored, as if an empty backup had been restored."""
+        """Delete all stored data, as if an empty backup had been restored."""
         shutil.rmtree(self._directory / "data")
 
     async def stop(self) -> None:
-        """At once, as if it lost power."""
+        """Kill the server immediately, as if it had lost power."""
         if self._process is not None:
             self._process.kill()
             await asyncio.to_thread(self._process.wait)
@@ -136,7 +137,7 @@ def _base64(text: str) -> str:
 
 
 async def delete_cluster_keys(config: EtcdConfig) -> None:
-    """Remove the keys of one cluster, as ``etcdctl del --prefix`` does."""
+    """Delete the keys of one cluster, as ``etcdctl del --prefix`` does."""
     etcd, prefix = create_client(config), config.space.encode()
     await etcd.txn(pb.TxnRequest(success=[delete(prefix, prefix_end(prefix))]), timeout=waiting.LIMIT_SECONDS)
     await etcd.close()

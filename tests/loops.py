@@ -1,4 +1,4 @@
-"""The event loops of a test process: like asyncio's, where many end one after the other."""
+"""The event loop for test processes, in which many loops are created and closed in succession."""
 
 from __future__ import annotations
 
@@ -11,10 +11,14 @@ Arguments = TypeVarTuple("Arguments")
 
 
 class GrpcTolerantLoop(asyncio.SelectorEventLoop):
-    """gRPC has one queue for all loops of a process. What completes late, for a loop that ended with its test, it hands
-    to that loop from within whichever runs then, where the refusal would count as a fault of another test.
+    """An event loop that drops gRPC callbacks after it has been closed.
 
-    The price: a test is not told of what it left under way in gRPC when its loop ended."""
+    gRPC has one completion queue for all loops of a process. When a call completes after its test's loop has closed,
+    gRPC schedules the callback on that loop from whichever loop is running. The resulting error would fail an unrelated
+    test.
+
+    The drawback is that a test does not learn about gRPC calls that it left in flight when its loop closed.
+    """
 
     def call_soon_threadsafe(
         self, callback: Callable[[*Arguments], object], *args: *Arguments, context: Context | None = None
@@ -27,5 +31,5 @@ class GrpcTolerantLoop(asyncio.SelectorEventLoop):
 
 
 def install() -> None:
-    """From now on every loop is one of these, those of commands that a test runs in its own process too."""
+    """Use :class:`GrpcTolerantLoop` for every new loop, including those of commands that a test runs in-process."""
     asyncio.new_event_loop = asyncio.events.new_event_loop = GrpcTolerantLoop

@@ -1,4 +1,4 @@
-"""What the targets of the Makefile run, according to ``make --dry-run``."""
+"""Determine what the Makefile targets run, based on ``make --dry-run``."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def dry_run(target: str) -> str:
 
 @dataclass(frozen=True)
 class PytestRun:
-    """One call of pytest."""
+    """One invocation of pytest."""
 
     paths: tuple[str, ...]
     expression: str
@@ -42,12 +42,12 @@ class PytestRun:
         return any(Path(file).is_relative_to(path) for path in self.paths)
 
     def selects(self, file: str, marks: Collection[str]) -> bool:
-        """Return whether this call runs a test in that file with exactly these marks."""
+        """Return whether this invocation runs a test in ``file`` that has exactly these marks."""
         names = {word: word in marks for word in re.findall(r"\w+", self.expression)}
         return self.covers(file) and bool(eval(self.expression or "True", {}, names))
 
     def collect(self, files: Collection[str]) -> list[str]:
-        """Return the node ids that this call selects from these files."""
+        """Return the node ids that this invocation selects from these files."""
         covered = sorted(filter(self.covers, files))
         options = ("--collect-only", "-q", "-p", "no:cacheprovider", "-m", self.expression)
         output = _run(sys.executable, "-m", "pytest", *options, *covered) if covered else ""
@@ -55,7 +55,7 @@ class PytestRun:
 
 
 def pytest_runs(target: str) -> list[PytestRun]:
-    """Return the calls of pytest that a target makes."""
+    """Return the pytest invocations of a target."""
     runs = []
     for line in dry_run(target).splitlines():
         if "bin/pytest " in line:

@@ -1,4 +1,4 @@
-"""An engine without consensus: one member, everything in memory. For tests, never for a cluster."""
+"""A single-member, in-memory engine without consensus. It is for tests only."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from hasys.store.raft.membership import Membership
 
 
 def voters(*names: str) -> Membership:
-    """Without addresses: nothing dials them."""
+    """Return a membership of voters without addresses, for tests that never connect to them."""
     return Membership(tuple(Member(name, "Voter", ()) for name in names))
 
 
 class _Log:
-    """The state machine with the index of its last entry."""
+    """A state machine and the index of the last entry applied to it."""
 
     def __init__(self, machine: StateMachine) -> None:
         self.index = 0
@@ -29,7 +29,7 @@ class _Log:
 
 
 class MemoryEngine:
-    """Implements ``hasys.store.port.ConsensusEngine``. ``elect`` plays elections."""
+    """An implementation of ``hasys.store.port.ConsensusEngine`` in which :meth:`elect` simulates elections."""
 
     def __init__(self, machine: StateMachine, *, name: str = "n1") -> None:
         self._name = name
@@ -41,44 +41,44 @@ class MemoryEngine:
         self._applied_callbacks: list[Callable[[int], None]] = []
 
     async def run(self) -> None:
-        """Nothing to do: sleeps until cancelled."""
+        """Sleep until cancelled, because this engine has no background work."""
         await asyncio.Event().wait()
 
     async def propose(self, command: bytes, *, timeout: float) -> ApplyResult:
-        """Apply at once. Raises ``Unavailable`` without a leader."""
+        """Apply the command immediately. Raise ``Unavailable`` if there is no leader."""
         await asyncio.sleep(0)
         if self._leader is None:
             raise Unavailable("no leader")
         return self.apply_now(command)
 
     def apply_now(self, command: bytes) -> ApplyResult:
-        """The same without waiting."""
+        """Apply the command synchronously, without checking for a leader."""
         response = self._log.append(command)
         for callback in self._applied_callbacks:
             callback(self._log.index)
         return ApplyResult(self._log.index, response)
 
     def share_log(self, other: MemoryEngine) -> None:
-        """Share the log of another member, as if replication were instant."""
+        """Share the log of another member, as if replication were instantaneous."""
         self._log = other._log
 
     async def confirm_leadership(self, *, timeout: float) -> None:
-        """At once. Raises ``Unavailable`` unless this member leads."""
+        """Return immediately if this member is the leader, and raise ``Unavailable`` otherwise."""
         if self._leader != self._name:
             raise Unavailable("this member does not lead")
 
     leading_for = 0.0
-    """Seconds since an earlier leader may have had proof."""
+    """The number of seconds since an earlier leader may last have had a leadership proof."""
 
     def leadership_proof(self) -> LeadershipProof | None:
-        """Evidence as of now, while this member leads."""
+        """Return a proof for the current time if this member is the leader."""
         if self._leader != self._name:
             return None
         now = asyncio.get_running_loop().time()
         return LeadershipProof(term=self._term, applied=self._log.index, t_q=now, silent_since=now - self.leading_for)
 
     def status(self) -> EngineStatus:
-        """One voter, always in agreement with itself."""
+        """Return the status of a cluster in which this member is the only voter."""
         return EngineStatus(
             role="Leader" if self._leader == self._name else "Follower",
             leader=self._leader,
@@ -92,29 +92,29 @@ class MemoryEngine:
         )
 
     def on_change(self, callback: Callable[[], None]) -> None:
-        """Called by ``elect``."""
+        """Register a callback that :meth:`elect` calls."""
         self._change_callbacks.append(callback)
 
     def on_applied(self, callback: Callable[[int], None]) -> None:
-        """Called after each command."""
+        """Register a callback that is called after each command."""
         self._applied_callbacks.append(callback)
 
     def members(self) -> None:
-        """node.yaml names them."""
+        """Return ``None``, because the members come from node.yaml."""
 
     def on_members_change(self, callback: Callable[[], None]) -> None:
-        """They never change."""
+        """Ignore the callback, because the members never change."""
 
     async def transfer_leadership(self, successor: str = "") -> None:
-        """Nobody to hand over to."""
+        """Do nothing, because there is no other member to transfer leadership to."""
 
     def simulate_removal(self) -> None:
-        """The others have removed this member, and it knows."""
+        """Simulate that this member has learned of its removal from the cluster."""
         self._is_member = False
         self.elect(None)
 
     def elect(self, leader: str | None) -> None:
-        """Another term with this leader (a name; None: nobody)."""
+        """Start a new term with the named leader, or with no leader if ``leader`` is ``None``."""
         self._leader = leader
         self._term += 1
         for callback in self._change_callbacks:

@@ -1,4 +1,4 @@
-"""Runs an OpenID Connect provider on loopback for tests."""
+"""Run an OpenID Connect provider on loopback for tests."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def provider(user: str, groups: list[str]) -> Iterator[str]:
 
 
 def _patch_mock(patch: pytest.MonkeyPatch) -> None:
-    """Supply what the mock needs of the server API that Authlib 1.10 removed. hasys uses only Authlib's client."""
+    """Restore the parts of the server API that Authlib 1.10 removed and the mock needs. hasys uses only the client."""
     from authlib.oauth2.rfc6749 import OAuth2Request
     from oidc_provider_mock._app import OpenIDCode
 

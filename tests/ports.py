@@ -1,4 +1,4 @@
-"""Ports for what a test starts a moment later, or wants nobody to listen on."""
+"""Allocate ports for servers that a test is about to start, or on which a test needs no listener."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ import socket
 from functools import cache
 
 FIRST_PORT, BLOCK_COUNT, BLOCK_SIZE = 22000, 50, 200
-"""Below those that the kernel gives to connections (``ip_local_port_range``): none of them can take one meanwhile."""
+"""The range is below the kernel's ephemeral ports (``ip_local_port_range``), so no outgoing connection can take one."""
 
 
 def free_port() -> int:
-    """One that nobody uses now, at any address, for TCP or UDP; no other process of tests is told the same."""
+    """Return a port that is free for TCP and UDP on every address. No other test process is given the same port."""
     for _ in range(BLOCK_SIZE):
         port = next(_port_block())
         if all(_is_free(port, kind) for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM)):
@@ -20,13 +20,16 @@ def free_port() -> int:
 
 
 def free_ports(count: int) -> list[int]:
-    """Different ones."""
+    """Return ``count`` distinct free ports."""
     return [free_port() for _ in range(count)]
 
 
 @cache
 def _port_block() -> itertools.cycle[int]:
-    """A block of this process alone. The name that it holds in the network's namespace is gone with the process."""
+    """Reserve a block of ports for this process and return an endless iterator over it.
+
+    The reservation is an abstract socket name in the network namespace, which is released when the process exits.
+    """
     for block in range(BLOCK_COUNT):
         reservation = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         try:
@@ -42,7 +45,7 @@ def _port_block() -> itertools.cycle[int]:
 def _is_free(port: int, kind: socket.SocketKind) -> bool:
     with socket.socket(socket.AF_INET, kind) as probe:
         if kind == socket.SOCK_STREAM:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # connections that have ended do not matter
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # Ignore connections in TIME_WAIT.
         try:
             probe.bind(("0.0.0.0", port))
         except OSError:

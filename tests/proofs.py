@@ -1,10 +1,12 @@
-"""Which test proves what. ``@proves("S1a", "A14")`` stands on the test; the documents take their lists from it.
+"""Map claims to the tests that prove them. A test is marked with ``@proves("S1a", "A14")``.
+
+The documentation derives its lists from these marks::
 
     python -m tests.proofs               write docs/reference/proofs.md
-    python -m tests.proofs S1a row-4     run what proves these, with pytest's options after "--"
+    python -m tests.proofs S1a row-4     run the tests for these ids; pytest options follow "--"
 
-An id is a promise of docs/guarantees.md (S1a), a feature of docs/features.md (A14), or a row of docs/matrix.md (row-4,
-arbiter-3). A scenario names its own in a comment: ``# Proves: A14, row-4``.
+An id is a guarantee in docs/guarantees.md (S1a), a feature in docs/features.md (A14), or a row in docs/matrix.md
+(row-4, arbiter-3). A scenario lists its ids in a comment: ``# Proves: A14, row-4``.
 """
 
 from __future__ import annotations
@@ -34,32 +36,35 @@ Generated from the marks on the tests by `python -m tests.proofs`; `python -m te
 
 
 def proves(*ids: str) -> pytest.MarkDecorator:
-    """The test, or every test of the file as its ``pytestmark``, fails if one of these does not hold."""
+    """Mark a test as failing if any of these claims does not hold.
+
+    As ``pytestmark``, it marks every test in the file.
+    """
     return pytest.mark.proves(*ids)
 
 
 class Proof(NamedTuple):
-    """One test; without a name it is the whole file."""
+    """A test that proves a claim. An empty ``test`` stands for the entire file."""
 
     file: str
-    """From the root of the repository."""
+    """The path relative to the repository root."""
     test: str = ""
 
     def node_id(self) -> str:
-        """What pytest is asked for."""
+        """Return the pytest node id that selects this test."""
         if self.file.endswith(".txt"):
             return f"tests/scenarios/test_scenarios.py::test_scenario_matches_recorded_output[{Path(self.file).stem}]"
         return f"{self.file}::{self.test}" if self.test else self.file
 
     def description(self) -> str:
-        """The claim in words, as its name has it."""
+        """Return the name of the test as readable text."""
         name = Path(self.file).stem if self.file.endswith(".txt") else self.test.removeprefix("test_")
         return name.replace("_", " ").replace("-", " ") or "every test of the file"
 
 
 @cache
 def proofs() -> dict[str, list[Proof]]:
-    """Everything that is proven, by its id, in the order of ids."""
+    """Return the proofs of every claim, keyed and sorted by claim id."""
     by_id: dict[str, list[Proof]] = {}
     for id, proof in sorted((id, proof) for proof, ids in _marked_tests() for id in ids):
         by_id.setdefault(id, []).append(proof)
@@ -99,7 +104,7 @@ def _relative_path(path: Path) -> str:
 
 
 def render_page() -> str:
-    """docs/reference/proofs.md."""
+    """Return the content of docs/reference/proofs.md."""
     parts = [_HEADING]
     for id, claim_proofs in proofs().items():
         parts.append(f"## {id}\n\n")
@@ -111,7 +116,7 @@ def render_page() -> str:
 
 
 def main(arguments: list[str]) -> int:
-    """Write the page, or run the tests of some ids."""
+    """Write the page, or run the tests for the given ids."""
     if not arguments:
         PROOFS_PAGE.write_text(render_page(), "utf-8")
         return 0

@@ -1,6 +1,6 @@
-"""With ``HASYS_STRICT_SKIPS=1``, which ``make test`` and ``make test-all`` set, an unexpected skip is a failure.
+"""Turn unexpected skips into failures if ``HASYS_STRICT_SKIPS=1``, which ``make test`` and ``make test-all`` set.
 
-Otherwise a missing package or privilege would silently remove tests from a green run.
+Otherwise a missing package or privilege would silently remove tests from a passing run.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The tests that represent each feature in ``make test``, although they are marked ``deep`` or ``long``.
 
-They get the mark ``smoke`` when they are collected. tests/unit/test_suites.py checks that every name exists.
+They receive the ``smoke`` mark during collection. tests/unit/test_suites.py checks that every listed test exists.
 """
 
 from __future__ import annotations
@@ -25,8 +25,10 @@ EXCLUSIVE = (
     "tests/directories/test_disks.py::test_a_replica_whose_disk_hangs_is_dropped_before_the_slow_timeout",
     "tests/directories/test_views.py::test_replica_is_fully_compared_after_its_view_was_made_writable",
 )
-"""``make test`` runs these last, with nothing beside them. The first overloads the whole machine. The others hold only
-on a machine that is not overloaded."""
+"""The tests that ``make test`` runs last, with nothing else running.
+
+The first one overloads the entire machine. The others pass only on a machine that is not overloaded.
+"""
 
 SMOKE = {
     "etcd as the store": ("tests/lab/test_etcd.py::test_power_loss_of_active_causes_failover[that follows]",),

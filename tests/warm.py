@@ -1,9 +1,12 @@
-"""hasys without the start of a Python: processes forked from one that has imported everything and done nothing yet.
+"""A fork server that starts hasys processes without the cost of starting Python.
 
-``python -m tests.warm FD`` forks for each request that comes over the socket: words, environment, where to run them,
-and the files that are standard input, output and errors. What is forked behaves as if it had been executed: it has its
-own session, command line, environment, signals and descriptors. Machines of the lab boot so too. Whatever ends there
-and is started again is executed as in production, for the time that this takes is part of what tests claim.
+The server has imported everything but has not run anything. ``python -m tests.warm FD`` forks once for each request on
+the socket. A request contains the arguments, the environment, the machine to run in, and the descriptors for standard
+input, output and error. A forked process behaves as if it had been executed: it has its own session, command line,
+environment, signal handlers and descriptors.
+
+Lab machines boot in the same way. A process that exits there is restarted by a real exec, as in production, because the
+restart time is part of what the tests assert.
 """
 
 from __future__ import annotations
@@ -34,31 +37,31 @@ from hasys import syscalls
 
 _MAX_REQUEST_BYTES = 1 << 17
 _PR_SET_PDEATHSIG = 1
-"""Linux: the signal that a process gets when its parent dies. Nothing stays behind when a run is ended."""
+"""The prctl option that sets the signal which a process receives when its parent dies, so that none outlives a run."""
 _ARGV_PADDING = " " * 400
-"""In the command line of the process that forks, for those of its children."""
+"""Padding in the fork server's command line that leaves space for the command lines of its children."""
 _MACHINE_NAMESPACES = 0x20000 | 0x2000000 | 0x4000000 | 0x20000000 | 0x40000000
-"""Mounts, cgroup, host name, processes, network."""
+"""The flags for the mount, cgroup, UTS, PID and network namespaces."""
 _CLONE_NEWNET = 0x40000000
 _RESTART_DELAY_SECONDS = 0.2
-"""Seconds after which what booted with a machine is started again, as by its init."""
+"""The delay before a process that booted with a machine is restarted, as the machine's init would do."""
 _HASYS_ARGS = ["-P", "-m", "hasys"]
-"""How hasys starts its own processes, after the name of the interpreter."""
+"""The interpreter arguments with which hasys starts its own processes."""
 
 
 @dataclass(frozen=True, slots=True)
 class MachineTarget:
-    """A machine of a lab, as a place to run something."""
+    """The lab machine in which a process is to run."""
 
     init_pid: int
-    """Pid of its PID 1."""
+    """The pid of the machine's init process."""
     cgroup: str
     is_boot_process: bool = False
-    """It belongs to the machine: when it ends it is started again, unless /run/halt exists."""
+    """Whether the process boots with the machine. If so, it is restarted when it exits, unless /run/halt exists."""
 
 
 class Process(Protocol):
-    """What of a process is used here; ``subprocess.Popen`` has it."""
+    """The subset of the ``subprocess.Popen`` interface that the tests use."""
 
     def poll(self) -> int | None: ...
     def send_signal(self, sig: int) -> None: ...
@@ -67,7 +70,7 @@ class Process(Protocol):
 
 
 class ForkedProcess:
-    """A process that is not our child. Its exit status is not known: 0 stands for any."""
+    """A process that is not a child of this one. Its exit status is unknown and is always reported as 0."""
 
     def __init__(self, pid: int) -> None:
         self._fd = syscalls.pidfd_open(pid)
@@ -79,26 +82,26 @@ class ForkedProcess:
         return bool(select.select([self._fd], [], [], timeout)[0])
 
     def poll(self) -> int | None:
-        """None while it runs."""
+        """Return ``None`` while the process is running, and 0 afterwards."""
         return 0 if self._has_exited(0) else None
 
     def send_signal(self, sig: int) -> None:
-        """Never hits another process that got the same pid."""
+        """Send a signal through the pidfd, so that it never reaches another process that has reused the pid."""
         if not self._has_exited(0):
             syscalls.pidfd_send_signal(self._fd, signal.Signals(sig))
 
     def kill(self) -> None:
-        """SIGKILL."""
+        """Send SIGKILL."""
         self.send_signal(signal.SIGKILL)
 
     def wait(self) -> int:
-        """Until it has ended."""
+        """Wait until the process has exited."""
         self._has_exited(None)
         return 0
 
 
 class ForkServer:
-    """The process that forks."""
+    """A handle to the fork server process."""
 
     def __init__(self) -> None:
         self._socket, server_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -114,8 +117,11 @@ class ForkServer:
         machine: MachineTarget | None = None,
         status_fd: int | None = None,
     ) -> int:
-        """``hasys`` with these words and files (input, output, errors); the exit status is written to ``status_fd``.
-        Returns the pid: of who waits for it, when it is inside a machine."""
+        """Start ``hasys`` with ``args`` and with ``fds`` as its standard input, output and error, and return the pid.
+
+        The exit status is written to ``status_fd``. Inside a machine, the pid is that of the process that waits for
+        ``hasys``.
+        """
         request = {
             "words": list(args),
             "environment": dict(os.environ),
@@ -129,31 +135,31 @@ class ForkServer:
             return int(self._socket.recv(64))
 
     def start_store(self, config: Path, log: Path) -> ForkedProcess:
-        """A store with this node.yaml; what it writes is appended to ``log``. It ends with us."""
+        """Start a store with this node.yaml and append its output to ``log``. The store dies with this process."""
         with open(os.devnull) as null, log.open("ab") as log_file:
             fds = [null.fileno(), log_file.fileno(), log_file.fileno()]
             return ForkedProcess(self.fork(["store", "run", "--config", str(config)], fds))
 
     def close(self) -> None:
-        """What it started outside of machines ends with it."""
+        """Stop the fork server, which also kills the processes that it started outside of machines."""
         self._socket.close()
         self._process.wait()
 
 
 @cache
 def shared_fork_server() -> ForkServer:
-    """That of this process."""
+    """Return the fork server of this process, starting it on first use."""
     server = ForkServer()
     atexit.register(server.close)
     return server
 
 
-# ---------------------------------------------------------------- the process that forks
+# ---------------------------------------------------------------- the fork server process
 
 
 def preload() -> None:
-    """What nearly every process of hasys would import."""
-    import pyroute2  # noqa: F401  (an agent's first look at the addresses)
+    """Import the modules that almost every hasys process needs."""
+    import pyroute2  # noqa: F401  # An agent needs it for its first scan of the addresses.
 
     import hasys.api.server.main
     import hasys.cli.certkeeping
@@ -170,20 +176,20 @@ def preload() -> None:
     import hasys.reconciler.main  # noqa: F401
 
     gc.collect()
-    gc.freeze()  # children share these pages
+    gc.freeze()  # The children share these pages.
 
 
 def boot(args: Sequence[str]) -> NoReturn:
-    """This process becomes hasys, as when a machine boots: the first process of each role is forked."""
+    """Turn this process into hasys, as at machine boot. The first process of each role is forked."""
     syscalls.spawn = _ForkingSpawn()
     _run_hasys(args, dict(os.environ), None)
 
 
 def main() -> None:
-    """Fork for each request, until the other side is gone."""
+    """Fork once for each request until the client disconnects."""
     preload()
     requests = socket.socket(fileno=int(sys.argv[1]))
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # Let the kernel reap the children.
     while True:
         data, fds, _, _ = socket.recv_fds(requests, _MAX_REQUEST_BYTES, 4, socket.MSG_CMSG_CLOEXEC)
         if not data:
@@ -198,7 +204,7 @@ def main() -> None:
 
 
 def _run_child(request: Mapping[str, Any], fds: Sequence[int]) -> NoReturn:
-    """In the child: become hasys, or enter a machine and wait for what becomes it there."""
+    """Run hasys in this child, or enter a machine and wait for a grandchild that runs hasys there."""
     os.setsid()
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     for number, fd in enumerate(fds[:3]):
@@ -226,7 +232,7 @@ def _run_child(request: Mapping[str, Any], fds: Sequence[int]) -> NoReturn:
 
 
 def _join_network(network: str) -> None:
-    """Into the network of who asked, which may be a test's own."""
+    """Enter the network namespace of the client, which may be private to a test."""
     with open(network, "rb") as namespace:
         if not os.path.samestat(os.fstat(namespace.fileno()), os.stat("/proc/self/ns/net")):
             _set_namespaces(namespace.fileno(), _CLONE_NEWNET)
@@ -239,7 +245,7 @@ def _set_namespaces(fd: int, kinds: int) -> None:
 
 
 def _enter_machine(machine: MachineTarget) -> None:
-    """Into the namespaces and the cgroup of a machine; the process namespace is that of children."""
+    """Enter the namespaces and the cgroup of a machine. The PID namespace applies only to children."""
     cwd = os.getcwd()
     pidfd = syscalls.pidfd_open(machine.init_pid)
     Path(machine.cgroup, "cgroup.procs").write_text(str(os.getpid()))
@@ -249,7 +255,7 @@ def _enter_machine(machine: MachineTarget) -> None:
 
 
 class _ForkingSpawn:
-    """Stands for ``hasys.syscalls.spawn`` in a supervisor: the first process of each role is forked."""
+    """A replacement for ``hasys.syscalls.spawn`` in a supervisor, which forks the first process of each role."""
 
     def __init__(self) -> None:
         self._real_spawn = syscalls.spawn
@@ -273,10 +279,10 @@ class _ForkingSpawn:
 
 
 def _run_hasys(args: Sequence[str], environment: Mapping[str, str], status_fd: int | None) -> NoReturn:
-    """What ``python -m hasys`` does with these words, from its first instruction to its end."""
+    """Do what ``python -m hasys`` does with ``args``, from startup to exit."""
     code = 1
     try:
-        gc.freeze()  # what the parent had stays: its descriptors may have other owners now
+        gc.freeze()  # Never collect the parent's objects: their descriptors may have new owners.
         _reset_process_state(status_fd)
         os.environ.clear()
         os.environ.update(environment)
@@ -302,26 +308,26 @@ def _run_hasys(args: Sequence[str], environment: Mapping[str, str], status_fd: i
 
 
 def _open_standard_stream(fd: int) -> TextIO:
-    """A child of this process has others in its place: dropping ours must close nothing there."""
+    """Open a standard stream that never closes its descriptor, because a forked child puts another file there."""
     if fd == 0:
         return open(fd, closefd=False)
     return open(fd, "w", buffering=1 if fd == 2 else -1, errors="backslashreplace" if fd == 2 else None, closefd=False)
 
 
 def _reset_process_state(status_fd: int | None) -> None:
-    """Signals and descriptors as after exec."""
+    """Reset the signal handlers and close the descriptors as exec would."""
     signal.set_wakeup_fd(-1)
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD):
         signal.signal(number, signal.SIG_DFL)
     signal.signal(signal.SIGINT, signal.default_int_handler)
     for fd in map(int, os.listdir("/proc/self/fd")):
-        with contextlib.suppress(OSError):  # the folder's own
+        with contextlib.suppress(OSError):  # The descriptor of the listed directory is already closed.
             if fd != status_fd and fcntl.fcntl(fd, fcntl.F_GETFD) & fcntl.FD_CLOEXEC:
                 os.close(fd)
 
 
 def _set_command_line(argv: Sequence[str]) -> None:
-    """Others see this command line from now on: where Linux has put ours, which was made long enough."""
+    """Overwrite the command line that other processes see. The fork server's padding makes the area large enough."""
     stat_fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
     start, end = int(stat_fields[45]), int(stat_fields[46])
     text = b"".join(arg.encode() + b"\0" for arg in argv)

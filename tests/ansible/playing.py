@@ -1,4 +1,4 @@
-"""A person with an inventory of lab machines, who runs playbooks."""
+"""An Ansible control node that runs playbooks against an inventory of lab machines."""
 
 from __future__ import annotations
 
@@ -14,30 +14,30 @@ import yaml
 
 ROOT = Path(__file__).parents[2]
 ANSIBLE_BIN = Path(os.environ.get("HASYS_ANSIBLE", ROOT / ".venv/ansible/bin"))
-"""Where ansible-core is: ``make ansible`` installs it."""
+"""The directory with the ansible-core programs, which ``make ansible`` installs."""
 COMMAND_TIMEOUT_SECONDS = 600.0
 _RECAP = re.compile(r"^(\S+) +: ok=(\d+) +changed=(\d+) +unreachable=(\d+) +failed=(\d+)", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
 class PlaybookResult:
-    """What came of a playbook."""
+    """The exit status and output of a playbook run."""
 
     status: int
     output: str
 
     @property
     def changed(self) -> dict[str, int]:
-        """How many tasks changed something, by host."""
+        """The number of tasks that changed something, by host."""
         return {host: int(changed) for host, _, changed, *_ in _RECAP.findall(self.output)}
 
     def task_output(self, name: str) -> str:
-        """What was said of a task, the last time."""
+        """Return the output of the last run of a task."""
         return self.output.rpartition(f"TASK [{name}]")[2].partition("\nTASK [")[0]
 
 
 class ControlNode:
-    """Has an empty folder, the collection as ``make ansible`` built it, and an inventory."""
+    """A control node with an empty home directory, an inventory, and the collection that ``make ansible`` built."""
 
     def __init__(self, home: Path, hosts: Mapping[str, Mapping[str, Any]], **group_vars: Any) -> None:
         self.home, self.hosts, self.group_vars = home, {name: dict(entry) for name, entry in hosts.items()}, group_vars
@@ -55,7 +55,7 @@ class ControlNode:
         self.run("ansible-galaxy", "collection", "install", "--offline", str(package))
 
     def run(self, *argv: str) -> str:
-        """A command in that folder, which must succeed."""
+        """Run a command in the home directory, assert that it succeeds, and return its output."""
         result = self._run(argv)
         assert result.status == 0, result.output
         return result.output
@@ -63,7 +63,7 @@ class ControlNode:
     def run_playbook(
         self, playbook: str | Sequence[Mapping[str, Any]], *args: str, check: bool = True
     ) -> PlaybookResult:
-        """By name, or as its plays. ``check``: it must succeed."""
+        """Run a playbook, given by name or as a list of plays. With ``check``, assert that it succeeds."""
         if not isinstance(playbook, str):
             (self.home / "play.yaml").write_text(yaml.safe_dump(list(playbook), sort_keys=False))
             playbook = "play.yaml"

@@ -1,4 +1,4 @@
-"""The collection for Ansible on machines of the lab, each with the real systemd."""
+"""Tests of the Ansible collection on lab machines that run a real systemd."""
 
 from __future__ import annotations
 
@@ -39,12 +39,12 @@ def lab() -> Iterator[Lab]:
 
 @pytest.fixture(scope="module")
 def machines(lab: Lab) -> dict[str, Machine]:
-    """Four, run by systemd, on which hasys is installed and nothing else was done."""
+    """Return four machines that run systemd and have hasys installed but not configured."""
     return {name: booted.bare(lab, name, host) for host, name in enumerate(("n1", "n2", "w", "n3"), start=1)}
 
 
 def host_vars(machine: Machine, **extra: Any) -> dict[str, Any]:
-    """What an inventory says of a machine."""
+    """Return the inventory variables of a machine."""
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     home = str(machine.disk)
     return {
@@ -56,7 +56,7 @@ def host_vars(machine: Machine, **extra: Any) -> dict[str, Any]:
 
 @pytest.fixture(scope="module")
 def control_node(machines: dict[str, Machine], tmp_path_factory: pytest.TempPathFactory) -> ControlNode:
-    """Has the example's playbook, and an inventory of three machines."""
+    """Return a control node with the example playbook and an inventory of three machines."""
     home = tmp_path_factory.mktemp("person")
     (home / "site.yaml").write_text((ROOT / "examples/ansible/site.yaml").read_text())
     (home / "web.yaml").write_text(MANIFEST)
@@ -69,12 +69,12 @@ def control_node(machines: dict[str, Machine], tmp_path_factory: pytest.TempPath
 
 
 def cluster_status(machine: Machine) -> Any:
-    """``hasys status``, typed there."""
+    """Run ``hasys status`` on a machine and return the parsed JSON output."""
     return json.loads(machine.run("env", "-u", "HASYS_CONTEXT", *hasys_command(), "status", "-o", "json"))
 
 
 def make_play(hosts: str, **tasks: dict[str, Any]) -> list[dict[str, Any]]:
-    """A play with these modules of the collection."""
+    """Return a playbook with one play that runs the given modules of the collection."""
     steps = [{f"hasys.cluster.{module}": options} for module, options in tasks.items()]
     return [{"hosts": hosts, "become": True, "gather_facts": False, "tasks": steps}]
 
@@ -90,7 +90,7 @@ def test_check_mode_on_bare_machines_succeeds_and_changes_nothing(
 
 @pytest.fixture(scope="module")
 def site(control_node: ControlNode) -> PlaybookResult:
-    """The cluster is made, with -vvv: such logs are kept, and sent around."""
+    """Create the cluster by running ``site.yaml`` with ``-vvv``, because users keep and share such verbose logs."""
     return control_node.run_playbook("site.yaml", "-vvv")
 
 
@@ -156,7 +156,7 @@ def test_apply_module_supports_check_mode_concurrent_hosts_and_deletion(
 def test_rolling_upgrade_restarts_every_node_without_packet_loss(
     control_node: ControlNode, machines: dict[str, Machine], lab: Lab
 ) -> None:
-    """All machines have the same program; its files are new."""
+    """All machines share one installation, so the test touches a file to make it look like a new version."""
     booted.lengthen_lease(machines["n1"], "shop", "env", "-u", "HASYS_CONTEXT", *hasys_command())
     os.utime(ROOT / "hasys/__init__.py")
     before = {name: set(machines[name].processes("store")) for name in control_node.hosts}
@@ -166,7 +166,7 @@ def test_rolling_upgrade_restarts_every_node_without_packet_loss(
     result = control_node.run_playbook("hasys.cluster.upgrade")
     assert result.changed == dict.fromkeys(control_node.hosts, 1)
     assert not any(before[name] & set(machines[name].processes("store")) for name in control_node.hosts)
-    outage = probe.outage(start, time.monotonic() - 1)  # what is under way is not lost
+    outage = probe.outage(start, time.monotonic() - 1)  # Exclude probes that are still in flight.
     assert outage.asked
     assert outage.lost == 0, f"{outage.lost} of {outage.asked} questions were lost"
     assert set(control_node.run_playbook("hasys.cluster.upgrade").changed.values()) == {0}

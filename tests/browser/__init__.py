@@ -1,1 +1,1 @@
-"""The web manager's page in a real browser, on a real cluster."""
+"""Tests of the web manager's user interface in a real browser, against a real cluster."""

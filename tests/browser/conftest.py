@@ -1,4 +1,4 @@
-"""One cluster with a manager for all tests of the page, as ``hasys demo --manager`` makes it, and a browser."""
+"""Fixtures for the browser tests: a browser, and one shared cluster as ``hasys demo --manager`` creates it."""
 
 from __future__ import annotations
 
@@ -21,12 +21,13 @@ from tests.lab.watched import Cluster
 INDEX_HTML = Path(__file__).parents[2] / "hasys/manager/page/index.html"
 VIP, PORT = "10.77.0.100", 8080
 UI_TIMEOUT_MS = 20_000
-"""Milliseconds in which something must be seen, on a busy machine too."""
+"""The time within which an element must appear. It allows for a busy machine."""
 
 
 @pytest.fixture(scope="session")
 def browser() -> Iterator[Browser]:
-    program = shutil.which("chromium-headless-shell")  # the same engine, without a window to draw around each page
+    # The same engine as Chromium, without the cost of drawing windows.
+    program = shutil.which("chromium-headless-shell")
     if program is None or not INDEX_HTML.exists():
         pytest.skip("needs Debian's chromium-headless-shell, and the page: make web")
     with sync_playwright() as playwright:
@@ -37,7 +38,7 @@ def browser() -> Iterator[Browser]:
 
 @pytest.fixture(scope="session")
 def cluster() -> Iterator[Cluster]:
-    """Two groups: ``web`` on two nodes, ``report`` on one."""
+    """Yield a cluster with two groups: ``web`` on two nodes and ``report`` on one."""
     with lab_or_skip() as lab:
         demo = Cluster(lab)
         demo.start()
@@ -56,7 +57,7 @@ def cluster() -> Iterator[Cluster]:
 
 @pytest.fixture(scope="session")
 def url(cluster: Cluster) -> Iterator[str]:
-    """The link that opens the page."""
+    """Start the manager and yield its login link."""
     service = cluster.lab.http_probe(VIP, PORT)
     service.wait_answer(10)
     playground = Playground(cluster.lab, cluster, service, f"http://{VIP}:{PORT}")
@@ -64,7 +65,8 @@ def url(cluster: Cluster) -> Iterator[str]:
     thread = threading.Thread(target=playground.play, args=(stop.is_set,))
     thread.start()
     link = re.sub(r"//[^:]+:", "//127.0.0.1:", playground.url)
-    urlopen(link.partition("/enter")[0], timeout=120, context=_create_unverified_context()).close()  # it has started
+    # Wait for the manager to start.
+    urlopen(link.partition("/enter")[0], timeout=120, context=_create_unverified_context()).close()
     yield link
     stop.set()
     thread.join()
@@ -73,7 +75,7 @@ def url(cluster: Cluster) -> Iterator[str]:
 
 @pytest.fixture
 def external_requests() -> list[str]:
-    """Addresses of other hosts that a page asked for."""
+    """Return the list that collects the URLs that pages request from other hosts."""
     return []
 
 
@@ -81,7 +83,7 @@ def external_requests() -> list[str]:
 def context(
     browser: Browser, url: str, external_requests: list[str], request: pytest.FixtureRequest
 ) -> Iterator[BrowserContext]:
-    """A browser of somebody who has the link, in the ``language`` of the test. What it asks of other hosts is noted."""
+    """Yield a browser context in the test's ``language`` that records requests to other hosts."""
     case = getattr(request.node, "callspec", None)
     korean = case is not None and case.params.get("language") == "ko"
     origin = url.partition("/enter")[0]
@@ -89,7 +91,7 @@ def context(
         ignore_https_errors=True,
         locale="ko-KR" if korean else "en-US",
         viewport={"width": 1440, "height": 900},
-        reduced_motion="reduce",  # without a graphics card, every frame costs the processor
+        reduced_motion="reduce",  # Without a GPU, every animation frame costs CPU time.
     )
     context.set_default_timeout(UI_TIMEOUT_MS)
     context.on(
@@ -104,7 +106,7 @@ def context(
 
 @pytest.fixture
 def page(context: BrowserContext, url: str) -> Page:
-    """The overview, live."""
+    """Return a page that is logged in and shows the live overview."""
     expect.set_options(timeout=UI_TIMEOUT_MS)
     page = context.new_page()
     page.goto(url)

@@ -1,4 +1,4 @@
-"""A drill from the page of a group, by somebody who then reads what it proved."""
+"""Test starting a drill from a group's page and reading its result there."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 DRILL_TIMEOUT_MS = 120_000
-"""Milliseconds for a drill on a busy machine."""
+"""The time allowed for a drill on a busy machine."""
 
 
 @pytest.mark.deep

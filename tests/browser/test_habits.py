@@ -1,4 +1,4 @@
-"""Browsers, networks and keyboards as people really have them, and what pages of other products get wrong there."""
+"""Tests with real-world browsers, networks and input methods that break the web interfaces of other products."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import Browser, BrowserContext, Page, expect
 
 from hasys.lab.cluster import address_manifest, group_manifest
-from tests.browser.test_people import admin_link, issuer, new_page  # noqa: F401  fixtures
+from tests.browser.test_people import admin_link, issuer, new_page  # noqa: F401  # fixtures
 from tests.browser.test_settings import visit
 from tests.lab.watched import Cluster
 
@@ -25,7 +25,7 @@ TRANSLATE_SCRIPT = """() => {
   for (const text of found.filter((one) => one.parentElement.translate))
     text.replaceWith(Object.assign(document.createElement('font'), { textContent: text.data }))
 }"""
-"""As Chrome does it: each text that may be translated is replaced by an element."""
+"""Imitates the page translation of Chrome, which replaces each translatable text node with an element."""
 BLOCK_STORAGE_SCRIPT = """for (const name of ['localStorage', 'sessionStorage'])
   Object.defineProperty(window, name, { configurable: true, get() { throw new DOMException('', 'SecurityError') } })"""
 

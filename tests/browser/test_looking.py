@@ -1,4 +1,4 @@
-"""Groups side by side, and from what a chart shows to the reasons for it."""
+"""Test the side-by-side view of groups and the links from charts to events."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def test_side_by_side_view_shows_selected_groups_and_can_be_shared_by_link(page:
     page.get_by_role("option", name="demo/web").click()
     expect(tiles).to_have_text([re.compile("report"), re.compile("web.*10.77.0.100")])
     colleague = context.new_page()
-    colleague.goto(page.url + "&wall=1")  # a screen that nobody sits at
+    colleague.goto(page.url + "&wall=1")  # Wall mode, for an unattended screen.
     for group in ("report", "web"):
         expect(colleague.get_by_role("link", name=group, exact=True)).to_be_visible()
     expect(colleague.get_by_role("navigation")).to_have_count(0)

@@ -1,4 +1,4 @@
-"""The pictures of the manual are the page itself: ``make pictures`` takes them anew."""
+"""Capture the screenshots in the manual from the real interface. ``make pictures`` regenerates them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whoever opens the page sees, moves, breaks and repairs a service without reading anything."""
+"""Test that a new user can view, move, break and repair a service without reading the manual."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PAGES = (
 )  # fmt: skip
 
 DIALOG_PAGE = "/clusters/demo/groups/web?dialog"
-"""The page of a group, with a question over it."""
+"""A group's page with a confirmation dialog open."""
 MOVE_LABELS = {"en": "Move to another node", "ko": "수동 Failover"}
 
 

@@ -1,4 +1,4 @@
-"""An administrator lets people in; others come by the company's own login. Needs no cluster, and no root."""
+"""Test invitations, password login and single sign-on. These tests need neither a cluster nor root."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def issuer() -> Iterator[str]:
 
 @pytest.fixture
 def admin_link(tmp_path: Path, issuer: str) -> Iterator[str]:
-    """Of the first administrator of a new manager."""
+    """Start a new manager and yield the setup link of its first administrator."""
     (tmp_path / "sign-on.yaml").write_text(f"openid: {{issuer: '{issuer}', client: hasys, secret: s, title: Plant}}")
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = f"127.0.0.1:{listener.getsockname()[1]}"
@@ -70,7 +70,7 @@ def test_users_log_in_by_invitation_link_or_single_sign_on(browser: Browser, adm
 
     sso_user = new_page(browser, admin_link.partition("/enter")[0])
     sso_user.get_by_role("button", name="Log in with Plant").click()
-    sso_user.get_by_role("button", name="1", exact=True).click()  # at the provider
+    sso_user.get_by_role("button", name="1", exact=True).click()  # This button is on the identity provider's page.
     expect(sso_user.get_by_role("heading", name="Overview")).to_be_visible()
 
     admin.reload()
@@ -92,7 +92,7 @@ def test_login_and_logout_apply_to_all_tabs_and_each_tab_keeps_its_page(browser:
     expect.set_options(timeout=20_000)
     tabs = [new_page(browser, admin_link)]
     tabs.append(tabs[0].context.new_page())
-    held: list[Route] = []  # the second tab has asked who looks, and hears of nothing yet
+    held: list[Route] = []  # The second tab has queried the session but receives no notifications yet.
     tabs[1].route(re.compile("/assets/index-.*js"), lambda route: held.append(route), times=1)
     tabs[1].goto(admin_link.partition("/enter")[0] + "/account", wait_until="commit")
     tabs[0].get_by_label("Name").fill("kim")

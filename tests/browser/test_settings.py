@@ -1,4 +1,4 @@
-"""Settings are changed, and a service is made, by somebody who knows no manifest."""
+"""Test changing settings and creating a service in the browser, without knowledge of manifests."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
 def visit(page: Page, path: str) -> None:
+    """Open a path on the manager that the page currently shows."""
     page.goto(re.sub(r"(https://[^/]+).*", rf"\1{path}", page.url))
 
 
@@ -75,7 +76,7 @@ def test_editor_role_gets_a_command_for_cluster_settings_and_sees_it_applied(pag
 
 @proves("F5")
 def test_acknowledged_problem_needs_no_attention_until_it_is_withdrawn(page: Page, cluster: Cluster) -> None:
-    """Group ``report`` has no second node."""
+    """The problem is that group ``report`` has no second node."""
     visit(page, "/clusters/demo/groups/report")
     page.get_by_role("button", name="Acknowledge").click()
     page.get_by_label("What is being done").fill("a server comes on Monday")

@@ -1,4 +1,4 @@
-"""The page shows what serves while the cluster has no majority."""
+"""Test that the page shows where a group serves while the cluster has no quorum."""
 
 from __future__ import annotations
 

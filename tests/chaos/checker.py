@@ -1,9 +1,11 @@
-"""Is a history of concurrent operations on one register linearizable? Small, and independent of the product.
+"""A small linearizability checker for register histories that shares no code with the product.
 
-The algorithm is Wing and Gong's search with Lowe's memory of configurations (J. Wing, C. Gong: Testing and Verifying
-Concurrent Objects, 1993; G. Lowe: Testing for Linearizability, 2016): take, in every possible order, an operation that
-no other one wholly precedes; never look twice at the same set of operations taken and the same state.
-Registers are independent of each other, so each is checked alone.
+The algorithm is the search of Wing and Gong with Lowe's memoization of configurations (J. Wing, C. Gong: Testing and
+Verifying Concurrent Objects, 1993; G. Lowe: Testing for Linearizability, 2016). It tries, in every possible order, each
+operation that no remaining operation strictly precedes. It never visits the same pair of linearized operations and
+register state twice.
+
+Registers are independent of each other, so each one is checked separately.
 """
 
 from __future__ import annotations
@@ -13,23 +15,27 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 NEVER = math.inf
-"""Return time of an operation whose outcome nobody knows: it may have happened at any time after its call, or not."""
+"""The return time of an operation whose outcome is unknown. It may take effect at any time after its call, or never."""
 
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One call of a client. Times are of one clock; a change of ``expected`` to ``value`` has no effect otherwise."""
+    """One call by a client.
+
+    All times come from the same clock. A change is a compare-and-set: it writes ``value`` only if the register holds
+    ``expected``.
+    """
 
     client: str
     register: str
     kind: str
-    """read | change"""
+    """Either ``read`` or ``change``."""
     called: float
     returned: float
     value: str
-    """What was read, or written."""
+    """The value that was read or written."""
     expected: str = ""
-    """change: the value that it replaces."""
+    """For a change, the value that it replaces."""
 
     def __str__(self) -> str:
         action = f"read {self.value!r}" if self.kind == "read" else f"change {self.expected!r} to {self.value!r}"
@@ -39,7 +45,11 @@ class Operation:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """``stuck``: where the longest attempt could not go on; empty when the history is linearizable."""
+    """The result of the check for one register. It is true if the history is linearizable.
+
+    Otherwise ``stuck`` holds the operations at which the longest partial linearization could not continue, and
+    ``state`` holds the value of the register at that point.
+    """
 
     register: str
     operations: int
@@ -51,7 +61,7 @@ class Verdict:
 
 
 def check(history: Iterable[Operation], initial: str) -> list[Verdict]:
-    """One verdict per register; each begins with ``initial``."""
+    """Return one verdict per register. Every register starts with the value ``initial``."""
     by_register: dict[str, list[Operation]] = {}
     for operation in history:
         by_register.setdefault(operation.register, []).append(operation)
@@ -59,7 +69,9 @@ def check(history: Iterable[Operation], initial: str) -> list[Verdict]:
 
 
 def _relevant_operations(operations: Sequence[Operation]) -> list[Operation]:
-    """Without changes of unknown outcome whose value nobody saw: they may just as well not have happened."""
+    """Drop the changes of unknown outcome whose value was never observed, because they may as well not have
+    happened.
+    """
     relevant = list(operations)
     while True:
         observed = {o.value for o in relevant if o.kind == "read"} | {
@@ -72,7 +84,7 @@ def _relevant_operations(operations: Sequence[Operation]) -> list[Operation]:
 
 
 class _Search:
-    """Depth first, without recursion. A set of operations is the bits of a number."""
+    """An iterative depth-first search for a linearization. A set of operations is represented as a bit mask."""
 
     def __init__(self, register: str, operations: Sequence[Operation], initial: str) -> None:
         self._register = register
@@ -98,7 +110,7 @@ class _Search:
         return Verdict(self._register, len(self._ops), stuck, state)
 
     def _candidates(self, linearized: int, first: int) -> list[int]:
-        """Operations not taken that were called before any other one not taken had returned."""
+        """Return the pending operations that were called before any other pending operation returned."""
         pending: list[int] = []
         earliest_return = NEVER
         for i in range(first, len(self._ops)):
@@ -111,6 +123,7 @@ class _Search:
         return [i for i in pending if self._ops[i].called <= earliest_return]
 
     def _successors(self, linearized: int, first: int, state: str) -> list[tuple[int, int, str]]:
+        """Return the search states that result from linearizing one more operation."""
         while linearized >> first & 1:
             first += 1
         successors = []

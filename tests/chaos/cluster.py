@@ -1,6 +1,6 @@
-"""Three real store processes on loopback addresses, which see each other, and are seen, as the test likes.
+"""A cluster of three real store processes on loopback addresses, whose connections a test can redirect.
 
-Every node gets its own view: the addresses at which it finds the others may be those of proxies.
+Each node and the client have their own view of the other nodes' addresses, which may point to proxies.
 """
 
 from __future__ import annotations
@@ -27,32 +27,32 @@ CLUSTER = "chaos"
 
 
 def random_subnet() -> str:
-    """Three bytes of 127/8 that no other run uses at the same time."""
+    """Return a random three-octet prefix in 127/8, so that concurrent runs use different addresses."""
     return f"127.{secrets.choice(range(96, 120))}.{secrets.randbelow(250) + 1}"
 
 
 class StoreCluster:
-    """Writes what the nodes need; starts, stops and kills them. No root needed."""
+    """Writes the configuration of three store processes, and starts, signals and kills them. Root is not required."""
 
     def __init__(self, directory: Path, *, network: str = "") -> None:
         self.directory = directory
         self.network = network or random_subnet()
         self.views: dict[str, dict[str, str]] = {}
-        """By viewer (a node, or the client): at which address it finds each node, where that is not the node's own."""
+        """For each viewer (a node or the client), the address it uses for each node if that is not the node's own."""
         self._processes: dict[str, Process] = {}
         self._cluster_id = secrets.token_hex(8)
         self._cluster_ca: ClusterCa = make_ca(self._cluster_id)
         self._lease_secret = secrets.token_bytes(32)
         self._admin: CertificateFiles | None = None
         self.data_dirs: Mapping[str, Path] = {}
-        """Where a node's data lives, when not in its folder."""
+        """The data directory of each node that does not keep its data below its own directory."""
 
     def address(self, name: str) -> str:
-        """Where the node really listens."""
+        """Return the address on which the node actually listens."""
         return f"{self.network}.{NAMES.index(name) + 1}"
 
     def write_configs(self) -> None:
-        """Certificates, secrets and node.yaml of every node."""
+        """Write the certificates, secrets and node.yaml of every node."""
         self._admin = issue(self._cluster_ca, self.directory / CLIENT, "admin", ou="admin")
         for name in NAMES:
             self._write_node(name)
@@ -79,7 +79,7 @@ class StoreCluster:
         (directory / "node.yaml").write_text(yaml.safe_dump(config))
 
     def context(self, names: Iterable[str] = NAMES) -> Context:
-        """How an administrator reaches these nodes."""
+        """Return the client context with which an administrator reaches the given nodes."""
         assert self._admin is not None, "write() first"
         view = self.views.get(CLIENT, {})
         servers = tuple(f"{view.get(name, self.address(name))}:{API_PORT}" for name in names)
@@ -88,11 +88,11 @@ class StoreCluster:
     # ------------------------------------------------------------ processes
     @property
     def running(self) -> list[str]:
-        """Nodes whose process was started and has not ended."""
+        """The nodes whose process has been started and has not exited."""
         return [name for name, process in self._processes.items() if process.poll() is None]
 
     def start(self, names: Iterable[str] = NAMES) -> None:
-        """Start the stores that do not run."""
+        """Start each of the given stores that is not already running."""
         for name in sorted(set(names) - set(self.running)):
             config, log = self.directory / name / "node.yaml", self.directory / f"{name}.log"
             self._processes[name] = shared_fork_server().start_store(config, log)
@@ -102,7 +102,7 @@ class StoreCluster:
         self._processes[name].send_signal(number)
 
     def kill(self, names: Iterable[str]) -> None:
-        """SIGKILL, to all of them before waiting for any."""
+        """Send SIGKILL to all of the given stores before waiting for any of them."""
         processes = [self._processes[name] for name in names if name in self._processes]
         for process in processes:
             process.kill()
@@ -110,11 +110,14 @@ class StoreCluster:
             process.wait()
 
     def close(self) -> None:
-        """Nothing is left running."""
+        """Kill every store."""
         self.kill(tuple(self._processes))
 
     async def wait_ready(self, timeout: float) -> None:
-        """Wait until it serves and knows its nodes. Raises ``hasys.model.errors`` when it does not."""
+        """Wait until the cluster answers requests and lists all of its nodes.
+
+        Raise ``Unavailable`` or ``TimedOut`` if it still does not answer after ``timeout`` seconds.
+        """
         deadline = time.monotonic() + timeout
         async with Client(self.context()) as client:
             while True:
@@ -128,5 +131,5 @@ class StoreCluster:
                 await asyncio.sleep(0.05)
 
     def log(self, name: str) -> str:
-        """What the node's store wrote so far."""
+        """Return the output of the node's store so far."""
         return (self.directory / f"{name}.log").read_text(errors="replace")

@@ -1,6 +1,7 @@
-"""The memory of a disk that loses power: what was synced stays; of the rest any pages, and any first changes of names.
+"""An in-memory model of a disk that loses power.
 
-Pure: no mount, no process. ``dropfs`` puts it behind a real mount point.
+Synced data survives. Of the unsynced data, a random subset of the pages and a random prefix of the directory changes
+survive. The model needs no mount and no process; ``tests.chaos.dropfs`` exposes it at a real mount point.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ ROOT_INODE = 1
 
 @dataclass(eq=False)
 class LossyFile:
-    """Content as programs see it, and as it was when it was synced last."""
+    """A file with its current content and its content as of the last sync."""
 
     inode: int
     mode: int
@@ -22,19 +23,21 @@ class LossyFile:
     synced: bytes = b""
 
     def write(self, offset: int, data: bytes) -> None:
-        """Also beyond the end."""
+        """Write ``data`` at ``offset``, extending the file if necessary."""
         self.truncate(max(len(self.content), offset + len(data)))
         self.content[offset : offset + len(data)] = data
 
     def truncate(self, size: int) -> None:
-        """Cut, or make longer with zeros."""
+        """Shorten the file to ``size`` bytes, or extend it with zeros."""
         if size < len(self.content):
             del self.content[size:]
         else:
             self.content.extend(bytes(size - len(self.content)))
 
     def lose_power(self, rng: random.Random) -> None:
-        """The power fails: each page is the old one or the new one, the length is the old one or some newer one."""
+        """Simulate a power failure. Each page is either old or new, and the length is between the old and the new
+        one.
+        """
         new, old = bytes(self.content), self.synced
         if new == old:
             return
@@ -47,31 +50,31 @@ class LossyFile:
 
 
 class LossyDisk:
-    """One flat folder."""
+    """A disk that holds a single directory with no subdirectories."""
 
     def __init__(self) -> None:
         self.names: dict[str, LossyFile] = {}
         self._name_history: list[dict[str, LossyFile]] = [{}]
-        """The synced state of the names, then the state after each change since."""
+        """The directory entries as of the last sync, followed by their state after each later change."""
         self._next_inode = ROOT_INODE + 1
         self.ignore_sync = False
-        """Sync does nothing: to see whether a test would notice."""
+        """If true, a sync has no effect. This verifies that a test detects missing syncs."""
 
     def create(self, name: str, mode: int) -> LossyFile:
-        """A new empty file."""
+        """Create and return an empty file."""
         file = LossyFile(self._next_inode, mode)
         self._next_inode += 1
         self._set_names({**self.names, name: file})
         return file
 
     def rename(self, old: str, new: str) -> None:
-        """Raises KeyError."""
+        """Rename a file. Raise ``KeyError`` if it does not exist."""
         names = dict(self.names)
         names[new] = names.pop(old)
         self._set_names(names)
 
     def unlink(self, name: str) -> None:
-        """Raises KeyError."""
+        """Remove a file. Raise ``KeyError`` if it does not exist."""
         names = dict(self.names)
         del names[name]
         self._set_names(names)
@@ -81,17 +84,17 @@ class LossyDisk:
         self._name_history.append(names)
 
     def sync(self, file: LossyFile) -> None:
-        """The content of the file stays."""
+        """Make the content of the file durable."""
         if not self.ignore_sync:
             file.synced = bytes(file.content)
 
     def sync_names(self) -> None:
-        """The names stay."""
+        """Make the directory entries durable."""
         if not self.ignore_sync:
             self._name_history = [self.names]
 
     def lose_power(self, rng: random.Random) -> int:
-        """Forget; answers how many files are not what programs last saw."""
+        """Discard a random part of the unsynced changes, and return the number of files that changed as a result."""
         before = {name: bytes(file.content) for name, file in self.names.items()}
         self.names = dict(rng.choice(self._name_history))
         self._name_history = [self.names]

@@ -1,11 +1,15 @@
-"""Mount points on disks that can lose power: the kernel's FUSE protocol, as far as a store needs it. Root only.
+"""A FUSE file system on disks that can lose power. It implements only what a store needs, and requires root.
 
-Writes reach this process at once (no page cache in between), so exactly what was synced by fsync, fdatasync, and fsync
-of the folder survives. ``python -m tests.chaos.dropfs FOLDER...`` mounts a disk on each; commands on standard input:
+Writes bypass the page cache and reach this process immediately. Data is therefore guaranteed to survive only if it was
+synced with fsync or fdatasync of the file, or fsync of the directory.
 
-- ``off``: the power fails, at this instant for all of them; what is under way gets an error;
-- ``on SEED``: mounted again with what survived; answers how many files had changed;
-- ``lie``: from now on sync does nothing. The end of input unmounts.
+``python -m tests.chaos.dropfs DIRECTORY...`` mounts a disk on each directory and reads commands from standard input:
+
+- ``off``: cut the power to all disks at the same instant. Requests in progress fail.
+- ``on SEED``: mount the disks again with the surviving data, and print the number of files that changed.
+- ``lie``: ignore all further syncs.
+
+The disks are unmounted at the end of the input.
 """
 
 from __future__ import annotations
@@ -25,12 +29,12 @@ from tests.chaos.dropdisk import ROOT_INODE, LossyDisk, LossyFile
 _IN_HEADER = struct.Struct("<IIQQIIII")  # length, opcode, unique, node, uid, gid, pid, padding
 _OUT_HEADER = struct.Struct("<IiQ")  # length, error, unique
 _ATTR = struct.Struct("<QQQQQQIIIIIIIIII")
-_ENTRY = struct.Struct("<QQQQII")  # node, generation, two validities, their nanoseconds
+_ENTRY = struct.Struct("<QQQQII")  # node, generation, entry and attribute timeouts, their nanoseconds
 _INIT = struct.Struct("<IIIIHHIIHHI28x")
 _OPEN_OUT = struct.Struct("<QII")
-_IO_IN = struct.Struct("<QQIIQII")  # of read and write: handle, offset, size ...
+_IO_IN = struct.Struct("<QQIIQII")  # For read and write: handle, offset, size, ...
 FOPEN_DIRECT_IO = 1
-"""The kernel keeps no pages of such a file."""
+"""The flag that disables the kernel's page cache for an open file."""
 MAX_WRITE_BYTES = 1024 * 1024
 MNT_DETACH = 2
 (
@@ -42,7 +46,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Mount:
-    """One disk at one mount point."""
+    """A FUSE mount that serves one disk."""
 
     def __init__(self, mountpoint: str) -> None:
         self.disk = LossyDisk()
@@ -59,24 +63,24 @@ class Mount:
         }  # fmt: skip
 
     def mount(self) -> None:
-        """Mount."""
+        """Mount the disk."""
         self.fd = os.open("/dev/fuse", os.O_RDWR)
         options = f"fd={self.fd},rootmode=40700,user_id=0,group_id=0,default_permissions"
         if _libc.mount(b"dropfs", self._mountpoint.encode(), b"fuse", 0, options.encode()):
             raise OSError(ctypes.get_errno(), f"mount {self._mountpoint}")
 
     def unmount(self) -> None:
-        """Nothing is answered any more."""
+        """Close the FUSE connection, so that no further request is answered, and detach the mount."""
         if self.fd >= 0:
             os.close(self.fd)
             self.fd = -1
             _libc.umount2(self._mountpoint.encode(), MNT_DETACH)
 
     def handle_request(self) -> None:
-        """Answer one request."""
+        """Read and answer one request."""
         try:
             data = os.read(self.fd, MAX_WRITE_BYTES + 4096)
-        except OSError:  # taken back by who asked
+        except OSError:  # The caller withdrew the request.
             return
         _, opcode, unique, node, *_ = _IN_HEADER.unpack_from(data)
         if opcode in _NO_REPLY_OPCODES:
@@ -180,7 +184,7 @@ def _name(body: bytes) -> str:
 
 
 def serve(mountpoints: list[str]) -> None:
-    """Until standard input ends."""
+    """Mount a disk at each path, and serve requests and commands until standard input ends."""
     mounts = [Mount(mountpoint) for mountpoint in mountpoints]
     for mount in mounts:
         mount.mount()
@@ -200,7 +204,7 @@ def serve(mountpoints: list[str]) -> None:
 
 
 def _run_command(mounts: list[Mount], args: list[str]) -> bool:
-    """False: the end."""
+    """Execute one command. Return false at the end of the input."""
     match args:
         case []:
             return False

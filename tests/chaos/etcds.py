@@ -1,4 +1,4 @@
-"""The same three stores with their state in an etcd of three servers, each of which shares the fate of one store."""
+"""A cluster of three stores that keep their state in a three-server etcd, with one etcd server per store."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ CLIENT_PORT, PEER_PORT = 2379, 2380
 
 
 class EtcdCluster(StoreCluster):
-    """Who kills or freezes a store does it to the server of etcd beside it: a machine has both."""
+    """A cluster in which killing or pausing a store does the same to its etcd server, as if they shared a machine."""
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)

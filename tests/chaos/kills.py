@@ -1,8 +1,10 @@
-"""Kill -9 at random moments, one store or all at once, and check after each restart that no acknowledged write is lost.
+"""Kill one store or all stores at random moments, and check after each restart that no acknowledged write is lost.
 
-``python -m tests.chaos.kills --times 1000`` (``--times`` counts processes killed). Data on the disk of ``--folder``.
-Proves what a crash of the processes does; the page cache survives it, so that a missing fsync is not seen here: see
-``python -m tests.chaos.powercuts``.
+Usage: ``python -m tests.chaos.kills --times 1000``. ``--times`` is the number of processes to kill, and the data is
+stored on the disk of ``--folder``.
+
+This tests process crashes only. The page cache survives them, so a missing fsync goes undetected. Use
+``python -m tests.chaos.powercuts`` for that.
 """
 
 from __future__ import annotations
@@ -26,38 +28,40 @@ from tests.chaos.writers import WriteTracker, make_group, read_all, write_foreve
 
 WRITER_COUNT = 6
 OBJECTS_PER_WRITER = 8
-"""Per writer."""
 READY_SECONDS = 60.0
-"""Seconds within which a cluster must serve again; far more than it needs, for busy machines."""
+"""The time within which a cluster must serve again. It is far more than needed, to allow for busy machines."""
 KILL_ALL_PROBABILITY = 0.5
-"""Share of rounds in which every store dies at the same moment."""
+"""The fraction of rounds in which all stores are killed at the same moment."""
 EARLY_KILL_PROBABILITY = 0.25
-"""Share of rounds that do not wait until the cluster serves again: stores die while they start and elect."""
+"""The fraction of rounds that do not wait for the cluster to serve, so that stores die during startup and election."""
 MAX_WORK_SECONDS = 0.6
-"""Seconds of work before a kill, at most."""
+"""The maximum time for which the writers run before a kill."""
 
 
 @dataclass
 class CrashResult:
-    """What happened."""
+    """The counters of a crash test run, and the failures that it found."""
 
     kills: int = 0
     rounds: int = 0
     all_at_once: int = 0
     checked: int = 0
-    """Values compared with what was acknowledged."""
+    """The number of values that were compared with acknowledged writes."""
     faults: list[str] = field(default_factory=list)
 
 
 class KillRunner:
-    """One kill after the other on one cluster."""
+    """Runs successive kill rounds against one cluster."""
 
     def __init__(self, cluster: StoreCluster, tracker: WriteTracker, rng: random.Random) -> None:
         self._cluster, self._tracker, self._rng = cluster, tracker, rng
         self.result = CrashResult()
 
     async def run_round(self) -> None:
-        """Work, kill, start again, check. Ends the run by a fault in ``result``."""
+        """Let the writers run, then kill and restart stores and verify the data.
+
+        A failure is added to ``result.faults``, which ends the run.
+        """
         rng, result = self._rng, self.result
         if rng.random() >= EARLY_KILL_PROBABILITY and not await self._wait_for_write():
             return
@@ -83,7 +87,7 @@ class KillRunner:
 
     async def _verify(self, before: dict[str, int]) -> None:
         if self._rng.random() < EARLY_KILL_PROBABILITY:
-            return  # the next kill comes while they start
+            return  # The next kill hits the stores while they start.
         try:
             await self._cluster.wait_ready(READY_SECONDS)
             stored = await read_all(self._cluster.context(), READY_SECONDS)
@@ -102,7 +106,7 @@ class KillRunner:
 
 
 async def run(cluster: StoreCluster, times: int, rng: random.Random, seconds: float) -> CrashResult:
-    """Kill until ``times`` processes are dead, ``seconds`` have passed, or something is wrong."""
+    """Kill stores until ``times`` processes have been killed, ``seconds`` have passed, or a failure is found."""
     deadline = time.monotonic() + seconds
     tracker = WriteTracker()
     cluster.start()
@@ -140,7 +144,7 @@ async def run(cluster: StoreCluster, times: int, rng: random.Random, seconds: fl
 
 
 def main() -> None:
-    """Exit status 1 when anything was lost; the folder is kept then."""
+    """Run the test. If it finds a failure, exit with status 1 and keep the data directory."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--times", type=int, default=100)
     parser.add_argument("--minutes", type=float, default=600.0)

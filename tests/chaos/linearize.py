@@ -1,7 +1,7 @@
-"""Is the real store linearizable while its processes die and freeze and its networks fail?
+"""Check that the real store is linearizable while its processes crash or pause and its networks fail.
 
-``python -m tests.chaos.linearize --minutes 10 --seed 1``: rounds of half a minute, each with a fresh set of registers
-and a verdict. The seed decides the faults and their times, not how processes and networks interleave.
+Usage: ``python -m tests.chaos.linearize --minutes 10 --seed 1``. Each 30-second round uses new registers and gets its
+own verdict. The seed determines the faults and their timing, but not how processes and networks interleave.
 """
 
 from __future__ import annotations
@@ -28,32 +28,32 @@ from tests.chaos.writers import make_group
 CLIENT_COUNT = 5
 REGISTER_COUNT = 3
 ANY_SERVER = "any"
-"""In place of a server: the client library chooses."""
+"""The server name that stands for letting the client library choose a server."""
 READY_SECONDS = 30.0
-"""Seconds within which a healed cluster must answer."""
+"""The time within which a healed cluster must answer."""
 
 
 @dataclass(frozen=True)
 class RoundResult:
-    """What one round has shown."""
+    """The faults, history and verdicts of one round."""
 
     faults: tuple[str, ...]
     outcomes: dict[str, int]
     history: tuple[Operation, ...]
     verdicts: tuple[Verdict, ...]
     rejected_changes: tuple[Operation, ...] = ()
-    """Changes that must not have happened."""
+    """The changes that the store rejected, which therefore must not have taken effect."""
 
     @property
     def violations(self) -> list[Verdict]:
-        """Registers whose history no order of operations explains."""
+        """The verdicts of the registers whose history is not linearizable."""
         return [verdict for verdict in self.verdicts if not verdict]
 
 
 async def run_round(
     cluster: StoreCluster, nemesis: Nemesis, rng: random.Random, seconds: float, serial: int, think_time: float
 ) -> RoundResult:
-    """Clients work, faults come and go for ``seconds``; then everything heals and every register is read once more."""
+    """Run clients under faults for ``seconds``, then heal the cluster and read every register once more."""
     loop = asyncio.get_running_loop()
     names = [f"r{serial}-{i}" for i in range(REGISTER_COUNT)]
     await cluster.wait_ready(READY_SECONDS)
@@ -90,8 +90,10 @@ async def run(
     think_time: float = MAX_THINK_SECONDS,
     cluster_class: type[StoreCluster] = StoreCluster,
 ) -> list[RoundResult]:
-    """Rounds of so many seconds on one cluster, whose clients ``think_time`` at most so long between two requests; ends after
-    the first that is refused."""
+    """Run one round per duration in ``rounds`` on a single cluster, and stop after the first violation.
+
+    Each client waits at most ``think_time`` seconds between two requests.
+    """
     cluster = cluster_class(directory)
     proxies = Proxies(server, cluster)
     results: list[RoundResult] = []
@@ -112,7 +114,7 @@ async def run(
 
 
 def explain(result: RoundResult) -> str:
-    """Where the checker could not go on, with what happened around it."""
+    """Describe where the checker got stuck, together with the operations around that time."""
     lines = [f"faults: {', '.join(result.faults)}"]
     for verdict in result.violations:
         lines.append(f"{verdict.register}: the value is {verdict.state!r}, and none of these can be next:")
@@ -126,7 +128,7 @@ def explain(result: RoundResult) -> str:
 
 
 def main() -> None:
-    """Exit status 1 and the refused history when the store is not linearizable."""
+    """Run the test. If the store is not linearizable, print the offending history and exit with status 1."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--minutes", type=float, default=10.0)
     parser.add_argument("--seed", type=int, default=None)

@@ -1,4 +1,4 @@
-"""One TCP connection through a proxy, and what the toxics do to it. Semantics as Toxiproxy's README states them."""
+"""A proxied TCP connection and the toxics that act on it. The semantics follow the Toxiproxy README."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 CHUNK_BYTES = 32 * 1024
-"""Most bytes read at once."""
+"""The maximum size of one read."""
 MAX_QUEUED_CHUNKS = 64
-"""Chunks under way in one direction before the sender has to wait."""
+"""The number of chunks that can be in flight in one direction before the sender must wait."""
 BANDWIDTH_SLICE_SECONDS = 0.05
-"""Seconds of transmission that the bandwidth toxic lets through in one go."""
+"""The amount of transmission time that the bandwidth toxic releases in one write."""
 
 TOXIC_ATTRIBUTES: dict[str, dict[str, int]] = {
     "latency": {"latency": 0, "jitter": 0},
@@ -25,12 +25,12 @@ TOXIC_ATTRIBUTES: dict[str, dict[str, int]] = {
     "reset_peer": {"timeout": 0},
     "limit_data": {"bytes": 0},
 }
-"""Each type that is known, with its attributes and their defaults (milliseconds, KB/s, bytes)."""
+"""The supported toxic types, with their attributes and default values (in milliseconds, KB/s or bytes)."""
 
 
 @dataclass(slots=True, eq=False)
 class Toxic:
-    """One fault on one direction of every connection of a proxy."""
+    """A fault that applies to one direction of every connection of a proxy."""
 
     name: str
     type: str
@@ -39,11 +39,11 @@ class Toxic:
     attributes: dict[str, int]
 
     def seconds(self, attribute: str) -> float:
-        """An attribute in milliseconds."""
+        """Return the value of a millisecond attribute in seconds."""
         return self.attributes[attribute] / 1000
 
     def to_json(self) -> dict[str, object]:
-        """As the HTTP API shows it."""
+        """Return the representation that the HTTP API uses."""
         return {
             "attributes": self.attributes, "name": self.name, "type": self.type, "stream": self.stream,
             "toxicity": self.toxicity,
@@ -52,21 +52,21 @@ class Toxic:
 
 @dataclass(eq=False)
 class Link:
-    """One direction of one connection: reads at one end, writes at the other, lets the toxics act in between."""
+    """One direction of a connection. It forwards data from ``reader`` to ``writer`` and applies the toxics."""
 
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
     toxics: Callable[[], list[Toxic]]
-    """Those of this direction, as they are now."""
+    """Returns the current toxics of this direction."""
     drop: Callable[[bool], None]
-    """End the whole connection; True: with a reset."""
+    """Closes the entire connection, with a reset if the argument is true."""
     _applies: dict[Toxic, bool] = field(default_factory=dict)
     _sent: dict[Toxic, int] = field(default_factory=dict)
     _timers: dict[Toxic, asyncio.TimerHandle] = field(default_factory=dict)
     _queue: asyncio.Queue[tuple[float, bytes]] = field(default_factory=lambda: asyncio.Queue(MAX_QUEUED_CHUNKS))
 
     async def run(self) -> None:
-        """Until either end closes."""
+        """Forward data until either end closes."""
         self.on_toxics_changed()
         reader_task = asyncio.create_task(self._read())
         try:
@@ -78,8 +78,10 @@ class Link:
             self.writer.close()
 
     def on_toxics_changed(self) -> None:
-        """A timeout acts on an idle connection too; when it is taken away, the connection ends (what was dropped
-        cannot be brought back)."""
+        """Start and cancel the timers of timeout toxics, which also act on an idle connection.
+
+        Removing a timeout toxic closes the connection, because the discarded data cannot be recovered.
+        """
         timeouts = {toxic for toxic in self._active_toxics() if toxic.type == "timeout"}
         for toxic in [t for t in self._timers if t not in timeouts]:
             self._timers.pop(toxic).cancel()
@@ -90,7 +92,7 @@ class Link:
             self._timers[toxic] = loop.call_later(delay, self.drop, False)
 
     def _active_toxics(self) -> list[Toxic]:
-        """Toxicity is the chance that a toxic is applied to a connection at all."""
+        """Return the toxics that apply to this connection. Toxicity is the probability that a toxic applies at all."""
         for toxic in self.toxics():
             if toxic not in self._applies:
                 self._applies[toxic] = random.random() < toxic.toxicity
@@ -114,10 +116,13 @@ class Link:
                     return
 
     async def _forward(self, read_at: float, data: bytes) -> bool:
-        """Pass one chunk on (an empty one is the end), through every toxic. False: the connection is over."""
+        """Pass one chunk through every toxic and send it. An empty chunk marks the end of the stream.
+
+        Return false if the connection has ended.
+        """
         for toxic in self._active_toxics():
             if toxic.type == "timeout":
-                return bool(data)  # dropped
+                return bool(data)  # The data is discarded.
             if toxic.type == "reset_peer":
                 await asyncio.sleep(toxic.seconds("timeout"))
                 self.drop(True)
@@ -140,12 +145,14 @@ class Link:
         await asyncio.sleep(max(0.0, due - asyncio.get_running_loop().time()))
 
     def _take_quota(self, toxic: Toxic, requested: int) -> int:
+        """Deduct up to ``requested`` bytes from the quota of a ``limit_data`` toxic, and return the number granted."""
         sent = self._sent.get(toxic, 0)
         allowed = max(0, min(requested, toxic.attributes["bytes"] - sent))
         self._sent[toxic] = sent + allowed
         return allowed
 
     def _enforce_limits(self, data: bytes) -> bool:
+        """Close the connection if a data limit has been reached. Return whether forwarding continues."""
         if any(t.type == "limit_data" and self._sent.get(t, 0) >= t.attributes["bytes"] for t in self._active_toxics()):
             self.drop(False)
             return False
@@ -167,7 +174,7 @@ class Link:
 
 
 class ProxiedConnection:
-    """Both directions."""
+    """Both directions of a connection through a proxy."""
 
     def __init__(
         self, client: tuple[asyncio.StreamReader, asyncio.StreamWriter],
@@ -180,16 +187,16 @@ class ProxiedConnection:
         )
 
     async def run(self) -> None:
-        """Until both directions have ended."""
+        """Forward data until both directions have ended."""
         await asyncio.gather(*(link.run() for link in self.links))
 
     def on_toxics_changed(self) -> None:
-        """Let timers begin and end."""
+        """Update the timeout timers of both directions."""
         for link in self.links:
             link.on_toxics_changed()
 
     def drop(self, reset: bool) -> None:
-        """Close both ends at once; with ``reset`` by RST instead of FIN."""
+        """Close both ends immediately, with RST instead of FIN if ``reset`` is true."""
         for writer in self._writers:
             sock = writer.get_extra_info("socket")
             if reset and sock is not None:

@@ -1,4 +1,4 @@
-"""Faults for a cluster whose every connection goes through a proxy: processes and networks, drawn from a seed."""
+"""Seeded injection of process and network faults into a cluster whose connections all go through proxies."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PORTS = {"raft": RAFT_PORT, "api": API_PORT}
 
 
 class Proxies:
-    """A proxy for each pair of viewer and node and each port; asked through Toxiproxy's own client."""
+    """One proxy per viewer, node and port, controlled through the official Toxiproxy client."""
 
     def __init__(self, server: str, cluster: StoreCluster) -> None:
         host, _, port = server.rpartition(":")
@@ -28,7 +28,10 @@ class Proxies:
         self._proxies: dict[tuple[str, str, str], Any] = {}
 
     def create(self) -> None:
-        """Give every viewer its own address for each node; call before ``StoreCluster.write_configs``."""
+        """Give every viewer its own address for each node.
+
+        Call this before writing the configuration of the cluster.
+        """
         for i, viewer in enumerate((*NAMES, CLIENT), 1):
             view = self._cluster.views.setdefault(viewer, {})
             for j, node in enumerate(NAMES, 1):
@@ -47,27 +50,27 @@ class Proxies:
         )
 
     def between(self, viewers: Sequence[str], nodes: Sequence[str], port: str = "") -> Iterator[Any]:
-        """The proxies from any of these to any of those."""
+        """Yield the proxies from any of ``viewers`` to any of ``nodes``, optionally only those for one port."""
         for (viewer, node, proxy_port), proxy in self._proxies.items():
             if viewer in viewers and node in nodes and port in ("", proxy_port):
                 yield proxy
 
     def heal(self) -> None:
-        """Every proxy up, no toxic left. Only ours: a real server may have others."""
+        """Enable our proxies and remove their toxics. A real server may have other proxies, which are left alone."""
         for proxy in self._proxies.values():
             for name in proxy.toxics():
                 proxy.destroy_toxic(name)
             proxy.enable()
 
     def remove(self) -> None:
-        """Leave nothing on the server."""
+        """Delete our proxies from the server."""
         for proxy in self._proxies.values():
             proxy.destroy()
         self._proxies.clear()
 
 
 class Nemesis:
-    """Picks a fault, keeps it for a while, takes it back."""
+    """Repeatedly picks a fault, holds it for a while, and heals it."""
 
     def __init__(self, cluster: StoreCluster, proxies: Proxies, rng: random.Random) -> None:
         self._cluster, self._proxies, self._rng = cluster, proxies, rng
@@ -86,7 +89,10 @@ class Nemesis:
         }
 
     async def run(self, should_stop: Callable[[], bool]) -> None:
-        """One fault after the other; each kind once before any comes again."""
+        """Inject faults one after another until ``should_stop`` returns true.
+
+        Every kind runs once before any repeats.
+        """
         remaining: list[str] = []
         while not should_stop():
             if not remaining:
@@ -94,7 +100,7 @@ class Nemesis:
             await self.inject(remaining.pop())
 
     async def inject(self, name: str) -> None:
-        """A fault from its beginning to its end."""
+        """Inject the named fault, then heal the cluster and pause briefly."""
         self.history.append(name)
         try:
             await self.faults[name]()
@@ -103,7 +109,7 @@ class Nemesis:
         await self._sleep_random(0.1, 0.8)
 
     async def heal(self) -> None:
-        """Everything runs and everybody reaches everybody."""
+        """Resume or restart every store and restore all connections."""
         for name in self._cluster.running:
             self._cluster.signal(name, signal.SIGCONT)
         await asyncio.to_thread(self._proxies.heal)
@@ -134,31 +140,34 @@ class Nemesis:
         await self._sleep_random(0.0, 0.2)
 
     async def _freeze(self) -> None:
-        """Long enough for another leader; what the frozen one believes is of the past when it goes on."""
+        """Pause a store long enough for another leader to be elected, so that it resumes with stale state."""
         self._cluster.signal(self._random_node(), signal.SIGSTOP)
         await self._sleep_random(0.3, 2.5)
 
     # ------------------------------------------------------------ networks
     async def _isolate(self) -> None:
-        """A node loses the other nodes, not its clients: the place for stale reads."""
+        """Partition a node from the other nodes but not from its clients, which is where stale reads can occur."""
         await self.partition(self._random_node())
         await self._sleep_random(0.8, 2.5)
 
     async def partition(self, node: str) -> None:
-        """Whatever the node and the others send to each other is lost, until :meth:`heal`."""
+        """Drop all traffic between the node and the other nodes until :meth:`heal` is called."""
         others = [name for name in NAMES if name != node]
         links = [*self._proxies.between([node], others), *self._proxies.between(others, [node])]
         await self._add_toxics(links, "timeout", ("upstream", "downstream"), timeout=0)
 
     async def _partition_one_way(self) -> None:
-        """What a node sends does not arrive; what others send to it does."""
+        """Drop the Raft traffic that a node sends, but deliver the traffic that it receives."""
         node = self._random_node()
         others = [name for name in NAMES if name != node]
         await self._add_toxics(list(self._proxies.between([node], others, "raft")), "timeout", ("upstream",), timeout=0)
         await self._sleep_random(0.8, 2.5)
 
     async def _partition_pair(self) -> None:
-        """Two nodes lose each other; the third sees both. Their connections are refused, not silent."""
+        """Disconnect two nodes while the third reaches both.
+
+        Their connections are refused rather than silently dropped.
+        """
         first, second = self._rng.sample(NAMES, 2)
         links = [*self._proxies.between([first], [second]), *self._proxies.between([second], [first])]
         await asyncio.to_thread(lambda: [proxy.disable() for proxy in links])
@@ -182,7 +191,7 @@ class Nemesis:
         await self._sleep_random(0.3, 1.0)
 
     async def _limit_data(self) -> None:
-        """Connections end in the middle of a message."""
+        """Close connections in the middle of a message."""
         links = list(self._proxies.between((*NAMES, CLIENT), [self._random_node()]))
         await self._add_toxics(links, "limit_data", ("upstream", "downstream"), bytes=self._rng.randint(3000, 9000))
         await self._sleep_random(0.5, 1.5)

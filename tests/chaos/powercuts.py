@@ -1,9 +1,12 @@
-"""Power cuts: every store's disk forgets, at one instant, whatever was not synced. No acknowledged write may be lost.
+"""Cut the power to the disks of all stores at the same instant, and check that no acknowledged write is lost.
 
-``python -m tests.chaos.powercuts --times 50`` (root: it mounts). The stores are real processes on a file system of ours
-(``dropfs``): what survives is what they synced, by fsync of files and folders, as the kernel passed it on; of the rest
-random pages survive, which is less kind than most disks. Not shown: a disk or file system that breaks its promises.
-``--lie`` makes sync do nothing, to show that the check notices.
+Usage: ``python -m tests.chaos.powercuts --times 50``. Root is required for the mounts.
+
+The stores are real processes that run on ``tests.chaos.dropfs``. Data survives if a store synced it with an fsync of
+the file or directory that the kernel passed on. Of the remaining data, random pages survive, which is harsher than most
+disks. The test does not cover disks or file systems that violate their guarantees.
+
+``--lie`` turns sync into a no-op, to demonstrate that the check detects the loss.
 """
 
 from __future__ import annotations
@@ -25,15 +28,17 @@ from tests.chaos.kills import OBJECTS_PER_WRITER, READY_SECONDS, WRITER_COUNT, C
 from tests.chaos.writers import WriteTracker, make_group, read_all, write_forever
 
 MAX_WORK_SECONDS = 1.0
-"""Seconds of work before a cut, at most."""
+"""The maximum time for which the writers run before a power cut."""
 
 KILL_FIRST_PROBABILITY = 0.4
-"""Share of cuts that follow closely on a kill: what the killed process wrote and did not sync is there when the next
-one starts, and may be gone after the cut."""
+"""The fraction of power cuts that closely follow a kill.
+
+The unsynced writes of the killed process are visible to its successor, but may be gone after the power cut.
+"""
 
 
 class LossyDisks:
-    """A disk for each node, with one switch for the power of all."""
+    """One disk per node, all on the same power switch."""
 
     def __init__(self, directory: Path) -> None:
         self.mountpoints = {name: directory / f"disk-{name}" for name in NAMES}
@@ -48,20 +53,22 @@ class LossyDisks:
         return self._process.stdout.readline().strip()
 
     def command(self, text: str) -> str:
-        """Its answer; see ``dropfs``."""
+        """Send a command to ``tests.chaos.dropfs`` and return its reply."""
         print(text, file=self._process.stdin, flush=True)
         return self._read_reply()
 
     def close(self) -> None:
-        """Unmount."""
+        """Unmount the disks."""
         self._process.communicate()
 
 
 async def run(
     cluster: StoreCluster, disks: LossyDisks, times: int, rng: random.Random, *, seconds: float, recovery_timeout: float
 ) -> CrashResult:
-    """Cut the power until it was cut ``times``, ``seconds`` have passed, or something is wrong; not to serve again
-    within ``recovery_timeout`` seconds is."""
+    """Cut the power until it has been cut ``times`` times, ``seconds`` have passed, or a failure is found.
+
+    A cluster that does not serve again within ``recovery_timeout`` seconds counts as a failure.
+    """
     result, tracker, deadline = CrashResult(), WriteTracker(), time.monotonic() + seconds
     cluster.start()
     await cluster.wait_ready(READY_SECONDS)
@@ -81,7 +88,7 @@ async def run(
             cluster.kill(rng.sample(NAMES, rng.randint(1, len(NAMES))))
             cluster.start()
             await asyncio.sleep(rng.uniform(0, 2 * MAX_WORK_SECONDS))
-        before = dict(tracker.acknowledged)  # and what is acknowledged until the power is off is not counted
+        before = dict(tracker.acknowledged)  # Writes acknowledged between now and the cut are not checked.
         changed += await asyncio.to_thread(power_cycle, cluster, disks, rng)
         result.rounds += 1
         try:
@@ -108,7 +115,7 @@ async def run(
 
 
 def power_cycle(cluster: StoreCluster, disks: LossyDisks, rng: random.Random) -> int:
-    """Power off for disks and processes, then on; answers how many files had changed."""
+    """Power the disks and the stores off and on again, and return the number of files that changed."""
     disks.command("off")
     cluster.kill(NAMES)
     changed = int(disks.command(f"on {rng.getrandbits(32)}"))
@@ -125,7 +132,7 @@ def run_on_new_cluster(
     lie: bool = False,
     recovery_timeout: float = READY_SECONDS,
 ) -> CrashResult:
-    """A cluster on such disks from beginning to end."""
+    """Create a cluster on lossy disks, run the test, and tear the cluster down."""
     disks = LossyDisks(directory)
     cluster = StoreCluster(directory)
     cluster.data_dirs = disks.mountpoints
@@ -141,7 +148,7 @@ def run_on_new_cluster(
 
 
 def main() -> None:
-    """Exit status 1 when anything was lost; the logs are kept then."""
+    """Run the test. If it finds a failure, exit with status 1 and keep the logs."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--times", type=int, default=50)
     parser.add_argument("--minutes", type=float, default=60.0)

@@ -1,7 +1,8 @@
-"""Registers in the store, and clients that read and change them through different servers and write down what they saw.
+"""Registers in the store, and clients that read and change them through different servers and record a history.
 
-A register is a label of a group. A change names the resource version of the read before it: compare and set. Each
-attempt is one RPC, never repeated, or a call of the client library; its outcome is *done*, *not done*, or unknown.
+A register is a label of a group. A change is a compare-and-set on the resource version from the preceding read. Each
+attempt is either a single RPC without retries or one call of the client library. Its outcome is *done*, *not done* or
+*unknown*.
 """
 
 from __future__ import annotations
@@ -24,17 +25,17 @@ from tests.chaos.writers import make_group
 LABEL = "value"
 INITIAL = "none"
 MAX_BACKOFF_SECONDS = 0.05
-"""Seconds, at most, after a read without an answer: connections and elections take their time."""
+"""The maximum wait after an unanswered read, because reconnects and elections take time."""
 MAX_THINK_SECONDS = 0.01
-"""Seconds, at most, after one with an answer."""
+"""The maximum wait after an answered read."""
 RPC_TIMEOUT_SECONDS = 1.5
-"""Seconds that one attempt may take."""
+"""The timeout of a single attempt."""
 RETRY_TIMEOUT_SECONDS = 4.0
-"""Seconds that the client library may send it again and again."""
+"""The time for which the client library may retry a request."""
 
 
 class DirectClient:
-    """One server's view of the registers."""
+    """Accesses the registers through one server, without retries."""
 
     def __init__(self, context: Context) -> None:
         (target,) = context.servers
@@ -48,7 +49,10 @@ class DirectClient:
         )
 
     async def read(self, name: str, *, stale: bool = False) -> tuple[str, int]:
-        """Value and resource version. ``stale``: whatever this server has. Raises ``hasys.model.errors``."""
+        """Return the value and the resource version, or raise an error from ``hasys.model.errors``.
+
+        With ``stale``, accept whatever state this server has.
+        """
         consistency = api_pb2.Stale if stale else api_pb2.Linearizable
         request = api_pb2.GetRequest(key=pb.Key(kind="Group", name=name), consistency=consistency)
         try:
@@ -59,7 +63,10 @@ class DirectClient:
         return meta.labels[LABEL], meta.resource_version
 
     async def change(self, name: str, version: int, value: str) -> bool | None:
-        """Set the value if the version is still that one. None: it may have happened, or may still happen."""
+        """Set the value if the resource version is still ``version``, and return whether it was set.
+
+        Return ``None`` if the change may have taken effect or may still do so.
+        """
         desired = make_group(name, **{LABEL: value})
         desired.group.metadata.resource_version = version
         try:
@@ -74,18 +81,18 @@ class DirectClient:
 
 
 class RetryingClient:
-    """The registers through hasys's own client, which sends again what got no answer, to whichever server it finds."""
+    """Accesses the registers through the hasys client library, which retries unanswered requests on any server."""
 
     def __init__(self, context: Context) -> None:
         self._client = Client(context)
 
     async def read(self, name: str) -> tuple[str, int]:
-        """Value and resource version. Raises ``hasys.model.errors``."""
+        """Return the value and the resource version, or raise an error from ``hasys.model.errors``."""
         meta = (await self._client.get("Group", name, timeout=RETRY_TIMEOUT_SECONDS)).group.metadata
         return meta.labels[LABEL], meta.resource_version
 
     async def change(self, name: str, version: int, value: str) -> bool | None:
-        """As :meth:`DirectClient.change`."""
+        """Behave like :meth:`DirectClient.change`."""
         desired = make_group(name, **{LABEL: value})
         desired.group.metadata.resource_version = version
         try:
@@ -100,7 +107,7 @@ class RetryingClient:
 
 
 class HistoryRecorder:
-    """Clients at work; ``history`` has what they saw. All times are of the one event loop's clock."""
+    """Runs clients and records their operations in ``history``. All times come from the clock of one event loop."""
 
     def __init__(
         self,
@@ -111,18 +118,19 @@ class HistoryRecorder:
     ) -> None:
         self.history: list[Operation] = []
         self.rejected: list[Operation] = []
-        """Changes that the store answered with an error which promises that they have no effect."""
+        """The changes that the store rejected with an error that guarantees they have no effect."""
         self.outcomes: dict[str, int] = {"read": 0, "done": 0, "not done": 0, "unknown": 0, "no answer": 0}
         self._servers, self._names, self._rng, self._think_time = servers, names, rng, think_time
         self._value_count = 0
 
     async def run_client(self, client: str) -> None:
-        """Read and change registers for ever, now through this server, now through that one."""
+        """Read and change registers until cancelled, choosing a random server for each request."""
         while True:
             answered = await self._read_and_maybe_change(client, self._rng.choice(self._names))
             await asyncio.sleep(self._rng.uniform(0, self._think_time if answered else MAX_BACKOFF_SECONDS))
 
     async def _read_and_maybe_change(self, client: str, name: str) -> bool:
+        """Read a register and change it half of the time. Return whether the read was answered."""
         read = await self._read(client, name, self._rng.choice(sorted(self._servers)))
         if read is not None and self._rng.random() < 0.5:
             await self._change(client, name, *read)
@@ -134,7 +142,7 @@ class HistoryRecorder:
         try:
             value, version = await self._servers[server].read(name)
         except NotFound:
-            value, version = "", 0  # registers are never deleted: the checker must refuse this
+            value, version = "", 0  # Registers are never deleted, so the checker must reject this.
         except HasysError:
             self.outcomes["no answer"] += 1
             return None
@@ -150,14 +158,14 @@ class HistoryRecorder:
         done: bool | None = None
         try:
             done = await self._servers[server].change(name, version, value)
-        finally:  # who is cancelled does not know either: the change may have happened, or may still happen
+        finally:  # If cancelled, the outcome is unknown: the change may have taken effect or may still do so.
             self.outcomes[{True: "done", False: "not done", None: "unknown"}[done]] += 1
             returned = loop.time() if done else NEVER
             change = Operation(f"{client} at {server}", name, "change", called, returned, value, expected)
             (self.rejected if done is False else self.history).append(change)
 
     async def read_all_registers(self, timeout: float) -> None:
-        """Every register through every server, when all faults are over. Raises when one does not answer."""
+        """Read every register through every server after the faults have ended. Raise if a server does not answer."""
         deadline = asyncio.get_running_loop().time() + timeout
         for server in sorted(self._servers):
             for name in self._names:

@@ -1,4 +1,6 @@
-"""The Toxiproxy server that tests use: the real one if ``TOXIPROXY_ADDRESS`` (HOST:PORT) names it, else a stand-in."""
+"""Provide a Toxiproxy server for tests: the real one at ``TOXIPROXY_ADDRESS`` (``HOST:PORT``) if set, or else a
+fake.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +15,7 @@ ADDRESS_VARIABLE = "TOXIPROXY_ADDRESS"
 
 @contextmanager
 def toxiproxy_server() -> Iterator[str]:
-    """Its address. A stand-in is a process of its own, which ends with the context."""
+    """Yield the address of the server. The fake runs as a separate process that is terminated on exit."""
     if address := os.environ.get(ADDRESS_VARIABLE):
         yield address
         return

@@ -1,9 +1,10 @@
-"""A small server that speaks Toxiproxy's HTTP API, for machines where Toxiproxy itself cannot be installed.
+"""A small implementation of the Toxiproxy HTTP API, for machines on which Toxiproxy cannot be installed.
 
-It knows the toxics that our tests use (see ``links``) and refuses others. ``test_standin`` states what both must do,
-and runs against the real server too when ``TOXIPROXY_ADDRESS`` (``HOST:PORT``) names one.
+It supports the toxics that our tests use (see ``tests.chaos.links``) and rejects all others.
+tests/chaos/test_standin.py specifies the behavior that both servers must have, and also runs against the real server if
+``TOXIPROXY_ADDRESS`` (``HOST:PORT``) is set.
 
-Run: ``python -m tests.chaos.standin [HOST:PORT]``; the address is printed once it listens.
+Usage: ``python -m tests.chaos.standin [HOST:PORT]``. The address is printed once the server is listening.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ Json = dict[str, Any]
 
 
 class ApiError(Exception):
-    """A refusal: its text and HTTP status."""
+    """An API error with its message and HTTP status."""
 
     def __init__(self, text: str, status: int) -> None:
         super().__init__(text)
@@ -31,7 +32,7 @@ class ApiError(Exception):
 
 
 class Proxy:
-    """Listens at one address, passes connections on to another, as long as it is enabled."""
+    """A listener that forwards its connections to an upstream address while it is enabled."""
 
     def __init__(self, name: str, listen: str, upstream: str) -> None:
         self.name, self.listen, self.upstream = name, listen, upstream
@@ -44,7 +45,7 @@ class Proxy:
         return self._server is not None
 
     async def enable(self) -> None:
-        """Raises OSError when the address cannot be had."""
+        """Start listening. Raise ``OSError`` if the address cannot be bound."""
         if self._server is None:
             host, _, port = self.listen.rpartition(":")
             self._server = await asyncio.start_server(self._serve, host, int(port))
@@ -79,12 +80,12 @@ class Proxy:
         return [toxic for toxic in self.toxics.values() if toxic.stream == stream]
 
     def on_toxics_changed(self) -> None:
-        """Tell every connection."""
+        """Notify every connection that the toxics have changed."""
         for connection in tuple(self._connections):
             connection.on_toxics_changed()
 
     def to_json(self) -> Json:
-        """As the HTTP API shows it."""
+        """Return the representation that the HTTP API uses."""
         return {
             "name": self.name, "listen": self.listen, "upstream": self.upstream, "enabled": self.enabled,
             "toxics": [toxic.to_json() for toxic in self.toxics.values()],
@@ -92,13 +93,13 @@ class Proxy:
 
 
 class ToxiproxyApi:
-    """The HTTP API without HTTP: method, path and body in; status and answer out."""
+    """The API without its HTTP transport. It maps a method, path and body to a status and a response."""
 
     def __init__(self) -> None:
         self._proxies: dict[str, Proxy] = {}
 
     async def handle(self, method: str, path: str, body: Json | list[Json]) -> tuple[int, object]:
-        """One request. Raises :class:`ApiError`."""
+        """Handle one request. Raise :class:`ApiError` if the request is rejected."""
         match method, path.strip("/").split("/"):
             case "GET", ["version"]:
                 return 200, {"version": VERSION}
@@ -143,6 +144,7 @@ class ToxiproxyApi:
         return proxy
 
     async def _ensure_proxy(self, body: Json) -> Proxy:
+        """Return the existing proxy if its addresses match ``body``. Otherwise create or replace the proxy."""
         old = self._proxies.get(body.get("name", ""))
         if old is not None:
             if (old.listen, old.upstream) == (body.get("listen"), body.get("upstream")):
@@ -225,7 +227,7 @@ def _parse_attributes(kind: str, attributes: object) -> dict[str, int]:
 
 
 async def _serve_connection(api: ToxiproxyApi, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """One request per connection."""
+    """Serve a single HTTP request and close the connection."""
     try:
         head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
         method, path, _ = head[0].split(" ", 2)
@@ -240,7 +242,7 @@ async def _serve_connection(api: ToxiproxyApi, reader: asyncio.StreamReader, wri
         )
         await writer.drain()
     except (OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError, ValueError):
-        pass  # not HTTP, or gone: there is nobody to answer
+        pass  # The client is gone or did not send HTTP, so no reply is possible.
     finally:
         writer.close()
 
@@ -255,7 +257,7 @@ async def _dispatch(api: ToxiproxyApi, method: str, path: str, raw: bytes) -> tu
 
 
 async def serve(address: str, on_ready: Callable[[str], None]) -> None:
-    """Serve the API until cancelled. ``on_ready`` is told where."""
+    """Serve the API until cancelled. Call ``on_ready`` with the bound address once the server is listening."""
     host, _, port = address.rpartition(":")
     api = ToxiproxyApi()
     server = await asyncio.start_server(lambda r, w: _serve_connection(api, r, w), host, int(port))

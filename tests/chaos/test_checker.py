@@ -1,4 +1,4 @@
-"""The checker accepts what some order explains and refuses what none does."""
+"""Check that the linearizability checker accepts exactly the histories that have a valid linearization."""
 
 from __future__ import annotations
 
@@ -85,7 +85,9 @@ def test_verdict_lists_operations_that_cannot_come_next() -> None:
 
 
 def simulate_history(rng: random.Random, count: int, clients: int) -> list[Operation]:
-    """A history of a real register: each operation takes effect at one moment between call and return."""
+    """Return the history of a correct register, in which each operation takes effect between its call and its
+    return.
+    """
     state, history, clock = "0", [], 0.0
     free_at = dict.fromkeys((f"c{i}" for i in range(clients)), 0.0)
     moments = []

@@ -1,4 +1,6 @@
-"""Real store processes lose nothing that they acknowledged: killed at any moment, without power, on a damaged disk."""
+"""Check that real store processes lose no acknowledged write when they are killed, lose power or have a damaged
+disk.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,7 @@ needs_fuse = pytest.mark.skipif(
 )
 
 
-# ---------------------------------------------------------------- the disk that forgets
+# ---------------------------------------------------------------- lossy disk model
 def test_synced_data_survives_power_loss_and_unsynced_data_may_not() -> None:
     outcomes = set()
     for seed in range(50):
@@ -78,7 +80,7 @@ def test_power_loss_on_all_nodes_loses_no_acknowledged_write(tmp_path: Path) -> 
 @needs_fuse
 @pytest.mark.slow
 def test_disk_that_ignores_sync_is_detected(tmp_path: Path) -> None:
-    """Either something is missing, or every member knows that it has lost its journal and none serves."""
+    """Either a write is missing, or every member detects the loss of its journal and none of them serves."""
     result = powercuts.run_on_new_cluster(tmp_path, 1, seed=3, lie=True, recovery_timeout=10.0)
     assert result.rounds == 1
     assert result.faults
@@ -86,7 +88,7 @@ def test_disk_that_ignores_sync_is_detected(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_member_with_truncated_journal_reports_it_and_votes_after_catching_up(tmp_path: Path) -> None:
-    """After its return a majority needs it: another member is gone for good."""
+    """Another member then fails permanently, so the recovered member is needed for quorum."""
 
     async def scenario(cluster: StoreCluster) -> dict[str, int]:
         cluster.start()
@@ -114,8 +116,10 @@ def test_member_with_truncated_journal_reports_it_and_votes_after_catching_up(tm
 
 
 def truncate_acknowledged_write(directory: Path) -> None:
-    """Take the last bytes of the newest write that was announced as durable, and what follows it: killed a moment ago,
-    the store may have been writing more, whose end may be missing."""
+    """Cut off the last bytes of the newest write that was marked as durable, and everything after it.
+
+    The end of the file is not a reliable place to cut, because the store may have been killed during a later write.
+    """
     journal = directory / "journal"
     data = journal.read_bytes()
     salt = frames.salt_of(data)
@@ -127,7 +131,7 @@ def truncate_acknowledged_write(directory: Path) -> None:
 
 
 async def wait_until_voting(cluster: StoreCluster, name: str) -> None:
-    """Wait until the old journal is set aside and the new one says that the member votes."""
+    """Wait until the old journal has been quarantined and the new one records the member as a voter."""
     async with asyncio.timeout(READY_SECONDS):
         while True:
             data = cluster.directory / name / "data"
@@ -137,7 +141,7 @@ async def wait_until_voting(cluster: StoreCluster, name: str) -> None:
 
 
 def is_voting(directory: Path) -> bool | None:
-    """Does the journal in the folder, as it is on disk now, say that its member votes? None: there is none."""
+    """Return whether the journal on disk records its member as a voter, or ``None`` if no such record can be read."""
     try:
         payloads = frames.decode_journal((directory / "journal").read_bytes())
     except (OSError, frames.CorruptData):

@@ -1,4 +1,4 @@
-"""The real store is linearizable while its processes die and freeze and its networks fail; and we would notice."""
+"""Check that the real store is linearizable under process and network faults, and that a violation is detected."""
 
 from __future__ import annotations
 
@@ -39,8 +39,10 @@ def test_history_under_faults_is_linearizable(tmp_path: Path, server: str) -> No
 
 
 async def read_from_partitioned_node(cluster: StoreCluster, nemesis: Nemesis, node: str) -> tuple[str, str, str]:
-    """A value is changed while ``node`` is cut off; answers what it then says: by default, and when any value will do,
-    and what is there."""
+    """Change a value while ``node`` is partitioned from the other nodes.
+
+    Return the result of a default read from that node, the result of a stale read from it, and the current value.
+    """
     await cluster.wait_ready(READY_SECONDS)
     async with Client(cluster.context()) as client:
         await client.apply([make_group("r", **{LABEL: "old"})], timeout=READY_SECONDS)
@@ -79,7 +81,10 @@ def test_partitioned_member_returns_old_value_only_for_stale_read(tmp_path: Path
 
 
 class FakeServer:
-    """A register of one process, with a second copy that follows late."""
+    """An in-process register server.
+
+    With ``lagging``, it serves reads from a cache that lags behind the shared state.
+    """
 
     def __init__(self, state: dict[str, tuple[str, int]], *, lagging: bool) -> None:
         self._state, self._lagging = state, lagging
@@ -99,7 +104,7 @@ class FakeServer:
 
 
 class UnresponsiveServer(FakeServer):
-    """Makes every change and never says so."""
+    """A server that applies every change but never replies."""
 
     def __init__(self, state: dict[str, tuple[str, int]], changed: asyncio.Event) -> None:
         super().__init__(state, lagging=False)
@@ -113,7 +118,7 @@ class UnresponsiveServer(FakeServer):
 
 
 def test_cancelled_change_is_recorded_with_unknown_outcome() -> None:
-    """The end of a round cancels its clients: what one of them was just changing belongs to the history."""
+    """The end of a round cancels its clients. A change that was in flight must still be part of the history."""
 
     async def scenario() -> HistoryRecorder:
         state = {"r": (INITIAL, 1)}
@@ -133,7 +138,7 @@ def test_cancelled_change_is_recorded_with_unknown_outcome() -> None:
 
 
 def record_history(*, lagging: bool) -> HistoryRecorder:
-    """Record 200 operations of two clients at two servers."""
+    """Record 200 operations of two clients against two servers."""
 
     async def scenario() -> HistoryRecorder:
         state = {"r": (INITIAL, 1)}

@@ -1,5 +1,7 @@
-"""What Toxiproxy does, as far as our tests rely on it. Runs against the stand-in, and against the real server when
-``TOXIPROXY_ADDRESS`` names one."""
+"""Specify the Toxiproxy behavior that our tests rely on.
+
+The tests run against the fake, or against the real server if ``TOXIPROXY_ADDRESS`` is set.
+"""
 
 from __future__ import annotations
 
@@ -18,11 +20,11 @@ from toxiproxy.exceptions import InvalidToxic, NotFound, ProxyExists
 from tests.chaos.server import toxiproxy_server
 
 TIMEOUT_SECONDS = 10.0
-"""Seconds in which a thing that must happen has happened."""
+"""The time within which an expected event must occur."""
 
 
 class EchoServer:
-    """A server that sends back what it gets, and counts connections."""
+    """A TCP server that sends back everything it receives."""
 
     def __init__(self) -> None:
         self._listener = socket.create_server(("127.0.0.1", 0))
@@ -77,7 +79,7 @@ def connect(proxy: Any) -> socket.socket:
 
 
 def round_trip(connection: socket.socket, data: bytes) -> bytes:
-    """What comes back until as much has come, or the end."""
+    """Send ``data`` and return the reply, reading until it is equally long or the connection ends."""
     connection.sendall(data)
     return receive(connection, len(data))
 
@@ -170,7 +172,7 @@ def test_zero_timeout_discards_data_until_toxic_is_removed(proxy: Any) -> None:
             connection.recv(100)
         proxy.destroy_toxic("timeout_upstream")
         connection.settimeout(TIMEOUT_SECONDS)
-        assert connection.recv(100) == b""  # what was swallowed cannot be brought back: the connection ends
+        assert connection.recv(100) == b""  # Discarded data cannot be recovered, so the connection ends.
     with connect(proxy) as connection:
         assert round_trip(connection, b"new") == b"new"
 

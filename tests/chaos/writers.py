@@ -1,4 +1,4 @@
-"""Clients that write all the time and remember what was acknowledged; and the check that nothing of it is lost."""
+"""Clients that write continuously and track their acknowledged writes, and the check that none of those is lost."""
 
 from __future__ import annotations
 
@@ -15,33 +15,36 @@ from hasys.v1 import objects_pb2 as pb
 GROUP = "g"
 LABEL = "seq"
 WRITE_TIMEOUT_SECONDS = 3.0
-"""Seconds after which a write is given up; it may have happened."""
+"""The time after which a write is abandoned. An abandoned write may still have taken effect."""
 
 
 def make_group(name: str = GROUP, nodes: Sequence[str] = ("n1", "n2", "n3"), **labels: str) -> pb.Object:
-    """A group without resources: nobody needs to run for it."""
+    """Return a group without resources, so that nothing has to run for it."""
     spec = pb.GroupSpec(nodes=[pb.GroupNode(name=node) for node in nodes])
     return pb.Object(group=pb.Group(metadata=pb.Metadata(name=name, labels=labels), spec=spec))
 
 
 def make_delay(name: str, seq: int) -> pb.Object:
-    """A small resource whose label says which write it is from."""
+    """Return a small resource whose label holds the sequence number of the write."""
     meta = pb.Metadata(name=name, group=GROUP, labels={LABEL: str(seq)})
     return pb.Object(delay=pb.Delay(metadata=meta, spec=pb.DelaySpec(duration=Duration(seconds=1))))
 
 
 @dataclass
 class WriteTracker:
-    """By object: the newest write that was tried, and that was acknowledged."""
+    """The sequence numbers of the newest attempted and the newest acknowledged write to each object."""
 
     attempted: dict[str, int] = field(default_factory=dict)
     acknowledged: dict[str, int] = field(default_factory=dict)
     writes: int = 0
-    """Acknowledged, all objects together."""
+    """The total number of acknowledged writes to all objects."""
     write_acknowledged: asyncio.Event = field(default_factory=asyncio.Event)
 
     def find_violations(self, before: dict[str, int], stored: dict[str, int]) -> list[str]:
-        """What a read that began after ``before`` was acknowledged should have shown, and did not."""
+        """Describe each lost write and each value that was never written.
+
+        ``stored`` must come from a read that began after the writes in ``before`` were acknowledged.
+        """
         faults = [
             f"{name}: write {seq} was acknowledged, the store has {stored.get(name, 'nothing')}"
             for name, seq in before.items()
@@ -56,7 +59,7 @@ class WriteTracker:
 
 
 async def write_forever(client: Client, tracker: WriteTracker, names: Sequence[str]) -> None:
-    """Write one object after the other, each with a growing number."""
+    """Write the named objects in turn with an increasing sequence number, until cancelled."""
     seq = 0
     while True:
         seq += 1
@@ -65,14 +68,14 @@ async def write_forever(client: Client, tracker: WriteTracker, names: Sequence[s
             try:
                 await client.apply([make_delay(name, seq)], timeout=WRITE_TIMEOUT_SECONDS)
             except HasysError:
-                continue  # whether it happened is open: the next number tells
+                continue  # The outcome is unknown, and the next write supersedes it.
             tracker.acknowledged[name] = seq
             tracker.writes += 1
             tracker.write_acknowledged.set()
 
 
 async def read_all(context: Context, timeout: float) -> dict[str, int]:
-    """What the store has, by object."""
+    """Return the sequence number that the store holds for each object."""
     async with Client(context) as client:
         response = await client.list("Delay", GROUP, timeout=timeout)
     return {o.delay.metadata.name: int(o.delay.metadata.labels[LABEL]) for o in response.objects}

@@ -22,14 +22,14 @@ def breaking_changes(old: Surface, new: Surface) -> list[str]:
 
 
 def _is_covered_by_variadic_argument(name: str, new: Surface) -> bool:
-    """Return whether an earlier argument of the same command now accepts any number of words."""
+    """Return whether an earlier argument of the same command now accepts any number of values."""
     command, _, position = name.partition(" #")
     return any(new.get(f"{command} #{earlier}", {}).get("repeatable") for earlier in range(1, int(position or 0)))
 
 
 def _property_changes(key: str, old: Any, new: Any) -> Iterator[str]:
     match key:
-        case "parameters":  # a class without its own constructor has none recorded
+        case "parameters":  # No parameters are recorded for a class without its own constructor.
             yield from _signature_changes(*(["self"] if signature is None else signature for signature in (old, new)))
         case "required":
             yield from (f"{name} is now required" for name in new if name not in old)

@@ -1,4 +1,4 @@
-"""Add today's public surface to the recorded one: ``python -m tests.compatibility.record``.
+"""Merge the current public surface into the recorded one: ``python -m tests.compatibility.record``.
 
 Additions pass the tests without being recorded. Record them before a release, so that they are protected from then on.
 """
@@ -22,13 +22,13 @@ def load(path: Path = RECORDED) -> Surface:
 
 
 def record(surface: Surface, path: Path = RECORDED) -> list[str]:
-    """Merge a surface into the file. If that would forget anything, leave the file alone and return the reasons."""
+    """Merge a surface into the file. If that would lose a recorded entry, leave the file unchanged and return why."""
     recorded = load(path)
     if broken := breaking_changes(recorded, surface):
         return broken
     merged = sorted((recorded | surface).items())
     lines = [f"{json.dumps(name)}: {json.dumps(properties, sort_keys=True)}" for name, properties in merged]
-    path.write_text("{\n" + ",\n".join(lines) + "\n}\n", "utf-8")  # one entry per line keeps diffs readable
+    path.write_text("{\n" + ",\n".join(lines) + "\n}\n", "utf-8")  # One entry per line keeps diffs readable.
     return []
 
 

@@ -166,7 +166,7 @@ def _class_entries(path: str, cls: type) -> Entries:
     properties: Properties = {"kind": "class"}
     if inspect.isfunction(cls.__init__) and any("__init__" in vars(base) for base in project_bases):
         properties["parameters"] = parameters(cls.__init__)
-    if issubclass(cls, BaseException):  # callers catch an error by its base classes
+    if issubclass(cls, BaseException):  # Callers catch an error by its base classes.
         properties["bases"] = sorted(base.__name__ for base in cls.__mro__[1:-1])
     yield f"python {path}", properties
     for name in sorted({name for base in project_bases for name in (*vars(base), *_attributes(base))}):

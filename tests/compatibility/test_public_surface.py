@@ -1,4 +1,4 @@
-"""Commands, flags, protos, Python signatures, event reasons and metrics may grow, but never shrink or change."""
+"""Check that commands, flags, protos, Python signatures, event reasons and metrics only grow and never change."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Modules that other programs start by name keep their names and their arguments.
+"""Check that modules which other programs start by name keep their names and arguments.
 
-After a package upgrade the old processes are still running, and they start these modules from the new files. The
-package scripts of the old version do the same.
+After a package upgrade, the old processes are still running and start these modules from the new files. The package
+scripts of the old version do the same.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The files and socket messages of the directory worker, as commit 72836f7e wrote them, are still understood.
+"""Check that the files and socket messages of the directory worker, as commit 72836f7e wrote them, can still be read.
 
 These formats contain the names of Python classes and fields, and readers ignore unknown fields. A rename would
-therefore lose data silently. The golden files in ``tests/data/directories`` set every field. Never regenerate them:
-add a line for a new message or field.
+therefore lose data silently. The golden files in ``tests/data/directories`` set every field. Never regenerate them: add
+a line for a new message or field.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def restrict(value: Any, template: Any) -> Any:
 
 
 def assert_encodes_to(value: object, line: bytes) -> None:
-    """Assert that the value is written with every field of the line, so that the old version can read it too."""
+    """Assert that the encoded value has every field of the golden line, so that the old version can read it too."""
     golden = json.loads(line)
     assert restrict(json.loads(forms.encode(value)), golden) == golden
 

@@ -1,1 +1,1 @@
-"""What every engine behind ``hasys.store.port`` must do, whichever it is. How to add one: docs/development.md."""
+"""Conformance tests for every engine behind ``hasys.store.port``. docs/development.md explains how to add an engine."""

@@ -1,7 +1,7 @@
-"""What hasys expects of DRBD, claim by claim: held by the stand-in of the tests, and by the real one in a guest.
+"""The behavior that hasys expects of DRBD, as checks that run against both the fake and a real DRBD in a VM.
 
-``python -m tests.conformance.drbd r0 /dev/drbd0`` asks DRBD of this machine: a resource that may be destroyed, whose
-peer is not there. It promotes by force to get to a known state, which hasys never does.
+``python -m tests.conformance.drbd r0 /dev/drbd0`` runs the checks against DRBD on this machine. The resource must be
+disposable and its peer must be absent. To reach a known state the checks force a promotion, which hasys never does.
 """
 
 from __future__ import annotations
@@ -21,26 +21,26 @@ from hasys.model.drbd import Volume
 from hasys.resources.drbd import DrbdAdmin
 
 STATE_TIMEOUT_SECONDS = 20.0
-"""Seconds for a connection to change its state, in a guest without KVM."""
+"""The time that a connection may take to change its state in a VM without KVM."""
 
 
 class DrbdHarness(Protocol):
-    """A resource of DRBD whose other node cannot be reached."""
+    """A DRBD resource whose peer is unreachable."""
 
     resource: str
 
     def adm(self, *args: str) -> tuple[int, str]:
-        """Exit status of drbdadm, and what it said."""
+        """Run ``drbdadm`` and return its exit status and output."""
         ...
 
     def volume(self) -> Volume: ...
 
     def reset(self) -> None:
-        """Up, Secondary, UpToDate, looking for its peer."""
+        """Bring the resource up as an UpToDate Secondary that is trying to connect to its peer."""
         ...
 
     def hold_open(self) -> Any:
-        """As long as this is entered, somebody has the device open."""
+        """Return a context manager that keeps the device open."""
         ...
 
 
@@ -94,7 +94,7 @@ def check_down_resource_has_no_status(harness: DrbdHarness) -> None:
     try:
         harness.volume()
     except drbd.VolumeDown as e:
-        assert f"drbdadm up {harness.resource}" in str(e)  # noqa: PT017  also run without pytest
+        assert f"drbdadm up {harness.resource}" in str(e)  # noqa: PT017  # This also runs without pytest.
     else:
         raise AssertionError("it is down and was seen")
     assert harness.adm("up", harness.resource)[0] == 0
@@ -125,7 +125,7 @@ CHECKS = (
 
 
 class RealDrbd:
-    """DRBD of this machine."""
+    """The DRBD installation on this machine."""
 
     def __init__(self, resource: str, device: str) -> None:
         self.resource, self._device = resource, device

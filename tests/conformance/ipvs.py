@@ -1,6 +1,7 @@
-"""What hasys expects of IPVS, claim by claim: held by the stand-in of the tests, and by the kernel of a guest.
+"""The behavior that hasys expects of IPVS, as checks that run against both the fake and the kernel of a VM.
 
-``python -m tests.conformance.ipvs`` asks the kernel of this machine, which must balance nothing else.
+``python -m tests.conformance.ipvs`` runs the checks against the kernel of this machine, which must not be balancing any
+other traffic.
 """
 
 from __future__ import annotations
@@ -41,6 +42,9 @@ HASHED_SERVICE = VirtualService(
 
 
 async def reconcile(ipvs: Ipvs, frontend: Frontend, desired: VirtualService, *closed: Backend) -> list[IpvsChange]:
+    """Apply and return the changes that turn the service into ``desired``, with weight 0 for the ``closed``
+    backends.
+    """
     changes = list(compute_changes(await ipvs.get_service(frontend), desired, closed))
     await ipvs.apply(frontend, changes)
     return changes

@@ -1,8 +1,8 @@
-"""What an earlier version stored, kept as files: made once by ``python -m tests.conformance.recorded``, read by every
-later version (test_stored_objects.py).
+"""Golden files that hold what an earlier version stored, and that every later version must be able to read.
 
-Run it only to *add*: after a field, an enum value or a kind was added to proto/, so that from then on it is kept too.
-It refuses to forget: what is recorded already must still be there.
+``python -m tests.conformance.recorded`` writes the files, and tests/conformance/test_stored_objects.py reads them. Run
+the command only after adding a field, an enum value or a kind to proto/, so that the addition is protected from then
+on. It refuses to run if anything that is already recorded would be lost.
 """
 
 from __future__ import annotations
@@ -29,22 +29,22 @@ from hasys.v1 import api_pb2, monitors_pb2, objects_pb2, raft_pb2, rules_pb2, st
 DATA_DIR = Path(__file__).resolve().parents[1] / "data"
 SCHEMA_FILE = DATA_DIR / "schema.binpb"
 STORE_DIR = DATA_DIR / "store"
-"""The data folder of a member: journal, snapshot, marks."""
+"""The data directory of a member, with its journal, snapshot and markers."""
 DECODED_FILE = DATA_DIR / "meaning.json"
-"""What the files of the store say, field by field, by name."""
+"""The decoded content of the store's files, keyed by field name."""
 PROTO_MODULES = (rules_pb2, monitors_pb2, objects_pb2, store_pb2, raft_pb2, api_pb2)
 
 
 # ---------------------------------------------------------------- messages with every field set
 class MessageFiller:
-    """Fills messages, each field with a value that no other one has."""
+    """Fills protobuf messages, giving each field a distinct value."""
 
     def __init__(self, after: int = 0) -> None:
-        """``after``: so many values that are taken already."""
+        """Start after the first ``after`` values, which are already in use."""
         self._serial = after
 
     def fill(self, message: Message, choice: int = 0) -> None:
-        """Every field; of a union the one of that number (around the end: from the beginning again)."""
+        """Set every field. In each oneof, set the field whose index is ``choice`` modulo the number of fields."""
         for field in _fields_to_fill(message, choice):
             if _is_map(field):
                 self._add_map_entry(getattr(message, field.name), field, choice)
@@ -105,20 +105,20 @@ def _message_type(field: FieldDescriptor) -> Descriptor:
 
 
 def filled_object(filler: MessageFiller, kind: str) -> objects_pb2.Object:
-    """An object of that kind, named as the store names one."""
+    """Return a filled object of the given kind, with a name and group that are valid in the store."""
     obj = objects_pb2.Object()
     body = getattr(obj, KINDS[kind].field)
     body.SetInParent()
     filler.fill(body, 1)
     body.metadata.name = f"a-{kind.lower()}"
     body.metadata.group = "a-group" if KINDS[kind].grouped or KINDS[kind].is_monitor else ""
-    if kind == "VirtualIP":  # the state machine compares addresses
+    if kind == "VirtualIP":  # The state machine compares addresses.
         body.spec.address = "10.0.0.9/24"
     return obj
 
 
 def filled_snapshot(filler: MessageFiller) -> store_pb2.Snapshot:
-    """Every kind once."""
+    """Return a snapshot with one object of every kind."""
     snapshot = store_pb2.Snapshot()
     filler.fill(snapshot)
     del snapshot.objects[:]
@@ -127,7 +127,7 @@ def filled_snapshot(filler: MessageFiller) -> store_pb2.Snapshot:
 
 
 def filled_commands(filler: MessageFiller) -> list[bytes]:
-    """Payloads of log entries: a command with each kind of mutation, and what changes the members."""
+    """Return log entry payloads: a command with every kind of mutation, and the two membership messages."""
     command = store_pb2.Command()
     filler.fill(command)
     del command.mutations[:]
@@ -140,9 +140,9 @@ def filled_commands(filler: MessageFiller) -> list[bytes]:
     return [command.SerializeToString(), admission.SerializeToString(), membership.SerializeToString()]
 
 
-# ---------------------------------------------------------------- the files
+# ---------------------------------------------------------------- golden files
 def write_store(directory: Path) -> None:
-    """A member's data folder as it stands after a snapshot and some entries, a term and a vote."""
+    """Write the data directory of a member with a snapshot, several log entries, a term and a vote."""
     filler = MessageFiller()
     snapshot = filled_snapshot(filler).SerializeToString(deterministic=True)
     directory.mkdir(parents=True)
@@ -160,7 +160,7 @@ def write_store(directory: Path) -> None:
 
 
 def read_store(directory: Path) -> dict[str, Any]:
-    """What the files say to this version, field by field. Opening may write: give it a copy."""
+    """Return the content of the files as this version decodes it. Pass a copy, because opening may modify them."""
     disk = LogDirectory(directory)
     opened = open_journal(disk)
     disk.close()
@@ -180,12 +180,12 @@ def read_store(directory: Path) -> dict[str, Any]:
 
 
 def to_dict(message: Message) -> Any:
-    """The meaning of a message: names of fields and of enum values, no numbers of either."""
+    """Return the message as a dictionary that uses the names of fields and enum values instead of their numbers."""
     return MessageToDict(message, preserving_proto_field_name=True)
 
 
 def current_schema() -> FileDescriptorSet:
-    """The schema that this version has."""
+    """Return the protobuf schema of this version."""
     descriptors = FileDescriptorSet()
     for module in PROTO_MODULES:
         file = descriptor_pb2.FileDescriptorProto()
@@ -195,7 +195,7 @@ def current_schema() -> FileDescriptorSet:
 
 
 def main() -> int:
-    """Record anew, unless that would forget something."""
+    """Regenerate the golden files, unless that would lose something that is recorded."""
     from tests.conformance.test_stored_objects import incompatibilities
 
     if SCHEMA_FILE.exists():

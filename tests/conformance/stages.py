@@ -1,4 +1,4 @@
-"""Where engines are put to the test: one stage per engine, all with the same few handles."""
+"""Test harnesses for the consensus engines. Each engine has one, and all of them share the same small interface."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ NAMES = ("n1", "n2", "n3")
 
 @dataclass
 class RunningMember:
-    """One member: its engine, the state machine behind it, and the task that runs the engine."""
+    """A member with its engine, its state machine and the task that runs the engine."""
 
     name: str
     engine: ConsensusEngine
@@ -42,24 +42,24 @@ class RunningMember:
 
 
 class EngineHarness(Protocol):
-    """Members of one log. ``members`` has those that run."""
+    """The members of one replicated log. ``members`` holds those that are running."""
 
     members: dict[str, RunningMember]
 
     async def start(self) -> None:
-        """Start every member; return when one leads."""
+        """Start every member and wait until a leader is elected."""
         ...
 
     async def lose_majority(self) -> None:
-        """From now on there is no majority. At least one member still runs."""
+        """Lose quorum permanently while at least one member keeps running."""
         ...
 
     async def replace_leader(self) -> None:
-        """The leader is lost; return when there is one in a later term."""
+        """Remove the leader and wait until a leader is elected in a later term."""
         ...
 
     async def restart(self) -> None:
-        """Every member stops and starts with what it has stored."""
+        """Stop every member and start it again from its stored state."""
         ...
 
     async def stop(self) -> None: ...
@@ -70,12 +70,12 @@ def current_leader(harness: EngineHarness) -> RunningMember | None:
 
 
 async def wait_until(harness: EngineHarness, condition: Callable[[], bool]) -> None:
-    """Look again and again: of connections and answers an engine gives no notice."""
+    """Poll until ``condition`` holds. Engines send no notification about connections and responses."""
     await waiting.until(condition, lambda: [member.engine.status() for member in harness.members.values()])
 
 
 async def wait_for_leader(harness: EngineHarness) -> RunningMember:
-    """The leader, once there is one."""
+    """Wait until a leader is elected and return it."""
     await wait_until(harness, lambda: current_leader(harness) is not None)
     member = current_leader(harness)
     assert member is not None
@@ -83,7 +83,7 @@ async def wait_for_leader(harness: EngineHarness) -> RunningMember:
 
 
 class MemoryHarness:
-    """The engine without consensus: one member."""
+    """A single member with the in-memory engine, which needs no consensus."""
 
     def __init__(self, directory: Path) -> None:
         self.members: dict[str, RunningMember] = {}
@@ -107,7 +107,7 @@ class MemoryHarness:
         self.engine.elect("n1")
 
     async def restart(self) -> None:
-        """What is in memory is all that it stores."""
+        """Restart only the task, because this engine keeps all of its state in memory."""
         await self.members["n1"].stop()
         self.members["n1"].task = asyncio.create_task(self.engine.run())
 
@@ -116,7 +116,7 @@ class MemoryHarness:
 
 
 def make_configs(directory: Path) -> dict[str, NodeConfig]:
-    """Three members on loopback, with certificates."""
+    """Return the configurations of three members on loopback, and issue their certificates."""
     ports = free_ports(len(NAMES))
     members = tuple(Member(n, "Voter", ("127.0.0.1",), raft_port=p) for n, p in zip(NAMES, ports, strict=True))
     ca, node_configs = make_ca("conformance"), {}
@@ -131,7 +131,7 @@ def make_configs(directory: Path) -> dict[str, NodeConfig]:
 
 
 class RaftHarness:
-    """Three members on loopback, with real mutual TLS and real files."""
+    """Three Raft members on loopback, with real mutual TLS and real files."""
 
     def __init__(self, directory: Path) -> None:
         self.members: dict[str, RunningMember] = {}
@@ -175,7 +175,7 @@ class RaftHarness:
 
 
 class EtcdHarness:
-    """Three members that share a real etcd of one server, over mutual TLS."""
+    """Three members that share a real single-server etcd over mutual TLS."""
 
     def __init__(self, directory: Path) -> None:
         self.members: dict[str, RunningMember] = {}
@@ -197,13 +197,13 @@ class EtcdHarness:
         self.members[name] = RunningMember(name, engine, machine, WatchHub(machine), asyncio.create_task(engine.run()))
 
     async def restart_member(self, name: str) -> RunningMember:
-        """A member restarts, and knows nothing."""
+        """Restart one member with empty state and return it."""
         await self.members[name].stop()
         self._start(name)
         return self.members[name]
 
     def retained_count(self, name: str) -> int:
-        """How many keys of the log this member knows in etcd."""
+        """Return the number of log keys in etcd that this member knows of."""
         return len(self._engines[name].replay.retained)
 
     async def lose_majority(self) -> None:
@@ -232,4 +232,4 @@ HARNESSES: dict[str, Callable[[Path], EngineHarness]] = {
     "etcd": EtcdHarness,
 }
 ENGINES: dict[str, type] = {"memory": MemoryEngine, "raft": RaftEngine, "etcd": EtcdEngine}
-"""What each stage puts to the test: every engine that there is."""
+"""The engine that each harness tests. Every existing engine must be listed."""

@@ -1,4 +1,4 @@
-"""The stand-in of DRBD keeps what a real one keeps (``make vm-test`` asks the one of a guest's kernel the same)."""
+"""Check that the fake DRBD behaves like the real one. ``make vm-test`` runs the same checks against DRBD in a VM."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.lab.fake_drbd import FakeDrbd
 
 
 class FakeHarness:
-    """The stand-in, without its peer."""
+    """The fake DRBD with an absent peer."""
 
     resource = FakeDrbd.resource
 

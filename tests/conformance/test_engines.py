@@ -1,4 +1,4 @@
-"""The conformance suite: run for every engine in ``stages.STAGES``."""
+"""The conformance suite, which runs against every engine in ``tests.conformance.stages.HARNESSES``."""
 
 from __future__ import annotations
 
@@ -146,7 +146,7 @@ async def test_watch_on_any_member_is_complete_and_ordered(harness: EngineHarnes
         assert received == list(zip(expected, [r.index for r in results], strict=True))
 
 
-# ---------------------------------------------------------------- without a majority
+# ---------------------------------------------------------------- without quorum
 async def test_nothing_is_accepted_granted_or_confirmed_without_quorum(harness: EngineHarness) -> None:
     await put_group((await wait_for_leader(harness)).engine, "before")
     await harness.lose_majority()
@@ -165,7 +165,7 @@ async def put_with_short_timeout(engine: ConsensusEngine, name: str) -> ApplyRes
     return await engine.propose(encode_command(f"put {name}", Mutation(put_spec=make_group(name))), timeout=0.3)
 
 
-# ---------------------------------------------------------------- evidence of authority
+# ---------------------------------------------------------------- leadership proofs
 async def test_leadership_proof_of_term_belongs_to_one_member_and_is_monotonic(harness: EngineHarness) -> None:
     member = await wait_for_leader(harness)
     by_term: dict[int, tuple[str, float, int]] = {}
@@ -184,7 +184,7 @@ async def test_leadership_proof_of_term_belongs_to_one_member_and_is_monotonic(h
 
 
 async def test_new_leader_accounts_for_last_proof_of_previous_leader(harness: EngineHarness) -> None:
-    """All members here share one clock, so their evidence can be compared."""
+    """All members share one clock in this test, so their leadership proofs are comparable."""
     member = await wait_for_leader(harness)
     await put_group(member.engine, "web")
     earlier = member.engine.leadership_proof()
@@ -235,13 +235,16 @@ async def test_loss_of_leader_keeps_acknowledged_writes(harness: EngineHarness) 
 
 
 def test_every_engine_has_harness() -> None:
-    """An engine is a class of the store, or of the server around it, that has what the port names; one that others
-    extend is put to it through them."""
+    """An engine is any class in the store or the API server that implements the engine interface.
+
+    An engine that serves as a base class is tested through its subclasses.
+    """
     interface = {name for name in vars(ConsensusEngine) if not name.startswith("_")}
     packages = ((store.__path__, "hasys.store."), (server.__path__, "hasys.api.server."))
     modules = [import_module(info.name) for package in packages for info in walk_packages(*package)]
     classes = {c for module in modules for c in vars(module).values() if isinstance(c, type) and interface <= {*dir(c)}}
     engines = {c for c in classes if not vars(c).get("_is_protocol")}
     base_classes = {c for c in engines if any(c is not other and issubclass(other, c) for other in engines)}
-    assert engines - base_classes == set(ENGINES.values()) - {ENGINES["memory"]}  # the tests' own
+    # The memory engine exists only in the tests.
+    assert engines - base_classes == set(ENGINES.values()) - {ENGINES["memory"]}
     assert ENGINES.keys() == HARNESSES.keys()

@@ -1,4 +1,4 @@
-"""What only etcd can do to the engine on it: real servers, filled, stopped, compacted and set back."""
+"""Tests for the etcd engine against real servers that are full, stopped, compacted or rolled back."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ async def harness(tmp_path: Path) -> AsyncIterator[EtcdHarness]:
 
 
 async def test_simulated_etcd_responds_like_real_etcd(tmp_path: Path) -> None:
-    """Every transaction of the leadership, in random order, on both."""
+    """Run every leader election transaction against both servers in random order."""
     server, simulated, rng = EtcdServer(tmp_path), SimulatedEtcd(World(1)), random.Random(1)
     await server.start()
     seen, keys = server.config_for("n1"), KeyLayout("/test/")
@@ -178,7 +178,7 @@ async def test_full_etcd_rejects_writes_but_leader_keeps_leadership(harness: Etc
 
 @pytest.mark.parametrize("is_applied", [True, False])
 async def test_write_rejected_by_full_etcd_is_checked_for_having_been_applied(tmp_path: Path, is_applied: bool) -> None:
-    """etcd applies the transactions that it admitted before it noticed its quota, and answers them with an error."""
+    """etcd applies the transactions that it admitted before it noticed its quota, but answers them with an error."""
     server, outcomes, checked = EtcdServer(tmp_path), [], asyncio.Event()
     await server.start()
     config = server.config_for("n1")
@@ -202,7 +202,7 @@ async def test_write_rejected_by_full_etcd_is_checked_for_having_been_applied(tm
         writing.add_done_callback(lambda _: checked.set())
         await checked.wait()
         if is_applied:
-            appender.on_applied(entry.name, ["done"])  # The watch brings the entry after the error.
+            appender.on_applied(entry.name, ["done"])  # The watch delivers the entry after the error.
         await writing
     finally:
         await etcd.close()
@@ -224,7 +224,7 @@ async def test_doctor_reads_version_of_real_server(harness: EtcdHarness) -> None
 
 
 def proof_time(member: RunningMember) -> float:
-    """``t_q``; fails when authority was lost."""
+    """Return ``t_q`` of the member's leadership proof. Fail if the member has lost leadership."""
     proof = member.engine.leadership_proof()
     assert proof is not None
     return proof.t_q
@@ -247,7 +247,7 @@ async def test_deleted_leader_key_is_recreated_in_later_term(harness: EtcdHarnes
 
 
 async def test_engine_stops_when_etcd_is_rolled_back(harness: EtcdHarness) -> None:
-    """A restored backup lacks what was applied here: to go on would make two histories."""
+    """A restored backup lacks entries that the members have applied, so continuing would make the log diverge."""
     member = await wait_for_leader(harness)
     await put_group(member.engine, "web")
     await harness.server.stop()
@@ -262,7 +262,7 @@ async def test_engine_stops_when_etcd_is_rolled_back(harness: EtcdHarness) -> No
 
 
 async def test_member_with_local_log_does_not_start_new_cluster_in_empty_etcd(tmp_path: Path) -> None:
-    """Somebody wrote etcd into node.yaml before the state was there."""
+    """A user has configured etcd in node.yaml before the state was migrated to it."""
     async with running_etcd(tmp_path) as (_, etcd):
         data = tmp_path / "data"
         data.mkdir()
@@ -284,7 +284,7 @@ async def test_doctor_queries_every_server(tmp_path: Path) -> None:
 
 
 async def test_writes_succeed_while_etcd_accounts_change(harness: EtcdHarness) -> None:
-    """Each change makes what is on its way fail once."""
+    """Each change to the accounts makes the requests in flight fail once."""
     member = await wait_for_leader(harness)
     await harness.server.enable_auth("/hasys/", *harness.members)
     await put_group(member.engine, "guarded")
@@ -319,7 +319,7 @@ async def test_missing_compaction_and_expiring_certificate_are_reported(
 
 
 async def test_renewed_certificate_is_used_without_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """What etcd trusts no more is replaced in its place."""
+    """A certificate that etcd no longer trusts is replaced in place."""
     monkeypatch.setattr(etcd_client, "CERT_CHECK_SECONDS", 0.0)
     read_txn = pb.TxnRequest(success=[get(b"x")])
     async with running_etcd(tmp_path) as (server, etcd):
@@ -336,7 +336,7 @@ async def test_renewed_certificate_is_used_without_restart(tmp_path: Path, monke
 
 @asynccontextmanager
 async def running_etcd(directory: Path) -> AsyncIterator[tuple[EtcdServer, EtcdClient]]:
-    """A server, and a client with the files of n1."""
+    """Yield a running server and a client that uses the certificate of n1."""
     server = EtcdServer(directory)
     await server.start()
     config = server.config_for("n1")

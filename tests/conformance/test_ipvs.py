@@ -1,4 +1,4 @@
-"""The stand-in of IPVS keeps what a real kernel keeps (``make vm-test`` asks that of a guest the same)."""
+"""Check that the fake IPVS behaves like a real kernel. ``make vm-test`` runs the same checks in a VM."""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
-"""What an earlier version stored means the same to this one: no number of a field used anew, no type changed, no value
-of an enum taken away. Recorded in tests/data; how to add to it: tests/conformance/recorded.py."""
+"""Check that data stored by an earlier version has the same meaning in this version.
+
+No field number may be reused, no type changed and no enum value removed. The golden files are in tests/data, and
+tests/conformance/recorded.py explains how to extend them.
+"""
 
 from __future__ import annotations
 
@@ -33,9 +36,9 @@ from tests.conformance.recorded import (
 )
 
 
-# ---------------------------------------------------------------- comparing two schemas
+# ---------------------------------------------------------------- schema comparison
 def messages_by_name(descriptors: FileDescriptorSet) -> dict[str, DescriptorProto]:
-    """Full name -> message, nested ones too."""
+    """Return all messages, including nested ones, keyed by full name."""
 
     def walk(prefix: str, message: DescriptorProto) -> Iterator[tuple[str, DescriptorProto]]:
         name = f"{prefix}.{message.name}"
@@ -47,7 +50,7 @@ def messages_by_name(descriptors: FileDescriptorSet) -> dict[str, DescriptorProt
 
 
 def enums_by_name(descriptors: FileDescriptorSet) -> dict[str, EnumDescriptorProto]:
-    """Full name -> enum, nested ones too."""
+    """Return all enums, including nested ones, keyed by full name."""
     by_name = {f"{file.package}.{enum.name}": enum for file in descriptors.file for enum in file.enum_type}
     for name, message in messages_by_name(descriptors).items():
         by_name.update({f"{name}.{enum.name}": enum for enum in message.enum_type})
@@ -55,7 +58,7 @@ def enums_by_name(descriptors: FileDescriptorSet) -> dict[str, EnumDescriptorPro
 
 
 def incompatibilities(old: FileDescriptorSet, new: FileDescriptorSet) -> list[str]:
-    """What stored bytes of ``old`` would lose or mean differently under ``new``; empty: nothing."""
+    """Describe everything that data stored under ``old`` would lose or change in meaning under ``new``."""
     present, broken = messages_by_name(new), []
     for name, message in messages_by_name(old).items():
         if name not in present:
@@ -84,10 +87,10 @@ def _differences(old: FieldDescriptorProto, new: FieldDescriptorProto | None) ->
         yield "it joined a union, or left one"
 
 
-# ---------------------------------------------------------------- the recorded files
+# ---------------------------------------------------------------- golden files
 @pytest.fixture
 def store(tmp_path: Path) -> Path:
-    """A copy of the recorded data folder."""
+    """Return a copy of the golden data directory."""
     return Path(shutil.copytree(STORE_DIR, tmp_path / "store"))
 
 
@@ -113,7 +116,7 @@ def test_state_machine_serves_every_recorded_object(store: Path) -> None:
 
 
 def test_recorded_snapshot_has_no_unknown_fields(store: Path) -> None:
-    """Bytes whose field is gone would be carried along unread."""
+    """The bytes of a removed field would be carried along without being read."""
     disk = LogDirectory(store)
     snapshot = open_journal(disk).journal.snapshot
     disk.close()
@@ -136,7 +139,7 @@ def test_filler_sets_every_field_of_each_kind() -> None:
         assert {f.name for f in body.DESCRIPTOR.fields} == {f.name for f, _ in body.ListFields()}
 
 
-# ---------------------------------------------------------------- the comparison bites
+# ---------------------------------------------------------------- tests of the comparison itself
 def _field(descriptors: FileDescriptorSet, message: str, name: str) -> FieldDescriptorProto:
     return next(field for field in messages_by_name(descriptors)[message].field if field.name == name)
 

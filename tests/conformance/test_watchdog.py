@@ -1,4 +1,4 @@
-"""The fake watchdog of the guard's tests keeps what a real one keeps (``make vm-test`` asks softdog the same)."""
+"""Check that the fake watchdog behaves like a real one. ``make vm-test`` runs the same checks against softdog."""
 
 from __future__ import annotations
 

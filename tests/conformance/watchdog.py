@@ -1,7 +1,7 @@
-"""What the guard expects of a watchdog, claim by claim: held by the fake in tests, and by a real one in a guest.
+"""The behavior that the guard expects of a watchdog, as checks that run against the fake and a real device in a VM.
 
-``python -m tests.conformance.watchdog`` asks /dev/watchdog of this machine. Where it does not conform the machine may
-be reset: for guests that are made for it (``make vm-test``).
+``python -m tests.conformance.watchdog`` runs the checks against /dev/watchdog. A device that does not conform may reset
+the machine, so run the command only in a VM that was created for it (``make vm-test``).
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def check_device_is_exclusive(open_device: OpenWatchdog) -> None:
     try:
         open_device(WatchdogConfig("auto", timeout=30))
     except OSError as e:
-        assert e.errno == errno.EBUSY  # noqa: PT017  also run without pytest
+        assert e.errno == errno.EBUSY  # noqa: PT017  # This also runs without pytest.
     else:
         raise AssertionError("it was opened twice")
     finally:
@@ -53,7 +53,7 @@ def check_missing_device_raises_enoent(open_device: OpenWatchdog) -> None:
     try:
         open_device(WatchdogConfig("auto", Path("/dev/watchdog77"), 30))
     except OSError as e:
-        assert e.errno == errno.ENOENT  # noqa: PT017  also run without pytest
+        assert e.errno == errno.ENOENT  # noqa: PT017  # This also runs without pytest.
     else:
         raise AssertionError("what is not there was opened")
 

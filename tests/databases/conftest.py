@@ -1,7 +1,8 @@
-"""A cluster whose group is a database on a shared disk; a client that writes all the time; faults, one after another.
+"""Support for database tests: a database on a shared disk, a client that writes continuously, and fault injection.
 
-Not part of ``make test``: ``make databases`` installs the databases and takes its time. ``HASYS_TIMES`` counts the
-faults of each kind; ``HASYS_MINUTES`` and ``HASYS_SEED`` are of faults at random.
+These tests are not part of ``make test``. ``make databases`` installs the databases and runs the tests, which takes a
+long time. ``HASYS_TIMES`` sets the number of faults of each kind. ``HASYS_MINUTES`` and ``HASYS_SEED`` control the
+random faults.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ FAULT_REPEATS = int(os.environ.get("HASYS_TIMES", "20"))
 RANDOM_MINUTES = float(os.environ.get("HASYS_MINUTES", "2"))
 SEED = int(os.environ.get("HASYS_SEED", "1"))
 RECOVERY_SECONDS = 60.0
-"""Seconds within which the client must be able to write again after a fault: recovery of the database included."""
+"""The time within which the client must be able to write again after a fault, including database recovery."""
 DISK_SETTINGS = {"unmountTimeout": "2s", "killAfter": "1s"}
 
 _WRITER_SCRIPT = """
@@ -37,34 +38,34 @@ while :; do
   if timeout 5 {insert}; then echo $n >> {acknowledged}; else sleep 0.1; fi
 done
 """
-"""Each row in a connection of its own; its number is noted only after the database has said that it is committed."""
+"""Inserts each row over a new connection, and logs its number only after the database has acknowledged the commit."""
 
 
 @dataclass
 class DatabaseHarness:
-    """One running database and everything around it."""
+    """A running database with its cluster and a writing client."""
 
     cluster: Cluster
     process: str
-    """Name of the database's process."""
+    """The name of the database process."""
     ack_log: Path
     read_rows: Callable[[], set[int]]
-    """What the database has, asked by the client."""
+    """Queries the database from the client and returns the row numbers that it holds."""
     fault_counts: dict[str, int] = field(default_factory=dict)
 
     def acknowledged_rows(self) -> set[int]:
-        """What the client was told to be safe."""
+        """Return the numbers of the rows whose commit was acknowledged to the client."""
         return {int(line) for line in self.ack_log.read_text().split()} if self.ack_log.exists() else set()
 
     def wait_for_writes(self) -> None:
-        """Wait until the client has written something more."""
+        """Wait until the client has committed more rows."""
         before = len(self.acknowledged_rows())
         until(
             lambda: len(self.acknowledged_rows()) > before + 2, RECOVERY_SECONDS, "the client to write again", every=0.1
         )
 
     def inject_fault(self, name: str, node: str) -> None:
-        """Do one thing to the Active."""
+        """Inject one fault of the named kind on a node."""
         self.fault_counts[name] = self.fault_counts.get(name, 0) + 1
         machine = self.cluster.machine(node)
         match name:
@@ -87,7 +88,7 @@ class DatabaseHarness:
                     self.cluster.lab.power_on(member)
 
     def run_faults(self, faults: Sequence[str] = ("kill", "power", "switchover", "cut")) -> None:
-        """Every fault in turn, with the client writing all the time: nothing that was acknowledged is ever missing."""
+        """Inject each fault in turn while the client writes, and assert that no acknowledged row is lost."""
         for number, name in enumerate([*faults] * FAULT_REPEATS):
             active = self.cluster.wait_redundant("db", timeout=RECOVERY_SECONDS)
             self.wait_for_writes()
@@ -98,7 +99,7 @@ class DatabaseHarness:
         print(f"{self.fault_counts}: {len(self.acknowledged_rows())} acknowledged, none lost")
 
     def run_random_faults(self, faults: Sequence[str]) -> None:
-        """Any fault to any node at any moment, copies that are behind included, for :data:`RANDOM_MINUTES`."""
+        """Inject random faults on random nodes for :data:`RANDOM_MINUTES`, also while a replica lags behind."""
         rng, deadline = random.Random(SEED), time.monotonic() + 60 * RANDOM_MINUTES
         for number in itertools.count():
             if time.monotonic() >= deadline:
@@ -112,13 +113,13 @@ class DatabaseHarness:
             standby = next(name for name in self.cluster.nodes if name != active)
             name, victim = rng.choice(faults), rng.choice((active, active, standby))
             if name == "switchover" and not redundant:
-                continue  # refused while there is nowhere to go
+                continue  # A switchover is refused while there is no target.
             if name == "kill" and not self.cluster.machine(victim).processes(self.process):
-                continue  # its copy is being made
+                continue  # The node's replica is still being created.
             print(f"{number}: {name} {victim}, {'whole' if redundant else 'not whole'}", flush=True)
             self.inject_fault(name, victim)
             if redundant and name != "all off":
-                self.wait_for_writes()  # with what is left
+                self.wait_for_writes()  # The remaining nodes must serve.
             self.cluster.restore()
             self.wait_for_writes()
             self._assert_nothing_lost(f"random fault {number} ({name} {victim})")
@@ -133,8 +134,11 @@ class DatabaseHarness:
 def shared_disk_database(
     initialize: Callable[[Path], None], database: str, process: str, insert: str, query: Sequence[str]
 ) -> Iterator[DatabaseHarness]:
-    """``initialize`` makes the database in a folder; ``database`` is its manifest, where ``{point}`` is that folder;
-    ``insert`` and ``query`` are the client's commands."""
+    """Run a database on a shared disk, with a client that writes to it.
+
+    ``initialize`` creates the database in a directory. ``database`` is its manifest, in which ``{point}`` stands for
+    that directory. ``insert`` and ``query`` are the client's commands.
+    """
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         cluster.start()
@@ -142,7 +146,7 @@ def shared_disk_database(
         lab.on_close(disk.close)
         mount_point = lab.record.data / "shared"
         mount_point.mkdir()
-        lab.record.data.chmod(0o711)  # the database's user must get there
+        lab.record.data.chmod(0o711)  # The database user must be able to traverse it.
         subprocess.run(["mount", disk.device, str(mount_point)], check=True)
         try:
             initialize(mount_point)
@@ -161,7 +165,7 @@ def shared_disk_database(
 
 
 def start_writer(cluster: Cluster, process: str, insert: str, query: Sequence[str]) -> DatabaseHarness:
-    """A client begins to write, and does not stop."""
+    """Start a client that inserts rows continuously, and return the harness."""
     client, ack_log = cluster.lab.client, cluster.lab.record.data / "acknowledged"
 
     def read_rows() -> set[int]:

@@ -1,4 +1,4 @@
-"""PostgreSQL of Debian with its data on both servers, copied by its own replication: nothing confirmed is lost."""
+"""Test that Debian's PostgreSQL with streaming replication between two nodes loses no acknowledged commit."""
 
 from __future__ import annotations
 
@@ -24,11 +24,14 @@ FAULTS = ("power", "kill", "switchover", "cut", "freeze", "all off")
 
 @contextmanager
 def replicated_database(*, own_disk: bool = False) -> Iterator[DatabaseHarness]:
-    """A database with a copy on each node, and a client that writes. ``own_disk``: the data of n1 have one."""
+    """Run a database with a replica on each node and a writing client.
+
+    With ``own_disk``, the data directory of n1 is on a dedicated disk.
+    """
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         cluster.start()
-        lab.record.data.chmod(0o711)  # the database's user must get there
+        lab.record.data.chmod(0o711)  # The database user must be able to traverse it.
         if own_disk:
             _mount_own_disk(cluster.machine("n1"))
         for name in cluster.nodes:
@@ -49,7 +52,7 @@ def replicated_database(*, own_disk: bool = False) -> Iterator[DatabaseHarness]:
         )
         output = first.run("env", f"HOME={first.disk}", *cluster.command(*args), timeout=120)
         assert f"psql -h {VIP} -U postgres" in output
-        cluster.apply(manifest.read_text())  # what is there already: from now on it is watched
+        cluster.apply(manifest.read_text())  # A no-op that makes the lab monitor these resources.
         cluster.wait_running("db", timeout=60)
         connection = f"{CONNINFO} passfile={first.disk}/.pgpass"
         lab.client.run("psql", "-qX", connection, "-c", "create table t (n int)")
@@ -78,7 +81,7 @@ def test_j4_replicated_postgresql_loses_no_acknowledged_commit() -> None:
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(not (BIN_DIR / "initdb").exists(), reason="needs PostgreSQL: make databases")
 def test_j4_read_address_follows_the_standby_and_falls_back_to_the_primary() -> None:
-    """A switchover, and a switchover back at once: readers move each time."""
+    """The test switches over and immediately back, and the readers must move each time."""
     with replicated_database() as harness:
         cluster, lab = harness.cluster, harness.cluster.lab
         readers = CONNINFO.replace(VIP, READ_VIP) + f" passfile={cluster.machine('n1').disk}/.pgpass"
@@ -86,7 +89,7 @@ def test_j4_read_address_follows_the_standby_and_falls_back_to_the_primary() -> 
         def is_on_standby() -> bool:
             try:
                 return lab.client.run("psql", "-qXtA", readers, "-c", "select pg_is_in_recovery()").strip() == "t"
-            except LabError:  # between two servers
+            except LabError:  # The address is moving between servers.
                 return False
 
         for _ in range(3):
@@ -155,7 +158,7 @@ def test_j4_deleting_the_group_returns_the_database_to_debian_with_all_rows() ->
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(not (BIN_DIR / "initdb").exists(), reason="needs PostgreSQL: make databases")
 def test_j4_primary_with_a_hung_disk_fails_over_and_rejoins_when_it_recovers() -> None:
-    """Its processes live, and nothing else says that something is wrong."""
+    """The server's processes stay alive, so the hung disk is the only sign of a fault."""
     with replicated_database(own_disk=True) as harness:
         cluster = harness.cluster
         assert cluster.wait_redundant("db", timeout=RECOVERY_SECONDS) == "n1"

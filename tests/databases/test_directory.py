@@ -1,4 +1,4 @@
-"""Databases of Debian in a replicated directory, on the disks that the servers have: nothing acknowledged is lost."""
+"""Test that Debian's databases lose no acknowledged commit in a replicated directory on local disks."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ FAULTS = ("power", "kill", "switchover", "cut", "freeze")
 def directory_database(
     initialize: Callable[[Path], None], database: str, process: str, insert: str, query: Sequence[str]
 ) -> Iterator[DatabaseHarness]:
-    """As :func:`.conftest.stage`, without a disk that both servers reach."""
+    """Like :func:`tests.databases.conftest.shared_disk_database`, but use a replicated directory instead of a shared disk."""
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         cluster.start()
-        lab.record.data.chmod(0o711)  # the database's user must get there
+        lab.record.data.chmod(0o711)  # The database user must be able to traverse it.
         mount_point = lab.record.data / "shared"
         mount_point.mkdir()
         for name in cluster.nodes:

@@ -1,4 +1,4 @@
-"""The manager's events in a PostgreSQL that somebody runs: every claim of its own file holds there too."""
+"""Run the unit tests of the manager's event store against an external PostgreSQL instead of the local file."""
 
 from __future__ import annotations
 
@@ -29,7 +29,10 @@ globals().update(
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Database]:
-    """Heard on a socket in its own folder alone, which is not pytest's: that one is closed to other users."""
+    """Yield a PostgreSQL database that listens only on a Unix socket in its own directory.
+
+    The directory is not one of pytest's, because those are inaccessible to other users.
+    """
     with tempfile.TemporaryDirectory(prefix="hasys-postgresql-") as name:
         directory, as_postgres = Path(name), list[str]()
         if os.geteuid() == 0:
@@ -52,7 +55,7 @@ def server() -> Iterator[Database]:
 
 @pytest.fixture
 async def database(server: Database) -> Database:
-    """Without events."""
+    """Return the database with empty event tables."""
 
     def clear(connection: sa.Connection) -> None:
         for table in (EVENTS, EVENT_TERMS, EVENT_WATERMARKS):

@@ -1,4 +1,4 @@
-"""MariaDB of Debian on a shared disk: killed and moved again and again, nothing acknowledged is lost."""
+"""Test that Debian's MariaDB on a shared disk loses no acknowledged commit over repeated kills and moves."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ until mariadb-admin --no-defaults -S sock -u mysql --silent ping >/dev/null 2>&1
   sleep 0.1
 done
 """
-"""Returns when it serves, as a start command must."""
+"""Returns only when the server accepts clients, as a start command must."""
 SETUP_SQL = """create database d;
 create table d.t (n int) engine=innodb;
 create user w@'10.77.0.%';
@@ -43,7 +43,7 @@ grant all on d.* to w@'10.77.0.%';
 
 
 def init_database(mount_point: Path) -> None:
-    """A new database with one table, and a user for the client."""
+    """Create a database with one table and a user for the client."""
     data = mount_point / "data"
     data.mkdir()
     for path in (mount_point, data):

@@ -1,4 +1,4 @@
-"""``hasys new mariadb``: what it writes starts, lets its user in, and stops; with the real server."""
+"""Test the manifest that ``hasys new mariadb`` generates against a real MariaDB server."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ PASSWORD = "not-a-secret"
 
 @pytest.fixture
 def data_dir() -> Iterator[Path]:
-    """Where the user of the database gets to, unlike pytest's own folders."""
+    """Yield a path that the database user can reach, which is not true of pytest's temporary directories."""
     with tempfile.TemporaryDirectory(prefix="hasys-mariadb-") as parent:
         os.chmod(parent, 0o755)
         yield Path(parent) / "mysql"
@@ -52,7 +52,7 @@ def test_b4_generated_mariadb_manifest_starts_the_server_admits_its_user_and_sto
 
     assert run(*spec.status).returncode != 0
     log = data_dir / "started"
-    with log.open("w") as output:  # the server keeps what it is given open
+    with log.open("w") as output:  # Not a pipe, because the server keeps it open.
         command = ["setpriv", "--reuid=mysql", "--regid=mysql", "--init-groups", "--", *spec.start]
         subprocess.run(command, cwd=data_dir, stdout=output, stderr=output, timeout=60, check=True)
     try:

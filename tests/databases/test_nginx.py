@@ -1,7 +1,7 @@
-"""nginx of Debian on a shared disk, which clients put files on: killed and moved again and again, none is lost.
+"""Test that Debian's nginx on a shared disk loses no uploaded file over repeated kills and moves.
 
-nginx does not sync what it writes, and a machine of the lab that loses its power leaves the kernel's cache of the disk
-behind: this shows what failover loses, not what a disk does.
+nginx does not sync what it writes, and the kernel's disk cache survives the power loss of a lab machine. The test
+therefore shows what a failover loses, not what a disk loses.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ http {
 
 
 def init_site(mount_point: Path) -> None:
-    """The configuration, and an empty folder."""
+    """Write the nginx configuration and create an empty document root."""
     (mount_point / "files").mkdir()
     (mount_point / "nginx.conf").write_text(CONFIGURATION.replace("{point}", str(mount_point)))
 

@@ -1,4 +1,4 @@
-"""The manager's outbox in a PostgreSQL that somebody runs: every claim of its own file holds there too."""
+"""Run the unit tests of the manager's notification outbox against an external PostgreSQL."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def anyio_backend() -> str:
 
 @pytest.fixture
 async def database(server: Database) -> Database:
-    """Without anything to tell."""
+    """Return the database with empty notification tables."""
 
     def clear(connection: sa.Connection) -> None:
         for table in (CONTACTS, RULES, SILENCES, EVENT_CURSORS, OPEN_INCIDENTS, DELIVERIES):

@@ -1,4 +1,4 @@
-"""PostgreSQL of Debian on a shared disk: killed and moved again and again, nothing acknowledged is lost."""
+"""Test that Debian's PostgreSQL on a shared disk loses no acknowledged commit over repeated kills and moves."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ CONNINFO = f"host={VIP} user=postgres dbname=postgres connect_timeout=2 tcp_user
 
 
 def init_database(mount_point: Path) -> None:
-    """A new database with one table."""
+    """Create a database with one table."""
     shutil.chown(mount_point, "postgres", "postgres")
     data = mount_point / "data"
     as_postgres = ["setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "--"]

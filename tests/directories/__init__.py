@@ -1,1 +1,1 @@
-"""Workers of replicated directories as real processes, with a stand-in for agent and store: no lab is needed."""
+"""Tests of replicated directory workers as real processes, with a fake agent and store. They need no lab."""

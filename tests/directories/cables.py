@@ -1,4 +1,4 @@
-"""A network that can be pulled out: connections go through here on their way to a node's door."""
+"""A TCP proxy in front of a node's replication listener that simulates network faults."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from contextlib import suppress
 
 
 class FaultProxy:
-    """Leads to a port of this machine."""
+    """A proxy to a local port that can stall or close its connections."""
 
     def __init__(self, target_port: int) -> None:
         self._target_port = target_port
@@ -22,22 +22,22 @@ class FaultProxy:
         self._start_thread(self._accept)
 
     def unplug(self) -> None:
-        """Nothing gets through, and nobody is told."""
+        """Stop forwarding without notifying either end, as an unplugged cable does."""
         self._forwarding.clear()
 
     def plug_in(self) -> None:
-        """What was under way when it was pulled never arrives: those connections are dead."""
+        """Resume forwarding. Existing connections are closed, so data that was in flight never arrives."""
         self.close_connections()
         self._forwarding.set()
 
     def close_connections(self) -> None:
-        """End every connection."""
+        """Close every connection."""
         for sock in list(self._sockets):
             with suppress(OSError):
                 sock.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
-        """For good."""
+        """Shut the proxy down permanently."""
         self.plug_in()
         self._listener.shutdown(socket.SHUT_RDWR)
         for thread in self._threads:

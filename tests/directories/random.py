@@ -1,9 +1,9 @@
-"""A group of real workers under random faults while programs write: nothing confirmed is ever missing.
+"""Inject random faults into real workers under write load, and check that no acknowledged change is lost.
 
     python -m tests.directories.random [--minutes 10] [--seed 1] [--nodes 2] [--only kill-writer]
 
-Each round some programs change files while something breaks. Then every copy must be the same, and as the programs know
-it; what was under way when the writer died may have happened or not.
+In each round, several workloads change files while one fault is injected. Afterwards all replicas must be identical and
+match what the workloads expect. An operation that was in flight when the primary died may or may not have taken effect.
 """
 
 from __future__ import annotations
@@ -27,19 +27,19 @@ WORKLOAD_COUNT = 3
 
 
 class Workload:
-    """Changes a directory of its own by one call at a time, and remembers what must be there."""
+    """Changes its own directory one system call at a time and tracks the expected contents."""
 
     def __init__(self, name: str, rng: random.Random) -> None:
         self.name = name
         self.files: Files = {}
         self.pending: Files = {}
-        """As it is if the last call has had its effect."""
+        """The expected files if the most recent call took effect."""
         self.calls = 0
         self._last_write = ("", 0, b"")
         self._rng = rng
 
     def run(self, root: Path, deadline: float) -> None:
-        """Until that time, or until the directory is gone."""
+        """Make random changes until the monotonic time ``deadline``, or until the mount disappears."""
         directory = root / self.name
         try:
             directory.mkdir(exist_ok=True)
@@ -89,7 +89,7 @@ class Workload:
             os.close(fd)
 
     def reload(self, root: Path) -> Files:
-        """Go on from what lies there."""
+        """Read the files on disk, adopt them as the expected state, and return them."""
         directory = root / self.name
         self.files = self.pending = (
             {path.name: path.read_bytes() for path in directory.iterdir()} if directory.exists() else {}
@@ -97,7 +97,7 @@ class Workload:
         return self.files
 
     def check(self, root: Path) -> None:
-        """What lies there is what must; from now on that is known."""
+        """Assert that the files on disk match the expected state, and adopt them as the new one."""
         files, pending = self.files, self.pending
         actual = self.reload(root)
         if actual not in (files, pending) and actual != self._with_partial_write(files, actual):
@@ -106,7 +106,7 @@ class Workload:
             raise AssertionError(f"{root}: confirmed changes are missing: {details}, under way: {self._last_write[:2]}")
 
     def _with_partial_write(self, files: Files, actual: Files) -> Files:
-        """The last write may have got halfway, as on any disk."""
+        """Return the expected files if the last write was applied only in part, which can happen on any disk."""
         name, offset, data = self._last_write
         old, current = files.get(name, b""), actual.get(name, b"")[offset:]
         written = next(
@@ -120,7 +120,10 @@ def _describe(content: bytes | None) -> str:
 
 
 class FaultRound:
-    """Something that breaks, and how the group goes on."""
+    """One injected fault and the recovery from it.
+
+    Each public method is a fault. Its name, with dashes, is a value of the ``--only`` option.
+    """
 
     def __init__(
         self, env: Environment, rng: random.Random, primary: Node, threads: Sequence[threading.Thread]
@@ -128,25 +131,25 @@ class FaultRound:
         self.env, self.rng, self.primary = env, rng, primary
         self._threads = threads
         self.may_lose_unsynced = False
-        """What was not synced may be gone: no other copy had it."""
+        """Whether unsynced changes may be lost, because no other replica had them."""
         self.secondary = rng.choice([node for node in env.nodes if node is not primary])
 
     def nothing(self) -> None:
-        """Also that must hold."""
+        """Inject no fault. The checks must pass in this case too."""
 
     def kill_receiver(self) -> None:
-        """And start it after a while."""
+        """Kill a secondary's worker and restart it after a random delay."""
         self.secondary.kill()
         time.sleep(self.rng.random() * 3)
         self.secondary.start()
 
     def cut_power_of_receiver(self) -> None:
-        """What it had not written back is gone."""
+        """Cut the power of a secondary, which loses the data that it had not written back."""
         self.secondary.lose_power()
         self.secondary.start()
 
     def cut_power_of_writer(self) -> None:
-        """The same, and another copy takes over."""
+        """Cut the power of the primary. Another in-sync replica takes over if there is one."""
         old = self._kill_primary()
         self.may_lose_unsynced = self._is_primary_alone()
         old.lose_power()
@@ -159,14 +162,14 @@ class FaultRound:
             old.start()
 
     def _kill_primary(self) -> Node:
-        """As a fence does: the programs end before anybody can see what lies below."""
+        """Kill the primary as a fence does: the workloads end before the underlying directory becomes visible."""
         self.primary.kill()
         for program in self._threads:
             program.join()
         return self.primary
 
     def _is_primary_alone(self) -> bool:
-        """Does only the writer have everything? A busy machine is slow enough for that."""
+        """Return whether the primary is the only in-sync replica, which can happen on a busy machine."""
         return set(self.env.store.replica_set.members) == {self.primary.name}
 
     def _take_over(self) -> None:
@@ -177,7 +180,7 @@ class FaultRound:
         self.primary.promote()
 
     def freeze_receiver(self) -> None:
-        """For less or more than it takes to count as lost."""
+        """Freeze a secondary's worker for a time that may be shorter or longer than the loss timeout."""
         worker = self.secondary.worker
         assert worker is not None
         worker.send_signal(signal.SIGSTOP)
@@ -185,26 +188,26 @@ class FaultRound:
         worker.send_signal(signal.SIGCONT)
 
     def pull_cable(self) -> None:
-        """The same of its network."""
+        """Disconnect a secondary for a time that may be shorter or longer than the loss timeout."""
         self.secondary.proxy.unplug()
         time.sleep(self.rng.random() * 3)
         self.secondary.proxy.plug_in()
 
     def cut_connection(self) -> None:
-        """Several times."""
+        """Close a secondary's connections several times."""
         for _ in range(3):
             self.secondary.proxy.close_connections()
             time.sleep(self.rng.random())
 
     def lose_store(self) -> None:
-        """And a receiver with it."""
+        """Make the store unreachable and close a secondary's connections at the same time."""
         self.env.store.reachable = False
         self.secondary.proxy.close_connections()
         time.sleep(self.rng.random() * 3)
         self.env.store.reachable = True
 
     def kill_writer(self) -> None:
-        """A whole copy takes over: another one, or the same in a new process."""
+        """Kill the primary's worker. An in-sync replica takes over, which may be the same one after a restart."""
         old = self._kill_primary()
         restart_first = self._is_primary_alone() or self.rng.random() < 0.5
         if restart_first:
@@ -220,7 +223,7 @@ FAULTS: Mapping[str, Callable[[FaultRound], None]] = {
 
 
 def run_rounds(env: Environment, rng: random.Random, only: str, deadline: float) -> int:
-    """How many held."""
+    """Run fault rounds until ``deadline``, and return how many passed."""
     workloads = [Workload(f"p{number}", rng) for number in range(WORKLOAD_COUNT)]
     primary, count = env.nodes[0], 0
     while time.monotonic() < deadline:
@@ -250,7 +253,7 @@ def run_rounds(env: Environment, rng: random.Random, only: str, deadline: float)
 
 
 def main() -> int:
-    """0: all held."""
+    """Run the test, and return 0 if every round passed."""
     parser = argparse.ArgumentParser(prog="python -m tests.directories.random")
     parser.add_argument("--minutes", type=float, default=1)
     parser.add_argument("--seed", type=int, default=random.randrange(10**6))

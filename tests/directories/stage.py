@@ -1,4 +1,8 @@
-"""Nodes on one machine, each with a directory, a worker, a door and an agent that does as it is told; and one store."""
+"""A test environment for replicated directories on one machine.
+
+Each node has a directory, a real worker, a replication listener and a fake agent that the test controls. All nodes
+share one fake store.
+"""
 
 from __future__ import annotations
 
@@ -30,24 +34,24 @@ from tests.ports import free_port
 
 GROUP = "shop"
 _EXT4_IOC_SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
-"""_IOR('X', 125, __u32), fs/ext4/ioctl.c: as if the power was cut."""
+"""The ioctl ``_IOR('X', 125, __u32)`` of fs/ext4/ioctl.c, and its flag that simulates a power loss."""
 TIMEOUT_SECONDS = 30.0
-"""Seconds for anything that should happen soon."""
+"""The timeout for anything that should happen promptly."""
 
 
 class FakeStore:
-    """One record, changed by the rules of the real one."""
+    """A store that holds one replica set record and changes it by the same rules as the real store."""
 
     def __init__(self) -> None:
         self.replica_set = CopySet()
         self.epoch = 0
         self.reachable = True
         self.without_quorum: set[str] = set()
-        """Nodes that hear no leader, and have the right to go on."""
+        """The nodes that cannot reach a leader but are allowed to continue without quorum."""
         self._lock = threading.Lock()
 
     def handle_request(self, node: str, epoch: int, request: talk.Ask) -> talk.Answer:
-        """What the agent on ``node`` hears."""
+        """Apply a change that a worker requests, and return the response that the agent on ``node`` would receive."""
         with self._lock:
             if node in self.without_quorum:
                 return talk.Answer(request.number, alone=True)
@@ -61,13 +65,13 @@ class FakeStore:
 
 
 class Node:
-    """One server."""
+    """One server, with a real worker process and a fake agent."""
 
     def __init__(self, name: str, base_dir: Path, store: FakeStore, ca: ClusterCa, port: int) -> None:
         self.name = name
         self.port = port
         self.proxy = FaultProxy(port)
-        """On which others reach it."""
+        """The proxy through which other nodes reach this one."""
         self.path = base_dir / "data"
         self.run_dir = base_dir / "run"
         self.path.mkdir(parents=True)
@@ -90,9 +94,11 @@ class Node:
         direct: bool = False,
         **settings: Any,
     ) -> None:
-        """What the agent says first. ``directories``: what else is said of each, by name; "data" is always there.
+        """Build the settings that the agent sends to the worker first.
 
-        ``direct``: past the cables, which take time of their own."""
+        ``directories`` maps each directory name to its options; the default is one directory named "data". With
+        ``direct``, the worker bypasses the proxies, which add latency.
+        """
         specs = directories or {"data": {}}
         for name in specs:
             self.path.with_name(name).mkdir(exist_ok=True)
@@ -105,28 +111,28 @@ class Node:
             str(self._tls_files.ca), str(self._tls_files.certificate), str(self._tls_files.key), str(self._base_dir / "lib"), **settings,
         )  # fmt: skip
 
-    # ---- the worker ----
+    # ---- Worker
 
     def start(self) -> None:
-        """A worker that has its copy."""
+        """Start a worker and wait until it has opened its replica."""
         self.launch()
         wait_until(lambda: self.state.role == talk.Role.RECEIVING, f"{self.name} has its copy", self)
 
     def launch(self) -> None:
-        """A worker, with an agent that listens to it."""
+        """Start a worker and connect the fake agent to it, without waiting for the replica."""
         command = [sys.executable, "-m", "hasys.directories", "--run-dir", str(self.run_dir), "--group", GROUP]
         self.worker = subprocess.Popen(command)
         self.connect_agent()
         threading.Thread(target=self._supervise, args=(self.worker,), daemon=True).start()
 
     def _supervise(self, worker: subprocess.Popen[bytes]) -> None:
-        """One that ended by itself is started again."""
+        """Restart the worker if it exits with an error status."""
         if worker.wait() > 0 and self.worker is worker and not self.closed:
             time.sleep(0.2)
             self.launch()
 
     def connect_agent(self) -> None:
-        """A new agent finds the worker."""
+        """Connect to the worker as a newly started agent, and send the settings."""
         assert self.settings is not None
         self.state = talk.State("")
         self.disconnect_agent()
@@ -138,13 +144,13 @@ class Node:
         self.send(self.settings)
 
     def disconnect_agent(self) -> None:
-        """The agent dies."""
+        """Close the control connection, as if the agent had died."""
         if self._socket is not None:
             self._socket.close()
             self._socket = None
 
     def send(self, message: talk.ToWorker) -> None:
-        """To the worker."""
+        """Send a control message to the worker."""
         assert self._socket is not None
         self._socket.sendall(talk.encode_line(message))
 
@@ -161,7 +167,10 @@ class Node:
                         sock.sendall(talk.encode_line(self._store.handle_request(self.name, self.epoch, message)))
 
     def promote(self, **flags: bool) -> None:
-        """The group starts here: done when the directory is mounted. ``flags``: see :class:`talk.Write`."""
+        """Make this node the primary and wait until the directory is mounted.
+
+        ``flags`` are fields of :class:`hasys.directories.talk.Write`.
+        """
         self._store.epoch += 1
         self.epoch = self._store.epoch
         self.send(talk.Write(self._store.replica_set, self.epoch, **flags))  # type: ignore[arg-type]
@@ -169,15 +178,15 @@ class Node:
 
     @property
     def is_alive(self) -> bool:
-        """Is there a worker?"""
+        """Whether the worker process is running."""
         return self.worker is not None and self.worker.poll() is None
 
     def event_log(self) -> str:
-        """All events."""
+        """Return the text of all events that the worker has reported, one per line."""
         return "\n".join(event.text for event in self.events)
 
     def corrupt(self, name: str) -> None:
-        """The disk gives another byte than it was given; its worker does not know."""
+        """Change one byte of a file without the worker's knowledge, as silent disk corruption does."""
         directory, _ = exposure.open_past_view(str(self.path))
         file = os.open(name, os.O_WRONLY, dir_fd=directory)
         os.pwrite(file, b"!", 1000)
@@ -185,14 +194,14 @@ class Node:
         os.close(directory)
 
     def stop(self) -> None:
-        """In order: the worker ends with status 0."""
+        """Stop the worker gracefully and assert that it exits with status 0."""
         assert self.worker is not None
         self.send(talk.End())
         assert self.worker.wait(TIMEOUT_SECONDS) == 0
 
     def kill(self) -> None:
-        """As the fence does: the connection to the kernel first."""
-        worker, self.worker = self.worker, None  # nobody starts it anew
+        """Kill the worker as a fence does, aborting its FUSE connection first."""
+        worker, self.worker = self.worker, None  # Prevent the automatic restart.
         assert worker is not None
         for path in mount.mount_points(str(self._base_dir)):
             mount.abort_connection(path)
@@ -200,10 +209,10 @@ class Node:
         worker.kill()
         worker.wait()
 
-    # ---- its disk ----
+    # ---- Disk
 
     def create_disk(self, megabytes: int, fs_type: str = "ext4") -> None:
-        """An own file system below the directory; what was not synced is gone after :meth:`lose_power`."""
+        """Mount a dedicated file system at the directory, so that :meth:`lose_power` can drop unsynced data."""
         with self._image.open("wb") as file:
             file.truncate(megabytes << 20)
         options = ["-F", "-m", "0", "-E", "lazy_itable_init=0"] if fs_type == "ext4" else ["-f"]
@@ -211,7 +220,7 @@ class Node:
         self.mount_disk()
 
     def lose_power(self) -> None:
-        """Nothing that waits in memory reaches the disk any more."""
+        """Simulate a power loss: kill the worker and discard everything that has not reached the disk."""
         if self.is_alive:
             self.kill()
         exposure.unmount(str(self.path))
@@ -219,7 +228,8 @@ class Node:
         fcntl.ioctl(disk, _EXT4_IOC_SHUTDOWN, struct.pack("I", _NO_LOG_FLUSH))
         os.close(disk)
         self.unmount_disk()
-        # Labs that began meanwhile have copies of all mounts: the dead file system may live on there.
+        # Labs that started in the meantime have inherited all mounts, so the dead file system may still be mounted
+        # there. Continue with a new image file.
         new_image = self._image.with_name(f"disk-{time.monotonic_ns()}.img")
         subprocess.run(["cp", "--sparse=always", self._image, new_image], check=True)
         self._image.unlink()
@@ -227,21 +237,21 @@ class Node:
         self.mount_disk()
 
     def unmount_disk(self) -> None:
-        """No worker has it."""
+        """Unmount the disk. No worker may be using it."""
         exposure.unmount(str(self.path))
         subprocess.run(["umount", self.path], check=True)
 
     def mount_disk(self) -> None:
-        """With what is on it."""
+        """Mount the disk with its existing contents."""
         subprocess.run(["mount", "-o", "loop", self._image, self.path], check=True)
 
     def close(self) -> None:
-        """Nothing is left of it."""
+        """Kill the worker and remove the node's proxy and mounts."""
         self.closed = True
         self.proxy.close()
         if self.is_alive:
             self.kill()
-        for name in os.listdir(self._base_dir):  # also what is in no settings any more
+        for name in os.listdir(self._base_dir):  # Include directories that are no longer configured.
             exposure.unmount(str(self._base_dir / name))
         self.disconnect_agent()
         if os.path.ismount(self.path):
@@ -249,7 +259,7 @@ class Node:
 
 
 class Environment:
-    """Some nodes, and who runs their doors."""
+    """A set of nodes with their replication listeners and a shared store."""
 
     def __init__(self, base_dir: Path, count: int, portal: BlockingPortal, **settings: Any) -> None:
         self.store = FakeStore()
@@ -262,28 +272,31 @@ class Environment:
             self._listeners.append(portal.start_task_soon(listener.serve, ["127.0.0.1"], node.port))
 
     def permit(self, node: Node) -> None:
-        """Placement does this when no whole copy was heard for a while."""
+        """Allow a node to become primary, as placement does when no in-sync replica has been reachable for a while."""
         incarnations = {other.name: other.state.life for other in self.nodes if other.state.life}
         self.store.replica_set = self.store.replica_set.permit_primary(node.name, incarnations)
 
     def init_replica_set(self, first: str = "n1") -> None:
-        """No copy has notes yet."""
+        """Create the initial replica set record, for replicas that have no metadata yet."""
         self.store.replica_set = initial_set({node.name: None for node in self.nodes}, first)
 
     def start(self) -> None:
-        """The copies are new, all run, and the first one writes."""
+        """Start all nodes with new replicas and make the first node the primary."""
         self.init_replica_set()
         for node in self.nodes:
             node.start()
         self.nodes[0].promote()
 
     def assert_identical(self) -> dict[str, tuple[object, ...]]:
-        """What lies in all copies alike, once they are in step. Times of written files are exact from a sync on."""
+        """Wait until all replicas are in sync, assert that they are identical, and return their contents.
+
+        The primary's files are synced first, because the times of written files are exact only after a sync.
+        """
         self.wait_in_sync(*self.nodes)
         for node in self.nodes:
             if node.state.role == talk.Role.WRITING:
                 fsync_files(node.path)
-        self.wait_in_sync(*self.nodes)  # a copy that came back may have been left behind by that
+        self.wait_in_sync(*self.nodes)  # The sync may have dropped a replica that had just rejoined.
         first, *others = (snapshot_tree(node.path) for node in self.nodes)
         for other in others:
             differences = {
@@ -293,7 +306,7 @@ class Environment:
         return first
 
     def wait_in_sync(self, *nodes: Node) -> None:
-        """Wait until the set has exactly these, as they are now."""
+        """Wait until the in-sync set consists of exactly these nodes, in their current incarnations."""
 
         def is_expected_set() -> bool:
             return dict(self.store.replica_set.members) == {node.name: node.state.life for node in nodes}
@@ -309,7 +322,10 @@ class Environment:
 
 @contextmanager
 def create_environment(base_dir: Path, count: int = 2, **settings: Any) -> Iterator[Environment]:
-    """With all that the agent says: see :meth:`Node.configure` and :class:`hasys.directories.talk.Settings`."""
+    """Yield an environment of ``count`` nodes whose workers are not started yet.
+
+    For ``settings``, see :meth:`Node.configure` and :class:`hasys.directories.talk.Settings`.
+    """
     with start_blocking_portal() as portal:
         env = Environment(base_dir, count, portal, **settings)
         try:
@@ -319,7 +335,7 @@ def create_environment(base_dir: Path, count: int = 2, **settings: Any) -> Itera
 
 
 def wait_until(condition: Callable[[], bool], description: str, *nodes: Node) -> None:
-    """Wait for it. Fails with what the nodes say."""
+    """Wait until the condition holds. On timeout, fail with the state and events of ``nodes``."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while not condition():
         details = "".join(f"\n{node.name}: {node.state} {node.events}" for node in nodes)
@@ -328,7 +344,7 @@ def wait_until(condition: Callable[[], bool], description: str, *nodes: Node) ->
 
 
 def fsync_files(path: Path) -> None:
-    """Each file that lies there."""
+    """Call fsync on every regular file under a directory."""
     for entry in path.rglob("*"):
         if entry.is_file() and not entry.is_symlink():
             with entry.open("rb") as file:
@@ -336,7 +352,7 @@ def fsync_files(path: Path) -> None:
 
 
 def snapshot_tree(path: Path) -> dict[str, tuple[object, ...]]:
-    """All that lies in a copy, as it must be the same on every other one."""
+    """Return the contents and metadata of a replica that must be identical on every other replica."""
     snapshot: dict[str, tuple[object, ...]] = {}
     for parent, directories, files in os.walk(path):
         if Path(parent) == path:

@@ -1,4 +1,4 @@
-"""Two workers that both write while nobody sees the other: one side's files count, the other's are kept aside."""
+"""Test two primaries that both write during a partition: one side wins and the other's files are quarantined."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Directories and nodes come to a group and leave it: each copy is what its status says, and no file is lost."""
+"""Test adding and removing directories and nodes: each replica matches its status and no file is lost."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
 
 def restart(env: Environment, *names: str) -> None:
-    """In order, with these directories from now on; the first node writes."""
+    """Restart all workers gracefully with the named directories, and make the first node the primary."""
     for node in env.nodes:
         node.configure([other for other in env.nodes if other is not node], {name: {} for name in names})
         assert node.settings is not None
@@ -31,7 +31,7 @@ def directory_path(node: Node, name: str) -> Path:
 
 
 def quarantined_contents(directory: Path) -> set[bytes]:
-    """What was set aside there."""
+    """Return the contents of the files that were quarantined in a directory."""
     return {file.read_bytes() for file in (directory / ".hasys").glob("kept-*/**/*") if file.is_file()}
 
 
@@ -94,7 +94,7 @@ def test_standby_with_a_new_directory_replicates_before_the_primary_has_it(tmp_p
             assert node.settings is not None
             node.send(node.settings)
         n2.kill()
-        n2.start()  # has both, its writer does not
+        n2.start()  # n2 now has both directories, but the primary does not.
         env.wait_in_sync(n1, n2)
         (n1.path / "file").write_text("goes on")
         assert set(env.assert_identical()) == {"file"}

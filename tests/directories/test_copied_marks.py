@@ -1,4 +1,4 @@
-"""Copies of files that brought the marks of hasys along, as `cp -a` and backups do."""
+"""Test files that were copied together with the extended attributes of hasys, as ``cp -a`` and backups do."""
 
 from __future__ import annotations
 

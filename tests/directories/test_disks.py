@@ -1,4 +1,4 @@
-"""What fsync confirmed survives a power cut of all nodes; a full disk costs nobody a confirmed change."""
+"""Test that synced data survives a power loss of all nodes, and that a full disk loses no acknowledged change."""
 
 from __future__ import annotations
 
@@ -117,8 +117,8 @@ def test_a_replica_whose_disk_hangs_is_dropped_before_the_slow_timeout(tmp_path:
                 os.fsync(file.fileno())
         pause = time.monotonic() - start
         thaw()
-        # The replica waits 2 s before it ends the link, in steps of 0.5 s, and the writer waits 2 s more. That is 3.5
-        # to 4.5 s. A replica that is only taken for slow is given up after 5 s.
+        # The replica waits 2 s, in steps of 0.5 s, before it closes the connection, and the primary waits another 2 s.
+        # That makes 3.5 to 4.5 s. A replica that is merely considered slow is dropped after 5 s.
         assert 1 < pause < 4.9
         env.wait_in_sync(n1, n2)
 

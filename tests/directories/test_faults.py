@@ -1,4 +1,4 @@
-"""Whatever happens to a worker, what was confirmed is in every copy that counts, and the copies become equal again."""
+"""Test worker faults: acknowledged changes are on every in-sync replica, and the replicas converge afterwards."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
 @pytest.fixture
 def pair(tmp_path: Path) -> Iterator[Environment]:
-    """Two copies in step; the group is on the first node."""
+    """Yield two in-sync replicas, with the first node as the primary."""
     with create_environment(tmp_path, loss_timeout=1.0) as env:
         env.init_replica_set()
         for node in env.nodes:

@@ -1,4 +1,4 @@
-"""A replica has the same capabilities, holes, times and modes as the writer, with real workers and mounts."""
+"""Test that a replica has the same capabilities, holes, times and modes as the primary, with real mounts."""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
-"""What programs do to files every day, and tools that copy directories get wrong: while the other copy follows, and
-while it is away."""
+"""Test everyday file operations that directory synchronization tools get wrong.
+
+The operations run both while the secondary is connected and while it is down.
+"""
 
 from __future__ import annotations
 
@@ -22,14 +24,14 @@ pytestmark = [pytest.mark.deep, proves("D2", "D5"), pytest.mark.skipif(os.geteui
 
 
 def replace_with_symlink(path: Path) -> None:
-    """A directory is copied, removed and linked to in one breath."""
+    """Copy a directory, remove it and replace it with a symbolic link, in quick succession."""
     shutil.copytree(path / "one", path / "two/one")
     shutil.rmtree(path / "two/one")
     (path / "two/one").symlink_to("../one")
 
 
 def count_under_lock(path: Path) -> None:
-    """The lock is a file that whoever has it removes."""
+    """Append to a counter file under a lock file that each holder removes."""
     for _ in range(25):
         with (path / "lock").open("a") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
@@ -52,7 +54,9 @@ with open(sys.argv[1], "r+b") as opened, mmap.mmap(opened.fileno(), 0) as memory
     memory[4096:4102] = b"mapped"
     memory.flush()
 """
-"""In a process of its own: Python lets no other thread run meanwhile, and the cable between the nodes is one."""
+"""Runs in a separate process, because Python blocks all other threads meanwhile, including those of the proxy between
+the nodes.
+"""
 
 
 @pytest.mark.parametrize("secondary_down", [False, True], ids=["follows", "away"])

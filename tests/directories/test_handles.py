@@ -1,4 +1,4 @@
-"""An NFS server names files by handles of the kernel: they go on after the group went to the other node."""
+"""Test that kernel file handles, by which an NFS server identifies files, stay valid after a failover."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ _AT_FDCWD, _MAX_HANDLE_BYTES = -100, 128
 
 
 class _FileHandle(ctypes.Structure):
-    """``struct file_handle``."""
+    """The kernel's ``struct file_handle``."""
 
     _fields_ = (("size", ctypes.c_uint), ("type", ctypes.c_int), ("bytes", ctypes.c_ubyte * _MAX_HANDLE_BYTES))
 
 
 def get_handle(path: Path) -> _FileHandle:
-    """As the kernel's NFS server gives it to its clients."""
+    """Return the handle that the kernel's NFS server would give its clients for a path."""
     handle, mount_id = _FileHandle(_MAX_HANDLE_BYTES), ctypes.c_int()
     if _LIBC.name_to_handle_at(_AT_FDCWD, os.fsencode(path), ctypes.byref(handle), ctypes.byref(mount_id), 0) < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), str(path))
@@ -31,7 +31,7 @@ def get_handle(path: Path) -> _FileHandle:
 
 
 def open_by_handle(node: Node, handle: _FileHandle, flags: int = os.O_RDWR) -> int:
-    """What has this handle there."""
+    """Open the file with this handle on a node, and return the descriptor."""
     mount_fd = os.open(node.path, os.O_RDONLY)
     fd: int = _LIBC.open_by_handle_at(mount_fd, ctypes.byref(handle), flags)
     os.close(mount_fd)

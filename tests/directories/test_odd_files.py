@@ -1,4 +1,4 @@
-"""Files that people have, and that copies of them often lose: locked ones, times of other centuries."""
+"""Test files that copying tools often mishandle: immutable and append-only files, and extreme timestamps."""
 
 from __future__ import annotations
 

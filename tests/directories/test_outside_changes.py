@@ -1,4 +1,4 @@
-"""Changes that other programs make while hasys does not protect a replica are detected, quarantined and repaired."""
+"""Test that changes made while hasys does not protect a replica are detected, quarantined and repaired."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def data_dir(node: Node) -> Path:
 
 
 def quarantined_contents(node: Node) -> set[bytes]:
-    """Return the contents of the files that the node's quarantine index leads to."""
+    """Return the contents of the files that the node's quarantine index refers to."""
     index = Quarantine(data_dir(node) / "quarantine")
     wait_until(lambda: bool(index.entries()), "the quarantine has an entry", node)
     return {file.read_bytes() for entry in index.entries() for file in entry.location.rglob("*") if file.is_file()}
@@ -115,7 +115,7 @@ def test_a_modified_replica_serves_only_when_a_user_chooses_it(pair: Environment
     assert lag.mixed, "'hasys site recover' does not start it"
 
     n1.send(talk.Write(replace(pair.store.replica_set, permitted="n1"), 7))
-    n1.send(talk.Hold(0))  # The worker answers this after it has handled the order, and only if it still receives.
+    n1.send(talk.Hold(0))  # The worker answers this only after the previous command, and only as a secondary.
     wait_until(lambda: any(event.kind == "GoesOn" for event in n1.events), "the order is handled", n1)
     assert any(event.kind == "Holds" for event in n1.events)
 
@@ -208,7 +208,7 @@ def is_consistent(remote: Node) -> bool:
 
 
 def test_a_protected_replica_is_not_inspected(pair: Environment) -> None:
-    """The change is made past the view, which no program can do by accident. An inspection would find it."""
+    """The change bypasses the read-only view, which no program can do by accident. An inspection would find it."""
     _, n2 = pair.nodes
     for node in pair.nodes:
         node.stop()

@@ -1,4 +1,4 @@
-"""Real workers keep a replica's unexplained files, also on a full disk."""
+"""Test that real workers quarantine the unexpected files of a replica, also on a full disk."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def test_initial_sync_without_space_waits_until_quarantined_files_are_deleted(tm
 
 @pytest.fixture
 def deep_path(tmp_path: Path) -> Iterator[Path]:
-    """Yield a directory that is removed afterwards. The cleanup of pytest is recursive, and fails on a deep tree."""
+    """Yield a directory and remove it afterwards, because pytest's recursive cleanup fails on a deep tree."""
     yield tmp_path
     subprocess.run(["rm", "-rf", "--one-file-system", tmp_path], check=True)
 

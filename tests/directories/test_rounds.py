@@ -1,4 +1,4 @@
-"""A copy at another site: real workers, disks and programs, and a line that can be cut."""
+"""Test an asynchronous replica at another site, with real workers and disks and a WAN link that can fail."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = [
 
 
 def make_last_node_remote(env: Environment) -> None:
-    """The last node is at another site."""
+    """Configure the last node as a replica at another site."""
     *local_nodes, remote = env.nodes
     for node in env.nodes:
         assert node.settings is not None
@@ -50,7 +50,7 @@ def remote_status(env: Environment) -> talk.Standing:
 
 
 def wait_caught_up(env: Environment) -> None:
-    """The copy is as what was written until now."""
+    """Wait until the remote replica has everything that has been written so far."""
     n1, *_, remote = env.nodes
     fsync_files(n1.path)
     wait_until(lambda: remote_status(env).until > 0, "the copy has a whole state", *env.nodes)

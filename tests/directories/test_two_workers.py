@@ -1,4 +1,4 @@
-"""What is written on one node is on the other one."""
+"""Test that data written on one node appears on the other."""
 
 from __future__ import annotations
 

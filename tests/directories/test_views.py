@@ -1,4 +1,4 @@
-"""What the nodes see of a directory, and of several."""
+"""Test how each node exposes its replicated directories, and the read-only view that protects a replica."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_directories_form_one_replica_and_a_standby_shows_or_hides_each(tmp_path
         assert set(snapshot_tree(n2.path)) == {"a"}
         with pytest.raises(OSError, match="Read-only"):
             (n2.path / "a").unlink()
-        assert not snapshot_tree(n2.path.with_name("logs"))  # hidden
+        assert not snapshot_tree(n2.path.with_name("logs"))  # This directory is hidden on a standby.
         n1.stop()
         n2.promote()
         assert set(snapshot_tree(n2.path.with_name("logs"))) == {"b", "local"}
@@ -169,7 +169,7 @@ with subprocess.Popen(write, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as s
 
 
 def test_view_is_read_only_in_an_existing_private_mount_namespace(tmp_path: Path) -> None:
-    """A systemd unit with PrivateTmp that starts before hasys has such a namespace."""
+    """A systemd unit with ``PrivateTmp`` that starts before hasys has such a namespace."""
     shared = 'mount --make-rshared / && exec "$@"'
     command = ["unshare", "--mount", "sh", "-c", shared, "sh", sys.executable, "-c", _PRIVATE_MOUNTS_SCRIPT, tmp_path]
     assert "Read-only file system" in subprocess.run(command, capture_output=True, text=True, check=True).stderr

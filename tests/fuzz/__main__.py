@@ -1,8 +1,10 @@
-"""Fuzzing of the decoders: ``make fuzz ARGS="--seconds 600 lease manifest"`` (no name: all). Guided by coverage, or
-with ``--hypothesis`` by Hypothesis alone (edits of valid inputs, and garbage), which makes a finding small by itself.
+"""Fuzz the decoders: ``make fuzz ARGS="--seconds 600 lease manifest"``. Without a target name, all targets run.
 
-Inputs that reach new code are kept in out/fuzz/TARGET and used by the next run; an input that shows a finding is
-written to out/fuzz/TARGET-crash-... and goes, made small, to tests/fuzz/regressions/TARGET with the fix.
+Fuzzing is coverage-guided by default. With ``--hypothesis``, Hypothesis generates mutations of valid inputs and random
+bytes instead, and shrinks a failing input automatically.
+
+Inputs that reach new code are stored in out/fuzz/TARGET and reused by the next run. A failing input is written to
+out/fuzz/TARGET-crash-... Minimize it and add it to tests/fuzz/regressions/TARGET together with the fix.
 """
 
 from __future__ import annotations
@@ -24,15 +26,15 @@ from tests.fuzz.targets import TARGETS
 
 OUTPUT_DIR = Path("out/fuzz")
 INPUT_TIMEOUT_SECONDS = 5
-"""Seconds that one input may take, where nothing else runs."""
+"""The time that one input may take on an otherwise idle machine."""
 MEMORY_LIMIT_MIB = 1024
-"""MiB that the whole process may use."""
+"""The memory limit of the entire fuzzer process."""
 MAX_INPUT_BYTES = 8192
-"""Bytes of the longest input tried."""
+"""The size of the largest input that is tried."""
 
 
 def fuzz_with_atheris(name: str, seconds: int, input_timeout: int) -> bool:
-    """Run one target; False when it has found something."""
+    """Fuzz one target with coverage guidance. Return false if the fuzzer found a failure."""
     cpu_start = _cpu_seconds(resource.RUSAGE_CHILDREN)
     corpus = OUTPUT_DIR / name
     corpus.mkdir(parents=True, exist_ok=True)
@@ -58,7 +60,7 @@ def fuzz_with_atheris(name: str, seconds: int, input_timeout: int) -> bool:
 
 
 def fuzz_with_hypothesis(name: str, seconds: int, input_timeout: int) -> bool:
-    """The same target with random inputs of Hypothesis, another seed each time; a finding is raised."""
+    """Fuzz one target with random inputs from Hypothesis, using a new seed for each batch. A failure is raised."""
     deadline, input_count, target = time.monotonic() + seconds, 0, TARGETS[name]
     cpu_start = _cpu_seconds(resource.RUSAGE_SELF)
 
@@ -80,13 +82,13 @@ def fuzz_with_hypothesis(name: str, seconds: int, input_timeout: int) -> bool:
 
 
 def _cpu_seconds(scope: int) -> float:
-    """Seconds of processor time so far: what counts on a busy machine."""
+    """Return the CPU time used so far, which is the meaningful measure on a busy machine."""
     usage = resource.getrusage(scope)
     return usage.ru_utime + usage.ru_stime
 
 
 def main() -> None:
-    """Exit status 1 when any target has found something."""
+    """Run the selected targets, and exit with status 1 if any of them found a failure."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=int, default=60, help="for each target")
     parser.add_argument("--hypothesis", action="store_true", help="not guided by coverage: inputs of Hypothesis")
@@ -99,7 +101,7 @@ def main() -> None:
     if unknown:
         parser.error(f"no target {', '.join(sorted(unknown))}; there are {', '.join(TARGETS)}")
     fuzzer = fuzz_with_hypothesis if options.hypothesis else fuzz_with_atheris
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # also then nothing is left
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # Clean up after SIGTERM too.
     with scratch.directory():
         results = [fuzzer(name, options.seconds, options.slowest) for name in options.targets or TARGETS]
     sys.exit(0 if all(results) else 1)

@@ -1,4 +1,4 @@
-"""Valid inputs with a few ranges replaced, repeated or taken out; and plain garbage. As strategies of Hypothesis."""
+"""Hypothesis strategies for random bytes, and for valid inputs with a few ranges replaced, repeated or removed."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 @st.composite
 def mutated(draw: st.DrawFn, seeds: list[bytes]) -> bytes:
-    """One of the seeds with one to four edits."""
+    """Return one of the seeds with one to four random edits."""
     data = draw(st.sampled_from(seeds))
     for _ in range(draw(st.integers(1, 4))):
         start = draw(st.integers(0, len(data)))

@@ -1,4 +1,6 @@
-"""Targets for what others write: another node on a shared disk, an earlier boot, other products, people, strangers."""
+"""Fuzz targets for external data: from a peer on a shared disk, an earlier boot, other products, users or any
+client.
+"""
 
 from __future__ import annotations
 
@@ -38,10 +40,12 @@ _T = TypeVar("_T")
 ARBITER_SLOT = arbiter.ArbiterSlot(Path("/dev/sdx"), "c1", "n1", "n2")
 
 
-# ---------------------------------------------------------------- the disk that decides between two nodes
+# ---------------------------------------------------------------- arbiter disk
 def arbiter_area(data: bytes) -> None:
-    """An area as it comes; or the content of one with the right checksum. What is taken for the other node's block can
-    be kept, and is answered by a block that can be written."""
+    """Decode a raw arbiter area, or its payload wrapped with a valid checksum.
+
+    Anything that is accepted as the peer's block must be storable, and must lead to a local block that can be encoded.
+    """
     area = data[1:]
     if data[:1] != b"\0":
         area = struct.pack(">8sII", b"hasysarb", len(area), zlib.crc32(area)) + area
@@ -49,7 +53,7 @@ def arbiter_area(data: bytes) -> None:
         block = arbiter.decode(ARBITER_SLOT, area[: arbiter.AREA_BYTES].ljust(arbiter.AREA_BYTES, b"\0"))
         if block is None:
             return
-        with suppress(Refused):  # written with more blanks than it came with, it may not fit
+        with suppress(Refused):  # Encoding may add whitespace, so the block may no longer fit.
             assert arbiter.decode(ARBITER_SLOT, arbiter.encode("c1", block).ljust(arbiter.AREA_BYTES, b"\0")) == block
         claim_table = ClaimTable("n1", 1.0)
         claim_table.on_round(DiskRound(None, 0.0, None, block), 0.0)
@@ -67,9 +71,9 @@ def arbiter_seeds() -> list[bytes]:
     return [b"\1" + area[16:], b"\0" + area, b"\0"]
 
 
-# ---------------------------------------------------------------- what the guard of an earlier boot left
+# ---------------------------------------------------------------- crash log from an earlier boot
 def guard_crash_log(data: bytes) -> None:
-    """Whatever is written there, the guard of this boot starts, and what it has to say can be told and kept."""
+    """Check that the guard starts whatever its crash log contains, and that its reports can be sent and stored."""
     path = scratch.path("notes.json")
     path.write_bytes(data)
     disk = FakeFileWriter()
@@ -85,12 +89,14 @@ def guard_crash_log(data: bytes) -> None:
 
 
 MAX_REPORTS_CHARS = 2 * 1024 * 1024
-"""Characters: half of the guard's longest answer, which has more to say than this."""
+"""Half the size of the guard's largest response, which contains more than these reports."""
 
 
 # ---------------------------------------------------------------- other products
 def imported_config(data: bytes) -> None:
-    """Strange settings are named, never refused; what is made of the others is a manifest or is refused as one."""
+    """Check that unusual settings are reported and never refused, and that the output is a manifest or is refused as
+    one.
+    """
     text = data[1:].decode("utf-8", "replace")
     if data[:1] == b"k":
         translation = keepalived.translate(text, ["n1=100", "n2"])
@@ -105,7 +111,7 @@ def imported_config(data: bytes) -> None:
 
 # ---------------------------------------------------------------- DRBD
 def drbd_status(data: bytes) -> None:
-    """Both ways in which it tells of a volume; what is understood can be judged and told."""
+    """Parse both DRBD status formats, and check that an accepted status can be evaluated and printed."""
     text = data.decode("utf-8", "replace")
     with suppress(drbd.StatusParseError):
         drbd.major_version(text)
@@ -123,14 +129,14 @@ def _check_volume(volume: drbd.Volume | None) -> None:
         assert len(messages) < 500 * (1 + len(volume.peers))
 
 
-# ---------------------------------------------------------------- the small ones
+# ---------------------------------------------------------------- small decoders
 def small_decoders(data: bytes) -> None:
-    """The decoders of a few lines each; the first byte names one."""
+    """Run one of the decoders that are only a few lines long. The first byte selects it."""
     _SMALL_DECODERS[data[0] % len(_SMALL_DECODERS)](data[1:]) if data else None
 
 
 def _metrics_request(data: bytes) -> None:
-    """What anybody sends to the port of the metrics."""
+    """Handle a request that any client can send to the metrics port."""
     reader = asyncio.StreamReader(MAX_REQUEST_BYTES, loop=cast(Any, _NoLoop()))
     reader.feed_data(data)
     reader.feed_eof()
@@ -139,7 +145,7 @@ def _metrics_request(data: bytes) -> None:
 
 
 def _caller(data: bytes) -> None:
-    """A certificate's subject, and the caller that a store says to pass on."""
+    """Authenticate a certificate subject together with the caller that a store claims to forward."""
     subject, _, forwarded = data.partition(b"\n")
     with suppress(Denied):
         Authenticator("c1", {"n1": True, "o": False}).authenticate(
@@ -148,7 +154,7 @@ def _caller(data: bytes) -> None:
 
 
 def _faults(data: bytes) -> None:
-    """What a server says beside a refusal."""
+    """Decode the fault details that a server attaches to a refusal."""
     for fault in decode_faults(data):
         str(fault.ref)
 
@@ -165,7 +171,7 @@ def _command_file(data: bytes) -> None:
 
 
 def _secrets(data: bytes) -> None:
-    """The lines that a fence agent gets beside its options; and the key of leases."""
+    """Parse the secrets that a fence agent receives in addition to its options, and the lease key."""
     path = scratch.path("a.secret")
     path.write_bytes(data)
     with suppress(fence_agent.FenceFailed):
@@ -175,13 +181,13 @@ def _secrets(data: bytes) -> None:
 
 
 def _member(data: bytes) -> None:
-    """On the command line."""
+    """Parse a member as given on the command line."""
     with suppress(ConfigRefused):
         parse_member(data.decode("utf-8", "replace"), "Voter")
 
 
 def _mounts(data: bytes) -> None:
-    """Names of mount points are those of whoever mounts."""
+    """Parse the mount table, in which any user who can mount chooses the names of mount points."""
     table = mounts.parse_mountinfo(data.decode("utf-8", "surrogateescape"))
     mounts.mounts_under(table, "/srv")
 
@@ -205,7 +211,7 @@ def small_seeds() -> list[bytes]:
 
 
 class _NoLoop:
-    """A stream that has everything needs no loop."""
+    """A stub event loop for a stream that already holds all of its data."""
 
     def get_debug(self) -> bool:
         return False
@@ -216,7 +222,7 @@ async def _metrics_page() -> bytes:
 
 
 def _run_without_waiting(coroutine: Coroutine[Any, Any, _T]) -> _T:
-    """Its result; it must not wait: everything is there."""
+    """Return the result of a coroutine that must not suspend, because all of its input is available."""
     try:
         coroutine.send(None)
     except StopIteration as e:

@@ -1,4 +1,4 @@
-"""One target under the fuzzer, in a process of its own: ``python -m tests.fuzz.one TARGET CORPUS OPTION...``."""
+"""Run one target under Atheris in its own process: ``python -m tests.fuzz.one TARGET CORPUS OPTION...``."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ import importlib
 import logging
 import sys
 
-atheris = importlib.import_module("atheris")  # installed by `make fuzz` alone: nothing else may need it
+atheris = importlib.import_module("atheris")  # Only `make fuzz` installs Atheris, so nothing else may depend on it.
 
 with atheris.instrument_imports(include=["hasys", "yaml", "json"]):
     from tests.fuzz.targets import TARGETS
 
 
 def main() -> None:
-    """Never returns: the fuzzer ends the process."""
+    """Start the fuzzer. This function never returns, because the fuzzer terminates the process."""
     logging.disable()
     target = TARGETS[sys.argv.pop(1)]
     atheris.Setup(sys.argv, target.run)

@@ -1,4 +1,4 @@
-"""The calls that change or read objects: any bytes as their request, from an administrator, a node and an editor."""
+"""A fuzz target for the RPCs that read or change objects, called by an administrator, a node and an editor."""
 
 from __future__ import annotations
 
@@ -31,12 +31,15 @@ from tests.memory import MemoryEngine
 
 CALLERS = (Caller(ADMIN, "bob"), Caller(NODE, "n1"), Caller(USER, "kim", user=UserIdentity("kim")))
 MAX_STEPS = 100
-"""A call on an engine that answers at once ends after a few."""
+"""The number of times that a call may yield. With an engine that responds immediately, a call needs only a few."""
 
 
 def make_target(machine: ClusterStateMachine, config: NodeConfig) -> Callable[[bytes], None]:
-    """A target on this state: the first byte says who calls what, the request is behind it. The call is answered or
-    refused, and the state after it can be kept and brought back."""
+    """Return a target that runs on the state of ``machine``.
+
+    The first byte of an input selects the caller and the method, and the rest is the request. The call must be answered
+    or refused, and the resulting state must survive a snapshot and a restore.
+    """
     _grant_editor_access(machine)
     snapshot = machine.snapshot()
 
@@ -58,7 +61,7 @@ def make_target(machine: ClusterStateMachine, config: NodeConfig) -> Callable[[b
 
 
 class _ImmediateEngine(MemoryEngine):
-    """Members come and go at once."""
+    """An in-memory engine whose membership changes complete immediately."""
 
     def learners(self) -> frozenset[str]:
         return frozenset()
@@ -102,7 +105,7 @@ def _methods(machine: ClusterStateMachine, config: NodeConfig) -> list[RpcMethod
 
 
 def _grant_editor_access(machine: ClusterStateMachine) -> None:
-    """Kim may edit one group."""
+    """Allow the user kim to edit one group."""
     access, cluster = pb.Object(), pb.Object()
     access.access.metadata.name = cluster.cluster.metadata.name = "demo"
     access.access.spec.person, access.access.spec.role = "kim", pb.Access.Editor
@@ -114,7 +117,7 @@ def _grant_editor_access(machine: ClusterStateMachine) -> None:
 
 
 def _run_to_completion(coroutine: Any) -> Any:
-    """Its result. It may give way to others, and must not wait."""
+    """Return the result of a coroutine that may yield to other tasks but must not wait for anything."""
     assert isinstance(coroutine, Coroutine)
     try:
         for _ in range(MAX_STEPS):
@@ -126,7 +129,7 @@ def _run_to_completion(coroutine: Any) -> Any:
 
 
 def seeds(objects: list[pb.Object]) -> list[bytes]:
-    """One request for each call, as an administrator's and as a node's."""
+    """Return one request for each combination of RPC and caller."""
     operation = pb.OperationSpec(type=pb.OperationSpec.Switchover, group="web", node="n2", reason="x")
     status = api_pb2.StatusReport(
         key=pb.Key(kind="Delay", group="web", name="pause"), status=pb.ResourceStatus(state="Running", epoch=1)

@@ -1,4 +1,4 @@
-"""Valid inputs of the decoders: what a fuzzer begins with."""
+"""Valid inputs for the decoders, which the fuzzer uses as seeds."""
 
 from __future__ import annotations
 
@@ -150,7 +150,7 @@ HOST=`hostname`
 
 
 def lease_datagrams(key: bytes) -> list[bytes]:
-    """One of each kind, without its MAC, behind the byte that asks for one."""
+    """Return a datagram of each kind without its MAC, prefixed with the byte that makes the target add a valid MAC."""
     messages: list[LeaseMessage] = [
         KeepAlive("demo", "n1", "boot", 5, 99, (3, 4), 0.1, (("web", 3),), (("db", 2),), GuardHealth(armed=True)),
         KeepAlive("demo", "n1", "boot", 5, 99, (3, 4), 0.1, (("web", 3),), retained=(("web", 3), ("db", 1))),
@@ -161,7 +161,7 @@ def lease_datagrams(key: bytes) -> list[bytes]:
 
 
 def raft_stream() -> bytes:
-    """Frames as other members send them: a vote, entries, a snapshot, proposals, greetings."""
+    """Return frames as other members send them, including votes, entries, a snapshot, proposals and greetings."""
     entries = [pb.Entry(term=2, command=b"\0x")]
     state = pack_snapshot(voters("n1", "n2", "n3"), b"")
     bodies: list[dict[str, object]] = [
@@ -191,4 +191,4 @@ DRBD_STATUSES = [
     b' "connections": [{"name": "n2", "connection-state": "Connected", "peer-role": "Secondary", "peer_devices": ['
     b'{"volume": 0, "replication-state": "Established", "peer-disk-state": "UpToDate", "out-of-sync": 0}]}]}]',
 ]
-"""What DRBD 8.4 writes to /proc/drbd, and what drbdsetup prints of DRBD 9."""
+"""The content of /proc/drbd for DRBD 8.4, and the output of ``drbdsetup`` for DRBD 9."""

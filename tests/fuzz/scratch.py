@@ -1,6 +1,7 @@
-"""A folder in memory for the targets that read files. It is gone when ``directory`` ends, however its users end.
+"""An in-memory scratch directory for the targets that read files.
 
-The name of the folder goes to child processes by the environment: the fuzzer ends its own process without a clean-up.
+The directory is removed when the :func:`directory` context exits, however its users have ended. Child processes receive
+its path through the environment, because the fuzzer terminates its own process without cleaning up.
 """
 
 from __future__ import annotations
@@ -13,13 +14,13 @@ from pathlib import Path
 from unittest.mock import patch
 
 DIRECTORY_VARIABLE = "HASYS_FUZZ_FOLDER"
-"""Where this process and its children may write."""
+"""The environment variable that names the directory in which this process and its children may write."""
 _TMPFS = "/dev/shm"
 
 
 @contextmanager
 def directory() -> Iterator[None]:
-    """``path`` works as long as this is open, here and in processes that are started meanwhile."""
+    """Create the scratch directory, and make :func:`path` work in this process and in any child started meanwhile."""
     parent = _TMPFS if os.path.isdir(_TMPFS) else None
     temporary = tempfile.TemporaryDirectory(prefix="hasys-fuzz.", dir=parent)
     with temporary, patch.dict(os.environ, {DIRECTORY_VARIABLE: temporary.name}):
@@ -27,5 +28,8 @@ def directory() -> Iterator[None]:
 
 
 def path(name: str) -> Path:
-    """A file in the folder. Raises ``KeyError`` outside of :func:`directory`: nothing is written that would stay."""
+    """Return a path in the scratch directory.
+
+    Raise ``KeyError`` outside of :func:`directory`, so that no file can be left behind.
+    """
     return Path(os.environ[DIRECTORY_VARIABLE], name)

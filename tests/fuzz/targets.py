@@ -1,7 +1,8 @@
-"""Every decoder of bytes that come from outside, each as a function that may only refuse in its documented way.
+"""Fuzz targets for every decoder of external bytes. A decoder may reject input only in its documented way.
 
-A target takes any bytes. It returns when they were accepted or refused as documented, and raises for anything else:
-that is a finding. What a checksum or a MAC would stop is also tried behind it: the first byte chooses.
+A target accepts arbitrary bytes. It returns if the input was accepted or rejected as documented, and any exception is a
+finding. Where a checksum or a MAC would reject most inputs, the first byte selects whether the target adds a valid one,
+so that the code behind the check is exercised too.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ SALT = b"saltsalt"
 
 @dataclass(frozen=True, slots=True)
 class FuzzTarget:
-    """``run`` tries one input; ``seeds`` are valid ones to begin with."""
+    """A fuzz target. ``run`` tries one input, and ``seeds`` returns valid inputs to start from."""
 
     run: Callable[[bytes], None]
     seeds: Callable[[], list[bytes]]
@@ -63,7 +64,7 @@ class FuzzTarget:
 
 # ---------------------------------------------------------------- consensus
 def raft_frames(data: bytes) -> None:
-    """A stream that arrives in two parts, cut at a place that the first byte names: a greeting, then messages."""
+    """Feed a hello and messages to the receiver in two parts, split at the offset that the first byte gives."""
     cut = data[0] if data else 0
     owner = _CountingOwner()
     receiver = Receiver(owner)
@@ -74,7 +75,7 @@ def raft_frames(data: bytes) -> None:
 
 
 class _CountingOwner(ReceiverOwner):
-    """Takes everybody."""
+    """A receiver owner that accepts every peer and counts its hellos and messages."""
 
     def __init__(self) -> None:
         self.greetings = self.messages = 0
@@ -97,7 +98,7 @@ class _CountingOwner(ReceiverOwner):
 
 
 class _NodeTransport(asyncio.Transport):
-    """The connection of a node, by its certificate."""
+    """A transport whose peer certificate identifies a node."""
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         names = ((("organizationalUnitName", "node"),), (("commonName", "n2"),))
@@ -108,8 +109,10 @@ class _NodeTransport(asyncio.Transport):
 
 
 def raft_messages(data: bytes) -> None:
-    """Whatever other members say, this one goes on, or ends because two of them contradict each other. The stream is
-    frames, from n2 and n3 in turn; the disk is fast."""
+    """Check that a member survives any messages, unless it stops because two peers contradict each other.
+
+    The input is a stream of frames that come from n2 and n3 in turn. Disk writes complete immediately.
+    """
     disk = SimulatedDisk()
     core = RaftCore(
         "n1", voters("n1", "n2", "n3"), timing=PROFILES["default"], opened=journal.open_journal(disk),
@@ -129,7 +132,7 @@ def raft_messages(data: bytes) -> None:
 
 
 def _decode_messages(data: bytes) -> list[raft_pb2.Message]:
-    """Those in front of the first one that cannot be read."""
+    """Return the messages that precede the first undecodable one."""
     messages: list[raft_pb2.Message] = []
     with suppress(PeerRejected, DecodeError):
         messages.extend(raft_pb2.Message.FromString(body) for body in FrameReader().feed(data))
@@ -137,7 +140,9 @@ def _decode_messages(data: bytes) -> list[raft_pb2.Message]:
 
 
 def journal_file(data: bytes) -> None:
-    """As a file; or as the content of a batch with the right checksum, and a mark that belongs to it."""
+    """Open the input as a journal file, or as the payload of a batch with a valid checksum and a matching marker
+    file.
+    """
     content, markers = data[1:], frames.new_marker_file(SALT)
     if data[:1] != b"\0":
         content = frames.encode_header(SALT) + frames.encode_batch(SALT, 1, data[1:])
@@ -155,7 +160,7 @@ def journal_file(data: bytes) -> None:
 
 
 def snapshot_file(data: bytes) -> None:
-    """As a file; or as the state in a file with the right checksum."""
+    """Decode the input as a snapshot file, and restore it as the state inside a file with a valid checksum."""
     with suppress(frames.CorruptData):
         frames.decode_snapshot(data)
     machine = ClusterStateMachine()
@@ -168,7 +173,7 @@ def snapshot_file(data: bytes) -> None:
 
 # ---------------------------------------------------------------- leases, guard
 def probe_datagram(data: bytes) -> None:
-    """As it comes; or with the MAC of a member."""
+    """Decode a probe datagram, either unchanged or with a member's valid MAC appended."""
     datagram = data[1:]
     if data[:1] != b"\0":
         datagram += hmac.digest(KEY, datagram, "sha256")[: wire.MAC_LENGTH]
@@ -187,21 +192,21 @@ def _probe_seeds() -> list[bytes]:
 
 
 def lease_datagram(data: bytes) -> None:
-    """As it comes; or with the MAC of a member."""
+    """Decode a lease datagram, either unchanged or with a member's valid MAC appended."""
     datagram = data[1:]
     if data[:1] != b"\0":
         datagram += hmac.digest(KEY, datagram, "sha256")[: wire.MAC_LENGTH]
     with suppress(wire.DatagramRefused):
         message = wire.decode(datagram, "demo", lambda node: KEY if node == "n1" else None)
         decoded = wire.decode(wire.encode(message, KEY), "demo", lambda node: KEY)
-        # durations may be a microsecond off, to the safe side
+        # Durations are not compared, because they may be rounded by a microsecond to the safe side.
         assert (type(decoded), decoded.node, decoded.seq, decoded.nonce) == (
             type(message), message.node, message.seq, message.nonce,
         )  # fmt: skip
 
 
 def guard_request(data: bytes) -> None:
-    """A request of the agent; what is accepted reads the same when it is written again."""
+    """Parse a request from the agent, and check that an accepted request survives encoding and parsing again."""
     with suppress(fields.BadMessage):
         number, request = protocol.parse_request(data)
         encoded = fields.encode({"id": number, **protocol.request_to_json(request)})
@@ -209,14 +214,14 @@ def guard_request(data: bytes) -> None:
 
 
 def guard_state_file(data: bytes) -> None:
-    """The file in which the guard keeps what it must undo."""
+    """Load the file in which the guard records what it must undo."""
     with suppress(guard_plan.StateFileCorrupt):
         _scratch_path("plan.json").write_bytes(data)
         guard_plan.StateFile(_scratch_path("plan.json").parent).load()
 
 
 def link_packets(data: bytes) -> None:
-    """What anybody on the link sends: ARP, neighbour advertisements, answers to pings."""
+    """Parse packets that any host on the link can send: ARP, neighbor advertisements and ping replies."""
     for claim in (arp.parse_claim(data), neighbours.parse_advertisement(data)):
         if claim is not None:
             ipaddress.ip_address(claim.address)
@@ -226,20 +231,20 @@ def link_packets(data: bytes) -> None:
 
 # ---------------------------------------------------------------- manifests, requests
 def manifests(data: bytes) -> None:
-    """What users write; what is accepted can be printed and read again."""
+    """Load a manifest written by a user, and check that accepted objects can be printed and loaded again."""
     text = data.decode("utf-8", "replace")
     try:
         objects = manifest.load([("f.yaml", text)]).objects
     except Refused:
         return
     for obj in objects:
-        rules.fill_defaults(obj)  # they are printed
+        rules.fill_defaults(obj)  # Defaults are printed too.
     printed = "---\n".join(manifest.to_yaml(obj) for obj in objects)
     assert manifest.load([("g.yaml", printed)]).objects == objects, printed
 
 
 def apply_or_report(data: bytes) -> None:
-    """An Apply or a Report, and then the command that it becomes."""
+    """Decode an Apply or a Report request, and apply the resulting command."""
     machine = _new_machine()
     with suppress(DecodeError, TooLarge):
         if data[:1] == b"\0":
@@ -256,7 +261,7 @@ def apply_or_report(data: bytes) -> None:
 
 
 def rpc_call(data: bytes) -> None:
-    """The same and the other calls, through their services."""
+    """Send an Apply, a Report or another RPC through its service."""
     _rpc_target()(data)
 
 
@@ -266,7 +271,7 @@ def _rpc_target() -> Callable[[bytes], None]:
 
 
 def log_command(data: bytes) -> None:
-    """What stands in the log: applying it never raises, and the state can be kept and brought back."""
+    """Check that applying any log entry never raises, and that the state survives a snapshot and a restore."""
     machine = _new_machine()
     machine.apply(1000, data)
     restored = ClusterStateMachine()
@@ -276,7 +281,7 @@ def log_command(data: bytes) -> None:
 
 # ---------------------------------------------------------------- files
 def node_yaml(data: bytes) -> None:
-    """Written by hasys, edited by people."""
+    """Load node.yaml, which hasys writes and users edit."""
     path = _scratch_path("node.yaml")
     path.write_bytes(data)
     with suppress(ConfigRefused):
@@ -284,7 +289,7 @@ def node_yaml(data: bytes) -> None:
 
 
 def client_yaml(data: bytes) -> None:
-    """The same."""
+    """Load client.yaml, which hasys writes and users edit."""
     path = _scratch_path("client.yaml")
     path.write_bytes(data)
     with suppress(ConfigRefused):
@@ -292,7 +297,10 @@ def client_yaml(data: bytes) -> None:
 
 
 def backup_file(data: bytes) -> None:
-    """As a file; or as the state in one with the right checksum. What is accepted a store can start with."""
+    """Decode the input as a backup file, or as the state inside a backup with a valid checksum.
+
+    A store must be able to start from any backup that is accepted.
+    """
     header = api_pb2.BackupHeader(cluster_id="c1", term=3)
     raw = data[1:] if data[:1] == b"\0" else encode_backup(Backup(header, data[1:]))
     with suppress(Refused):
@@ -302,7 +310,7 @@ def backup_file(data: bytes) -> None:
 
 
 def runtime_files(data: bytes) -> None:
-    """What the processes of a node keep beside the log, each read as whichever it might be."""
+    """Read the input as each of the files that the processes of a node store outside the log."""
     path = _scratch_path("r/kept.json")
     path.write_bytes(data)
     lastknown.read(path)
@@ -327,15 +335,17 @@ def _scratch_path(name: str) -> Path:
 
 @cache
 def _prepare_directory(directory: Path) -> None:
-    """Beside node.yaml lie files that nobody else may read; a target that runs beside this one made them, or we do.
-    Once per folder: tests of another module may come in between, and then there is a new one."""
+    """Create the private files that must exist next to node.yaml, unless a concurrent target already has.
+
+    This is cached per directory, because tests of another module may run in between and replace the directory.
+    """
     for name in ("node.key", "node.secret"):
         Path(directory, name).touch(mode=0o600)
     Path(directory, "r").mkdir(exist_ok=True)
 
 
 def _new_machine() -> ClusterStateMachine:
-    """A small cluster to write to."""
+    """Return a state machine that holds a small cluster."""
     machine = ClusterStateMachine()
     machine.restore(0, _initial_snapshot())
     return machine
@@ -432,4 +442,4 @@ TARGETS = {
     "drbd": FuzzTarget(foreign.drbd_status, lambda: samples.DRBD_STATUSES),
     "small": FuzzTarget(foreign.small_decoders, foreign.small_seeds),
 }
-"""By the name that ``make fuzz`` takes."""
+"""The targets, keyed by the name that ``make fuzz`` accepts."""

@@ -1,4 +1,4 @@
-"""Every decoder refuses bad bytes in its documented way: edited inputs, garbage, and what was found before."""
+"""Check that every decoder rejects mutated inputs, random bytes and earlier findings only in its documented way."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.fuzz.edits import mutated, random_bytes
 from tests.fuzz.targets import TARGETS
 
 REGRESSIONS = Path(__file__).parent / "regressions"
-"""TARGET/ANYTHING: inputs that once showed a fault."""
+"""The inputs that once exposed a bug, in one subdirectory per target."""
 
 
 @pytest.fixture(scope="module", autouse=True)

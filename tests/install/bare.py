@@ -1,7 +1,7 @@
-"""Machines of the lab with a file system of their own: a Debian that has never seen hasys, with systemd as process 1.
+"""Lab machines with their own root file system: a fresh Debian without hasys, with systemd as PID 1.
 
-Nothing of this computer's files is to be seen there, and what is written stays on the machine's disk. What a person
-types runs as in a shell of root, with nothing of this process's environment.
+The host's files are not visible on such a machine, and everything written stays on the machine's disk. Commands run as
+in a root shell and inherit nothing from the environment of this process.
 """
 
 from __future__ import annotations
@@ -43,32 +43,38 @@ pivot_root . mnt
 umount -l /mnt
 exec env -i container=lab {PATH} /lib/systemd/systemd --show-status=no
 """
-"""PID 1 of a machine. Arguments: the root that all share, the machine's own disk, and the device that is its /dev/sdb,
-if any. The settings of the one kernel below all machines are not theirs to change, its network's are."""
+"""PID 1 of a machine.
+
+The arguments are the shared root file system, the machine's own disk, and the device for its /dev/sdb, if any. All
+machines share one kernel, so they can change their network settings but not the other kernel settings.
+"""
 
 ROOT_SHELL = ("env", "-i", "HOME=/root", "USER=root", "LANG=C.UTF-8", "TERM=xterm", PATH, "bash", "-c")
 DEFAULT_ANSWERS = "\n" * 20
-"""Whoever types takes what each question proposes."""
+"""Standard input that accepts the default at every prompt."""
 BOOT_TIMEOUT_SECONDS = 60.0
-"""Seconds; far above what it takes."""
+"""Far more than a boot normally takes."""
 COMMAND_TIMEOUT_SECONDS = 600.0
-"""Seconds for what somebody types: installing on a busy computer."""
+"""Long enough to install a package on a busy host."""
 
 
 @dataclass(frozen=True, slots=True)
 class CommandResult:
-    """What came of a line that somebody typed."""
+    """The exit status and combined output of a shell command."""
 
     status: int
     output: str
 
 
 class BareMachine:
-    """One machine that a new user has before them."""
+    """A freshly installed machine, as a new user has it."""
 
     def __init__(self, lab: Lab, name: str, host: int, root: Path | str, address: str, shared_device: str = "") -> None:
-        """``root``: what it finds on its disk; several layers with a colon in between. ``address``: what its installer
-        was told, with the prefix. ``shared_device``: the device that is its /dev/sdb."""
+        """Create and boot the machine.
+
+        ``root`` is its root file system, or several layers separated by colons. ``address`` is the address, with prefix
+        length, that was given to the Debian installer. ``shared_device`` becomes its /dev/sdb.
+        """
         self.lab, self.name = lab, name
         self.disk = lab.record.data / name
         self._write_file("etc/hostname", f"{name}\n")
@@ -81,7 +87,10 @@ class BareMachine:
         self._register_device()
 
     def _register_device(self) -> None:
-        """Tell who looks that no two use it (hasys/lab/holders.py); at a boot the lab must not put it in its place."""
+        """Register the shared disk with the exclusivity check in hasys/lab/holders.py.
+
+        The device must not be registered during a boot, or the lab would try to set it up itself.
+        """
         if self._shared_device:
             self.machine.devices["/dev/sdb"] = self._shared_device
 
@@ -91,7 +100,7 @@ class BareMachine:
         path.write_text(text)
 
     def wait_booted(self) -> None:
-        """Until a person could log in."""
+        """Wait until the machine has booted far enough for a user to log in."""
         try:
             until(self._is_booted, BOOT_TIMEOUT_SECONDS, f"{self.name} to boot", every=0.2)
         except TimeoutError as e:
@@ -104,7 +113,10 @@ class BareMachine:
             return False
 
     def run(self, command: str, *, check: bool = True) -> CommandResult:
-        """Type a line at the prompt of root, and Enter at its questions. Raises :class:`AssertionError` if it fails."""
+        """Run a command in a root shell, pressing Enter at every prompt.
+
+        With ``check``, raise :class:`AssertionError` if the command fails.
+        """
         transcript = self.machine.run(
             *ROOT_SHELL, f'cd; ({command}) 2>&1; echo "\n$?"', feed=DEFAULT_ANSWERS, timeout=COMMAND_TIMEOUT_SECONDS
         )
@@ -116,7 +128,7 @@ class BareMachine:
         return result
 
     def power_off(self) -> None:
-        """Pull the plug."""
+        """Cut the machine's power."""
         self.lab.power_off(self.name)
 
     def power_on(self) -> None:

@@ -1,4 +1,4 @@
-"""``make install-test``: which releases, and which packages."""
+"""Fixtures that select the Debian releases and the packages for ``make install-test``."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.fixture(scope="session")
 def packages() -> Sequence[Path]:
-    """What ``make packages`` built."""
+    """Return the packages that ``make packages`` built."""
     directory = Path(os.environ.get("HASYS_PACKAGES", ROOT / "dist"))
     debs = sorted(directory.glob("*.deb"))
     if not debs:
@@ -35,7 +35,7 @@ def packages() -> Sequence[Path]:
 
 @pytest.fixture(scope="session")
 def newer_package(packages: Sequence[Path], tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The same package with a higher version."""
+    """Return the same package rebuilt with a higher version."""
     directory = tmp_path_factory.mktemp("newer")
     subprocess.run(["dpkg-deb", "--raw-extract", str(packages[0]), str(directory / "tree")], check=True)
     control = directory / "tree/DEBIAN/control"
@@ -46,5 +46,5 @@ def newer_package(packages: Sequence[Path], tmp_path_factory: pytest.TempPathFac
 
 @pytest.fixture(scope="module")
 def rootfs(suite: str, packages: Sequence[Path]) -> Path:
-    """What a bare machine of that release has on its disk."""
+    """Return the root file system of a bare machine of the selected release."""
     return roots.ensure_rootfs(suite, packages)

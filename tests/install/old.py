@@ -1,4 +1,4 @@
-"""Machines on which hasys was installed before there were packages: a clone, ``make setup``, ``hasys install``."""
+"""Machines with hasys installed as it was before packages existed: a clone, ``make setup``, ``hasys install``."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ from tests.lab.stage import lab_or_skip
 
 COMMIT = "9096a1b"
 SUITE = "bookworm"
-"""It needs Python 3.11."""
+"""That commit requires Python 3.11."""
 _SETUP_COMMANDS = (
     "apt install git make python3.11-venv",
     "git clone -q -b old /srv/hasys.git hasys",
     "printf '[global]\\nno-index = true\\nfind-links = /srv/wheels\\n' >/etc/pip.conf",
-    # its requirements need a newer pip than this Debian's
+    # The requirements of that commit need a newer pip than this Debian release has.
     "cd hasys && python3 -m venv .venv && .venv/bin/pip install -q --upgrade pip && make setup",
-    "rm -rf /etc/pip.conf /srv/wheels /var/log/journal; : >/etc/machine-id",  # each gets its own
+    "rm -rf /etc/pip.conf /srv/wheels /var/log/journal; : >/etc/machine-id",  # Each machine gets its own ID.
 )
 
 
 def build_layer(root: Path) -> Path:
-    """What lies above the root where all of that was typed; made once."""
+    """Return an overlay layer for ``root`` that contains the installation. The layer is built once and cached."""
     layer_dir = root.with_name(f"clone-{COMMIT}-{root.name}")
     if layer_dir.is_dir():
         return layer_dir
@@ -41,14 +41,14 @@ def build_layer(root: Path) -> Path:
             machine.run(command)
         machine.run("sync")
         machine.power_off()
-        for stale in layer_dir.parent.glob("clone-*"):  # above a root that is gone
+        for stale in layer_dir.parent.glob("clone-*"):  # Their root file system no longer exists.
             shutil.rmtree(stale)
         shutil.move(machine.disk / "files", layer_dir)
     return layer_dir
 
 
 def _create_repository(directory: Path) -> None:
-    """With that commit alone, as the branch ``old``."""
+    """Create a bare repository whose only branch, ``old``, points at :data:`COMMIT`."""
     subprocess.run(["git", "init", "-q", "--bare", str(directory)], check=True)
     commit = subprocess.run(["git", "-C", str(ROOT), "rev-parse", COMMIT], check=True, capture_output=True, text=True)
     push = ["git", "-C", str(ROOT), "push", "-q", str(directory), f"{commit.stdout.strip()}:refs/heads/old"]
@@ -56,7 +56,10 @@ def _create_repository(directory: Path) -> None:
 
 
 def _download_wheels() -> Path:
-    """What its lock names, for the Python that runs this: the same as there."""
+    """Return a cached directory with the wheels that the lock file of :data:`COMMIT` lists.
+
+    They are downloaded for the Python that runs the tests, which is the same version as on the machines.
+    """
     directory = roots.CACHE_DIR / f"wheels-{COMMIT}"
     if not directory.is_dir():
         partial = directory.with_suffix(".half")

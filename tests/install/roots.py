@@ -1,7 +1,7 @@
-"""Root file systems of Debian machines as their installer leaves them, made once and kept in a folder.
+"""Root file systems of freshly installed Debian machines, built once and cached.
 
-The machines of a lab reach no mirror. So each root has one of its own, a folder that apt reads like any other: in it is
-what a new user's ``apt install`` would fetch, and nothing of that is installed.
+Lab machines cannot reach a package mirror, so each root file system contains a local one. It holds everything that a
+new user's ``apt install`` would download, and none of those packages is installed.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ MIRRORED_PACKAGES = {
     ),
     "trixie": ("postgresql",),
 }  # fmt: skip
-"""What pages tell their readers to install besides hasys, and what it took before there were packages."""
+"""The packages besides hasys that the documentation has users install, or that a source installation needs."""
 SUITES = tuple(MIRRORED_PACKAGES)
 CACHE_DIR = Path(os.environ.get("HASYS_ROOTS", "/var/cache/hasys-roots"))
 MIRROR_DIR = "/srv/debian"
-"""The folder with packages, in the root."""
+"""The path of the local mirror within the root file system."""
 BASE_PACKAGES = "dbus,ca-certificates,bash-completion"
-"""What the installer adds to the packages of priority "important" wherever it makes a server."""
+"""The packages that the Debian installer adds on every server to those of priority "important"."""
 
 _FILL_MIRROR_SCRIPT = """set -e
 root=$1; shift
@@ -40,12 +40,14 @@ rm -rf "$root"/etc/apt/sources.list "$root"/etc/apt/sources.list.d/*
 echo "deb [trusted=yes] file:$MIRROR ./" >"$root/etc/apt/sources.list"
 env -u APT_CONFIG chroot "$root" apt-get update -qq
 """
-"""After the packages of the system: what users will ask for, with all that it needs, goes to the mirror."""
+"""Runs after the base system is installed, and downloads the given packages and their dependencies to the mirror."""
 
 
 def ensure_rootfs(suite: str, packages: Sequence[Path]) -> Path:
-    """The root file system of a release, to be used read-only: apt can install there what these packages need, and what
-    is offered; recommended ones come along."""
+    """Return the root file system of a release, building it if necessary. Use it read-only.
+
+    Its mirror has the dependencies of ``packages`` and the :data:`MIRRORED_PACKAGES`, including recommended packages.
+    """
     mirrored = [*map(str, packages), *MIRRORED_PACKAGES[suite]]
     cache_key = [
         suite,
@@ -79,6 +81,9 @@ def _build(suite: str, mirrored: Sequence[str], target: Path) -> None:
 
 
 def _dependencies(package: Path) -> str:
-    """What a package wants beside it: a rebuilt one wants the same, and the root is used again."""
+    """Return the dependency fields of a package.
+
+    They are part of the cache key, so a rebuilt package with the same dependencies reuses the root file system.
+    """
     fields = ["Depends", "Pre-Depends", "Recommends"]
     return subprocess.run(["dpkg-deb", "-f", package, *fields], check=True, capture_output=True, text=True).stdout

@@ -1,4 +1,4 @@
-"""From three bare machines to a page on a virtual IP, as the first page says it; and away again."""
+"""Follow the README from three bare machines to a web page on a virtual IP, then upgrade and uninstall."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
 MAX_COMMANDS = 8
 MAX_SECONDS = 300.0
 ADDRESS, PORT = "192.0.2.100", 8080
-"""Of examples/web.yaml."""
+"""The address and port in examples/web.yaml."""
 
 
 @dataclass
 class QuickStart:
-    """Three machines that were bare."""
+    """Three machines on which the README's commands have been run."""
 
     machine_set: MachineSet
     initial_state: Mapping[str, set[str]]
-    """How each was when nobody had typed anything."""
+    """The state of each machine before the first command."""
     seconds: float
-    """That the commands took."""
+    """The time that the commands took."""
     http_probe: Probe
 
 
@@ -74,9 +74,8 @@ def test_package_upgrade_replaces_all_processes_without_packet_loss(
 ) -> None:
     active = quick_start.machine_set.wait_settled("web")["active"]
     booted.lengthen_lease(quick_start.machine_set.machines["n1"].machine, "shop", *ROOT_SHELL[:-2], "hasys")
-    drop_in_dir = (
-        "/etc/systemd/system/hasys-shop-n2-agent.service.d"  # as by 'systemctl edit'; it goes with the rest below
-    )
+    # As 'systemctl edit' creates it. The purge test below must remove it too.
+    drop_in_dir = "/etc/systemd/system/hasys-shop-n2-agent.service.d"
     quick_start.machine_set.machines["n2"].run(
         f"mkdir {drop_in_dir} && printf '[Service]\\nNice=1\\n' >{drop_in_dir}/override.conf"
     )
@@ -92,7 +91,7 @@ def test_package_upgrade_replaces_all_processes_without_packet_loss(
         assert not after & before, f"processes of the older version remain:\n{installed.output}"
     assert quick_start.machine_set.wait_settled("web")["active"] == active
     assert "Nice=1" in quick_start.machine_set.machines["n2"].run("systemctl show -p Nice hasys-shop-n2-agent").output
-    outage = probe.outage(start, time.monotonic() - 1)  # what is under way is not lost
+    outage = probe.outage(start, time.monotonic() - 1)  # Exclude probes that are still in flight.
     assert outage.asked
     assert outage.lost == 0, f"{outage.lost} of {outage.asked} questions were lost"
 
@@ -104,7 +103,7 @@ def test_purge_leaves_nothing_behind_and_remaining_nodes_lose_no_packet(quick_st
     for name in sorted(quick_start.machine_set.machines, key=lambda name: (name == active, name)):
         start = time.monotonic()
         quick_start.machine_set.machines[name].run("apt purge --autoremove -y 'hasys*'")
-        if name in SERVERS and name != active:  # the witness is still there: a majority
+        if name in SERVERS and name != active:  # With the witness, a majority remains.
             outage = probe.outage(start, time.monotonic() - 1)
             assert outage.asked
             assert outage.lost == 0, f"{outage.lost} of {outage.asked} questions were lost"

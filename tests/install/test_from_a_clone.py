@@ -1,4 +1,4 @@
-"""A cluster that was installed from a clone changes to the package, node by node, with its data and its service up."""
+"""Test migrating a cluster from a source installation to the package, node by node, without downtime."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ CONTEXT = "--context shop/client/client.yaml"
 
 @pytest.fixture(scope="module")
 def source_cluster(packages: Sequence[Path]) -> Iterator[MachineSet]:
-    """The three machines as the first page of that version made them."""
+    """Yield three machines that were set up according to the README of the old version."""
     root = roots.ensure_rootfs(old.SUITE, packages)
     with yard.boot_machines(root, packages, layer=old.build_layer(root)) as machine_set:
         n1 = machine_set.machines["n1"]
@@ -33,9 +33,8 @@ def source_cluster(packages: Sequence[Path]) -> Iterator[MachineSet]:
                 archive = n1.machine.run("sh", "-c", f"tar -C /root/hasys -c shop/{name} | base64")
                 machine.machine.run("sh", "-c", "base64 -d | tar -C /root/hasys -x", feed=archive)
             machine.run(f"{HASYS} install --config shop/{name}/node.yaml --start")
-        machine_set.run_until_success(
-            "n1", f"{HASYS} {CONTEXT} apply -f examples/web.yaml --wait"
-        )  # that version refuses it at first
+        # The old version refuses it at first.
+        machine_set.run_until_success("n1", f"{HASYS} {CONTEXT} apply -f examples/web.yaml --wait")
         yield machine_set
 
 
@@ -45,7 +44,7 @@ def test_each_member_migrates_to_the_package_without_packet_loss(source_cluster:
     probe.wait_answer(10)
     start = time.monotonic()
     for name in ("w", "n2", "n1"):
-        for line in typed.read_commands("docs/upgrade.md"):  # they are those of n1
+        for line in typed.read_commands("docs/upgrade.md"):  # The page shows the commands for n1.
             print(source_cluster.machines[name].run(line.text.replace("n1", name)).output)
         source_cluster.machines[name].run("rm -r hasys/.venv")
     outage = probe.outage(start, time.monotonic() - 1)

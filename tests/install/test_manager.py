@@ -1,4 +1,4 @@
-"""The web manager as a service of systemd, on a machine that has never seen hasys."""
+"""Test the web manager as a systemd service on a fresh machine."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.lab.stage import lab_or_skip
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 START_TIMEOUT_SECONDS = 120.0
-"""Seconds for the manager to serve; far above what it takes."""
+"""Far more than the manager normally needs to start serving."""
 FETCH_PAGE_SCRIPT = (
     "import ssl, urllib.request as ask; context = ssl.create_default_context(cafile='/var/lib/hasys-manager/page.crt');"
     " print(ask.urlopen('https://192.0.2.11:7443/', context=context).read().decode())"

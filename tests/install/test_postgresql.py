@@ -1,4 +1,4 @@
-"""docs/postgresql.md, typed as it stands: a database on a shared disk at a virtual address, and its failover."""
+"""Run the commands of docs/postgresql.md verbatim: a database on a shared disk at a virtual IP, and failover."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ PSQL = "psql -h 192.0.2.120 -U postgres -At -c"
 def database_cluster(
     rootfs: Path, packages: Sequence[Path], tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[MachineSet]:
-    """The machines of the first page, and a disk that both servers reach; then the lines of the page."""
+    """Set up the README's machines with a shared disk, then run the commands of the PostgreSQL page."""
     with yard.boot_machines(rootfs, packages, shared_image=tmp_path_factory.mktemp("disk") / "image") as machine_set:
         machine_set.run_commands(typed.read_commands("README.md"))
         start = time.monotonic()

@@ -1,4 +1,4 @@
-"""What a machine shows of the programs that were ever installed on it."""
+"""Capture the state of a machine in order to detect anything that an uninstalled program left behind."""
 
 from __future__ import annotations
 
@@ -9,10 +9,12 @@ _IGNORED_PATHS = (
     "/var/backups", "/var/cache", "/var/lib/apt", "/var/lib/dpkg", "/var/lib/logrotate", "/var/lib/systemd", "/var/log",
     "/etc/ld.so.cache", "'*/python*'",
 )  # fmt: skip
-"""Where the system itself writes, much of it at midnight, the homes of people, and Python: Debian keeps it when hasys
-goes, as long as another package could use it."""
+"""Paths that the system itself writes to (often at midnight), home directories, and Python.
+
+Debian keeps Python after hasys is removed as long as another package could use it.
+"""
 _LIST_PACKAGED_FILES = "cat /var/lib/dpkg/info/*.list | sed -E 's,^/(bin|sbin|lib|lib64)/,/usr&,' | sort -u"
-"""What belongs to an installed package."""
+"""A command that lists the files that belong to installed packages."""
 _STATE_COMMANDS = {
     "file": "find / \\( "
     + " -o ".join(f"-path {directory}" for directory in _IGNORED_PATHS)
@@ -32,7 +34,7 @@ _STATE_COMMANDS = {
 
 
 def capture_state(machine: BareMachine) -> set[str]:
-    """Everything that can be compared, one line each."""
+    """Return the comparable state of a machine, one line per item."""
     return {
         f"{kind}: {line}"
         for kind, command in _STATE_COMMANDS.items()

@@ -1,7 +1,8 @@
-"""The lines that a page tells its reader to type, as they stand there.
+"""Extract the commands that a documentation page asks its reader to run.
 
-In a block ``console`` each begins with the machine and the prompt of root: ``n1# hasys status``. What is printed
-there stands below without a prompt and is not compared. ``TOKEN`` is what an earlier line printed for that machine.
+In a ``console`` block, each command starts with the machine name and the root prompt: ``n1# hasys status``. Output
+follows without a prompt and is not compared. ``TOKEN`` stands for the join token that an earlier command printed for
+that machine.
 """
 
 from __future__ import annotations
@@ -17,21 +18,24 @@ _BLOCK_PATTERN = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL
 
 @dataclass(frozen=True, slots=True)
 class DocCommand:
-    """One command."""
+    """A documented command and the machine on which to run it."""
 
     machine: str
     text: str
 
 
 def read_commands(page: str) -> list[DocCommand]:
-    """What the first such block of a page of this repository has to type."""
+    """Return the commands in the first ``console`` block of a page in this repository."""
     block = _BLOCK_PATTERN.search((ROOT / page).read_text("utf-8"))
     assert block, f"{page} has no block of console"
     return [DocCommand(*line) for line in _COMMAND_PATTERN.findall(block[1])]
 
 
 def substitute_token(command: DocCommand, output: str) -> str:
-    """The command with the token that was printed for its machine: ``on n2:  hasys join 192.0.2.11-...``."""
+    """Return the command with ``TOKEN`` replaced by the join token that ``output`` shows for its machine.
+
+    The token is printed in a line such as ``on n2:  hasys join 192.0.2.11-...``.
+    """
     if "TOKEN" not in command.text:
         return command.text
     printed = re.search(rf"\b{command.machine}\b.*hasys join (\S+)", output)

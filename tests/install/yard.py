@@ -1,4 +1,4 @@
-"""Three bare machines of one Debian release with the addresses of the first page, and a client."""
+"""Three bare machines of one Debian release with the addresses from the README, and a client."""
 
 from __future__ import annotations
 
@@ -22,22 +22,21 @@ ADDRESSES = {"n1": "192.0.2.11/24", "n2": "192.0.2.12/24", "w": "192.0.2.13/24"}
 SERVERS = ("n1", "n2")
 CLIENT_ADDRESS = "192.0.2.200/24"
 SHARED_DISK_BYTES = 600 << 20
-"""Bytes of the shared disk."""
 SETTLE_TIMEOUT_SECONDS = 90.0
-"""Seconds; far above what it takes."""
+"""Far more than the cluster normally needs."""
 
 
 @dataclass
 class MachineSet:
-    """The machines, and what was typed on them."""
+    """The machines, and the commands that have been run on them."""
 
     lab: Lab
     machines: Mapping[str, BareMachine]
     outputs: dict[str, str] = field(default_factory=dict)
-    """By command, in order: what it printed."""
+    """The output of each command, in the order of execution."""
 
     def run_commands(self, commands: Sequence[DocCommand]) -> None:
-        """One after the other, each to its end."""
+        """Run the commands one after another, each to completion."""
         for command in commands:
             text = typed.substitute_token(command, "\n".join(self.outputs.values()))
             result = self.machines[command.machine].run(text)
@@ -45,12 +44,12 @@ class MachineSet:
             print(f"{command.machine}# {text}\n{result.output}")
 
     def status(self, name: str = "n1") -> Status:
-        """``hasys status``, typed on one of the machines."""
+        """Run ``hasys status`` on a machine and return the parsed JSON output."""
         parsed: Status = json.loads(self.machines[name].run("hasys status -o json").output)
         return parsed
 
     def run_until_success(self, name: str, command: str) -> str:
-        """Type a line again and again until it succeeds; returns what it printed then."""
+        """Repeat a command until it succeeds, and return the output of that run."""
 
         def attempt() -> CommandResult | None:
             result = self.machines[name].run(command, check=False)
@@ -59,13 +58,13 @@ class MachineSet:
         return until(attempt, SETTLE_TIMEOUT_SECONDS, f"{command} on {name}", every=0.2).output
 
     def wait_settled(self, group: str, name: str = "n1") -> Status:
-        """Wait until every member is ready and the group could go elsewhere; returns the group's status."""
+        """Wait until every member is ready and the group is redundant, and return the group's status."""
 
         def poll() -> Status | None:
             try:
                 status = self.status(name)
                 group_status = group_of(status, group)
-            except (AssertionError, KeyError):  # it boots
+            except (AssertionError, KeyError):  # The machine is still booting.
                 return None
             return group_status if is_ready(status) and runs(status, group) and group_status["redundant"] else None
 
@@ -76,8 +75,11 @@ class MachineSet:
 def boot_machines(
     root: Path, packages: Sequence[Path], *, shared_image: Path | None = None, layer: Path | None = None
 ) -> Iterator[MachineSet]:
-    """``packages`` lie in the home of root, as downloaded; ``shared_image``: the image of an empty disk that both servers
-    have as /dev/sdb; ``layer``: a layer over the root."""
+    """Boot the machines, with ``packages`` in root's home directory as if they had been downloaded.
+
+    ``shared_image`` is the image of an empty disk that both servers see as /dev/sdb. ``layer`` is an overlay on top of
+    the root file system.
+    """
     layers = f"{layer}:{root}" if layer else str(root)
     with lab_or_skip() as lab, _shared_disk(shared_image) as loops:
         lab.client.run("ip", "addr", "add", CLIENT_ADDRESS, "dev", "eth0")
@@ -93,7 +95,10 @@ def boot_machines(
 
 @contextmanager
 def _shared_disk(image: Path | None) -> Iterator[Mapping[str, str]]:
-    """A loop device of its own for each server: the machines share a kernel, which would refuse what two would not."""
+    """Yield a separate loop device for each server.
+
+    The machines share one kernel, which would refuse operations on a single device that two kernels allow.
+    """
     loops: dict[str, str] = {}
     try:
         if image:

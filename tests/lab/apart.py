@@ -1,7 +1,7 @@
-"""A mount table of its own for each process that runs tests of the lab.
+"""A private mount namespace for each process that runs lab tests.
 
-What such a test mounts is then seen by no other process: a namespace that begins meanwhile would copy the mount, and
-keep its device in use. And nothing stays mounted on the machine when the process is killed.
+No other process sees the mounts of such a test. Otherwise a namespace that is created meanwhile would copy a mount and
+keep its device busy. The mounts also disappear from the host when the process is killed.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def unshare_mounts() -> None:
-    """From now on; call it before the first thread starts. What the machine mounts and unmounts is still followed.
+    """Move this process into a new mount namespace. Call this before the first thread starts.
 
-    Raises :class:`OSError`.
+    Mounts and unmounts on the host still propagate into the namespace. Raises :class:`OSError`.
     """
     for result in (_libc.unshare(_CLONE_NEWNS), _libc.mount(b"none", b"/", None, _MS_REC | _MS_SLAVE, None)):
         if result:
@@ -25,5 +25,5 @@ def unshare_mounts() -> None:
 
 
 def mount_namespace_id(pid: int | str) -> str:
-    """Processes with one answer see one table."""
+    """Return the ID of the mount namespace of a process."""
     return os.readlink(f"/proc/{pid}/ns/mnt")

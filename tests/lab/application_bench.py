@@ -1,4 +1,4 @@
-"""One application on a real kernel, without a cluster: what tests of drivers that run programs stand on."""
+"""A harness for tests of drivers that run programs: one application on a real kernel, without a cluster."""
 
 from __future__ import annotations
 
@@ -26,29 +26,30 @@ FAST_RESTART.backoff.FromMilliseconds(10)
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    """Let the others work until it holds."""
+    """Yield to other tasks until the condition holds, for at most five seconds."""
     with anyio.fail_after(5):
         while not condition():
             await anyio.lowlevel.checkpoint()
 
 
 class ApplicationHarness:
-    """Where applications of one test live. Each :meth:`agent` is a new agent's view of the same application."""
+    """The directory and the cgroup in which the applications of one test run."""
 
     def __init__(self, directory: Path, base_cgroup: Cgroup) -> None:
         self.directory = directory
         self.base_cgroup = base_cgroup
 
     def new_agent(self, spec: pb.ApplicationSpec, epoch: int = 1) -> ApplicationUnderTest:
+        """Return the application as a newly started agent sees it. Every call refers to the same application."""
         return ApplicationUnderTest(self, spec, epoch)
 
     def shell_spec(self, script: str, **run_fields: object) -> pb.ApplicationSpec:
-        """A foreground program."""
+        """Return the spec of an application that runs a shell script in the foreground."""
         return pb.ApplicationSpec(run=pb.Run(command=["sh", "-c", script], **run_fields), restart=FAST_RESTART)  # type: ignore[arg-type]
 
 
 class ApplicationUnderTest:
-    """One application under test."""
+    """An application driver, with the events and states that it has reported."""
 
     def __init__(self, harness: ApplicationHarness, spec: pb.ApplicationSpec, epoch: int) -> None:
         self.instance = ResourceInstance("n1", "web", "app", epoch)
@@ -79,6 +80,7 @@ class ApplicationUnderTest:
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
+        """Run the driver for the duration of the block, which is entered once the application is running."""
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self.driver.run)
             await self.wait_for_state(State.RUNNING)
@@ -98,7 +100,7 @@ class ApplicationUnderTest:
 
 
 def create_harness(directory: Path) -> Iterator[ApplicationHarness]:
-    """For a fixture: a bench that must be empty in the end."""
+    """Yield a harness for a fixture. Afterwards, kill its processes and assert that its cgroup is gone."""
     base = Cgroup(node_cgroup_path(f"test-{os.getpid()}"))
     base.create()
     yield ApplicationHarness(directory, base)

@@ -1,4 +1,4 @@
-"""Machines of the lab that systemd runs (hasys/lab/booted.py); where it cannot, the test is skipped and says why."""
+"""Wrappers around hasys/lab/booted.py that skip the test, with the reason, where systemd cannot run in the lab."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ __all__ = ["DOWN", "bare", "boot", "lengthen_lease", "skip_without_systemd", "st
 
 @contextmanager
 def skip_without_systemd() -> Iterator[None]:
-    """Around what needs systemd in a namespace."""
+    """Skip the test if the block finds that systemd cannot run in a namespace."""
     try:
         yield
     except booted.NoSystemd as e:
@@ -25,19 +25,19 @@ def skip_without_systemd() -> Iterator[None]:
 
 
 def start(cluster: Cluster) -> None:
-    """Switch every machine of a cluster on, and make its member a service there."""
+    """Power on every machine of a cluster, and run its member as a systemd service."""
     with skip_without_systemd():
         booted.start(cluster)
 
 
 def bare(lab: Lab, name: str, host: int, *, whole: bool = False) -> Machine:
-    """A machine on which hasys is installed and nothing else was done."""
+    """Boot a machine on which hasys is installed but not configured."""
     with skip_without_systemd():
         return booted.bare(lab, name, host, whole=whole)
 
 
 def wait_booted(machine: Machine) -> None:
-    """Wait until systemd takes orders."""
+    """Wait until systemd accepts commands."""
     with skip_without_systemd():
         booted.wait_booted(machine)
 

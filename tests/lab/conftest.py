@@ -1,4 +1,4 @@
-"""Fixtures of the tests on a real kernel. They need root; without it they are skipped, saying so."""
+"""Fixtures for the tests on a real kernel. The tests need root, and are skipped with a reason without it."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ LONGEST_FIRST = (
     "two_alone", "monitors", "shared_disk", "lab_demo", "processes", "member_change", "node_run", "conditions",
     "telemetry", "database_on_shared_disk", "farm_cluster", "etcd",
 )  # fmt: skip
-"""Files of more than a quarter of a minute: begun in this order, no worker has a long one left when the others end."""
+"""The test files that take more than 15 seconds.
+
+They start in this order, so that no worker is left with a long file when the others have finished.
+"""
 
 
 def pytest_configure() -> None:
@@ -28,19 +31,21 @@ def pytest_configure() -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Files stay whole; only their order changes."""
+    """Sort the files by :data:`LONGEST_FIRST`. The tests of a file stay together and in order."""
     rank = {f"test_{name}": number for number, name in enumerate(LONGEST_FIRST)}
     items.sort(key=lambda item: rank.get(item.path.stem, len(rank)))
 
 
 @pytest.fixture
 def two_may_run() -> None:
-    """For a test whose operator lets two nodes run one group: by a policy, or by a word that was wrong."""
+    """Disable the single-holder check, for a test in which a policy or a wrong confirmation lets two nodes run a
+    group.
+    """
 
 
 @pytest.fixture(autouse=True)
 def check_single_holder(request: pytest.FixtureRequest) -> Iterator[None]:
-    """Around every other test, whatever its lab: no disk and no program of a group was on two nodes at once."""
+    """Assert after each test, in every lab, that no disk or program of a group was on two nodes at once."""
     began = time.monotonic()
     yield
     if "two_may_run" not in request.fixturenames:
@@ -51,20 +56,20 @@ def check_single_holder(request: pytest.FixtureRequest) -> Iterator[None]:
 
 @pytest.fixture
 def lab() -> Iterator[Lab]:
-    """An empty lab (switch, client, observer) of this test's own."""
+    """Yield an empty lab (switch, client and observer) for this test alone."""
     with lab_or_skip() as new_lab:
         yield new_lab
 
 
 @pytest.fixture(scope="module")
 def env() -> Iterator[FailoverEnv]:
-    """One hasys cluster for all failover tests: what a fault leaves behind is the next test's to cope with."""
+    """Yield one cluster for all failover tests of a module. Each test inherits the effects of earlier faults."""
     yield from create_failover_env()
 
 
 @pytest.fixture
 def scenario(env: FailoverEnv) -> Iterator[Scenario]:
-    """A settled stage; when the test is over: never were there two holders of the address."""
+    """Yield a scenario on the settled cluster. Afterwards, assert that the address never had two holders."""
     active = env.settle()
     env.wait_holder(active)
     current = Scenario.begin(env, active)

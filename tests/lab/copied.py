@@ -1,4 +1,4 @@
-"""A cluster whose group has a replicated directory, and a program that writes into it."""
+"""A cluster whose group has a replicated directory, a server that writes into it, and a client."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.lab.stage import lab_or_skip
 from tests.lab.watched import Cluster
 
 PATH = "/srv"
-"""There on every Debian, and empty: each machine of a lab gets one of its own."""
+"""The replicated directory. It exists and is empty on every Debian system, and each lab machine gets its own."""
 VIP = "10.77.0.100"
 SERVER_SCRIPT = f"""
 import os, socket, sys
@@ -35,7 +35,7 @@ while True:
                 os.rename("{PATH}/new", "{PATH}/last")
             talk.write(line)
 """
-"""Answers a number when it stands in the journal."""
+"""A server that acknowledges each number after it has appended the number to the journal."""
 CLIENT_SCRIPT = """
 import socket, sys, time
 number = int(sys.argv[1])
@@ -56,16 +56,16 @@ while True:
 
 @dataclass
 class DirectoryWorkload:
-    """It runs."""
+    """The running group ``shop`` with its replicated directory, and the record of its client."""
 
     cluster: Cluster
     ack_log: Path
-    """The numbers that were answered."""
+    """The file that lists the acknowledged numbers."""
     policy: str = ""
-    """Of two nodes without a witness."""
+    """The policy of two nodes without a witness, or empty if the cluster has a witness."""
 
     def start_client(self, address: str = VIP) -> None:
-        """A client begins, and does not stop."""
+        """Start a client that writes until it is killed, and wait for its first acknowledgements."""
         self.ack_log.touch()
         self.cluster.lab.client.spawn("sh", "-c", f"exec python3 -c '{CLIENT_SCRIPT}' 0 {address} > {self.ack_log}")
         until(lambda: len(self.acknowledged()) > 20, 20, "the client to be answered")
@@ -74,17 +74,17 @@ class DirectoryWorkload:
         return self.cluster.machine(name)
 
     def replica_path(self, name: str) -> Path:
-        """The copy of a node, as it lies on its disk."""
+        """Return the path of a node's replica on its backing disk."""
         return self.machine(name).disk / "srv"
 
     def replica_states(self) -> Mapping[str, str]:
-        """Node -> state of its copy."""
+        """Return the state of each node's replica."""
         resources = group_of(self.cluster.status(), "shop")["resources"]
         replicas = next(entry for entry in resources if entry["kind"] == "ReplicatedDirectory").get("copies", ())
         return {entry["node"]: entry["state"] for entry in replicas}
 
     def wait_in_sync(self, timeout: float = 40.0) -> str:
-        """Every copy has everything; returns the Active."""
+        """Wait until both replicas are in sync, and return the Active."""
         active = self.cluster.wait_running("shop", timeout=timeout)
         if self.policy != "safe":
             active = self.cluster.wait_redundant("shop", timeout)
@@ -99,13 +99,13 @@ class DirectoryWorkload:
         return {int(line) for line in self.ack_log.read_text().split()}
 
     def missing(self, node: str) -> set[int]:
-        """What was answered and is not in the journal of that copy."""
+        """Return the acknowledged numbers that are missing from the journal of a node's replica."""
         acknowledged = self.acknowledged()
         return acknowledged - {int(line) for line in (self.replica_path(node) / "journal").read_text().split()}
 
 
 def manifest(address: str = VIP, **directory_spec: Any) -> str:
-    """The group: directory, address, program."""
+    """Return the manifests of the group, with its directory, address and application."""
     spec = {"path": PATH, **directory_spec}
     return (
         group_manifest("shop")
@@ -119,7 +119,7 @@ def manifest(address: str = VIP, **directory_spec: Any) -> str:
 
 
 def mount_node_disks(cluster: Cluster) -> None:
-    """Each node has a directory of its own at that path, also after its next start."""
+    """Give each node its own directory at :data:`PATH`. The mount also returns after a reboot."""
     for name in cluster.nodes:
         machine = cluster.machine(name)
         backing_dir = machine.disk / "srv"
@@ -132,8 +132,13 @@ def mount_node_disks(cluster: Cluster) -> None:
 def directory_workload(
     policy: str = "", *options: str, before_start: Callable[[Cluster], None] = lambda _: None, **directory_spec: Any
 ) -> Iterator[DirectoryWorkload]:
-    """Both copies in step, and a client that writes. ``policy``: two nodes without a witness; ``options`` of ``hasys
-    init``; ``before_start``: what an operator does between that and the first start; ``directory_spec``: more of its spec."""
+    """Yield a workload whose two replicas are in sync and whose client is writing.
+
+    :param policy: if given, the cluster has two nodes with this policy and no witness.
+    :param options: further options of ``hasys init``.
+    :param before_start: is called between ``hasys init`` and the first start.
+    :param directory_spec: further fields for the spec of the directory.
+    """
     with lab_or_skip() as lab:
         init_options = ("--policy", policy, *options)
         cluster = Cluster(lab, witness=None, profile="fast", options=init_options) if policy else Cluster(lab)

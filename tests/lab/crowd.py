@@ -1,8 +1,8 @@
-"""Clients of a farm: many addresses, each of which connects again and again, and some that stay connected.
+"""Clients of a farm: many that reconnect continually, each from its own address, and some that stay connected.
 
-Run inside a machine: ``python3 crowd.py ADDRESS PORT SECONDS``. Each line that it prints is one connection attempt or
-one question on a lasting connection: when it began and ended (monotonic clock), what it was, and who answered ("-":
-nobody).
+Run it inside a machine as ``python3 farm_clients.py ADDRESS PORT SECONDS``. It prints one line for each connection
+attempt and for each request on a persistent connection. A line has the monotonic start and end times, the kind of
+client, and the node that answered (``-`` for none).
 """
 
 from __future__ import annotations
@@ -14,20 +14,20 @@ import time
 from dataclasses import dataclass
 
 FIRST_HOST, ADDRESS_COUNT = 100, 24
-"""The client's addresses are 10.77.1.FIRST and those that follow."""
+"""The client addresses are consecutive, and start at 10.77.1.<FIRST_HOST>."""
 PERSISTENT_CLIENTS = 12
-"""Clients that stay connected."""
+"""The number of clients that stay connected."""
 INTERVAL_SECONDS = 0.1
-"""Seconds between two questions of one client."""
+"""The pause between two requests of one client."""
 TIMEOUT_SECONDS = 8.0
-"""Seconds after which a client gives up."""
+"""The time after which a client gives up on a request."""
 
 _OUTPUT_LOCK = threading.Lock()
 
 
 @dataclass(frozen=True, slots=True)
 class RequestResult:
-    """What one client saw."""
+    """The outcome of one request. ``node`` is empty if no node answered."""
 
     began: float
     ended: float
@@ -56,7 +56,7 @@ def _run_reconnecting_client(number: int, address: tuple[str, int], end: float) 
         began, node = time.monotonic(), ""
         try:
             with _connect(number, address) as connection:
-                # A client that only listens would never learn that its node has lost power right after the handshake.
+                # A client that only reads would never notice that its node lost power right after the handshake.
                 connection.sendall(b"who\n")
                 node = connection.recv(64).decode().partition("\n")[0]
         except OSError:

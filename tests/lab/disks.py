@@ -1,4 +1,4 @@
-"""Disks of a lab: images on the host as loop devices. Who has them in use is seen by :mod:`tests.lab.holders`."""
+"""Lab disks: image files on the host, attached as loop devices. :mod:`tests.lab.holders` tracks their users."""
 
 from __future__ import annotations
 
@@ -15,9 +15,12 @@ __all__ = ["SharedDisk", "TwoKernelDisk"]
 
 
 class TwoKernelDisk:
-    """A disk that two *kernels* reach. The machines of a lab share one, which refuses what two would not; so each
-    machine has a loop device of its own on one image, at the same path, also after its next boot. XFS needs the mount
-    option ``nouuid`` for that."""
+    """A shared disk that behaves as if separate kernels accessed it.
+
+    Lab machines share one kernel, which refuses operations that two kernels would allow. Each machine therefore gets
+    its own loop device on the same image, at the same path, also after a reboot. XFS needs the mount option ``nouuid``
+    for this.
+    """
 
     def __init__(self, image: Path, machines: Sequence[Machine], fs: str = "ext4", megabytes: int = 64) -> None:
         with image.open("wb") as f:
@@ -28,7 +31,7 @@ class TwoKernelDisk:
         self._fds = [os.open(loop, os.O_RDONLY | os.O_CLOEXEC) for loop in loops]
         self.device = loops[0]
         for machine, loop in zip(machines, loops, strict=True):
-            run("losetup", "--detach", loop)  # in use: the kernel does it at the last close
+            run("losetup", "--detach", loop)  # The device is open, so the kernel detaches it at the last close.
             machine.devices[self.device] = loop
             if loop != self.device:
                 machine.run("mount", "--bind", loop, self.device)
@@ -38,5 +41,5 @@ class TwoKernelDisk:
             os.close(fd)
 
     def users(self) -> tuple[str, ...]:
-        """The machines whose kernel has the file system in use, in whatever mount namespace."""
+        """Return the machines whose kernel has the file system in use, in any mount namespace."""
         return tuple(m.name for m in self._machines if m.on and file_system_markers(m.devices[self.device]))

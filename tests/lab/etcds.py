@@ -1,6 +1,7 @@
-"""A cluster of hasys that keeps its state in etcd: a server of etcd on each machine, beside the store of hasys.
+"""A hasys cluster that keeps its state in etcd. Each machine runs an etcd server next to the hasys store.
 
-The servers have a third network between them, as docs/reference/etcd.md asks."""
+The etcd servers communicate over a third network, as docs/reference/etcd.md recommends.
+"""
 
 from __future__ import annotations
 
@@ -17,17 +18,17 @@ from tests.lab.watched import Cluster, Lab
 CLIENT_PORT, PEER_PORT = 2379, 2380
 QUOTA_BYTES = 32 * 1024 * 1024
 MEMBER_NETWORKS, ETCD_NETWORK = (1, 0), 2
-"""Numbers of networks."""
+"""The indexes of the lab networks."""
 
 
 class EtcdLab(Lab):
-    """Each machine that has a server of etcd starts it when it is switched on."""
+    """A lab whose machines start their etcd server, if they have one, when they are powered on."""
 
     def __init__(self) -> None:
         super().__init__()
         self.switch.networks = (*self.switch.networks, "etcd")
         self.servers: dict[str, tuple[str, ...]] = {}
-        """By machine: the command line."""
+        """The command line of the etcd server on each machine."""
 
     def power_on(self, name: str) -> None:
         super().power_on(name)
@@ -36,12 +37,15 @@ class EtcdLab(Lab):
 
 
 class EtcdCluster(Cluster):
-    """Three members and three servers of etcd, with the settings that etcd has by itself."""
+    """Three members and three etcd servers that use the default settings of etcd."""
 
     lab: EtcdLab
 
     def __init__(self, lab: EtcdLab, *, networks: Sequence[int] = MEMBER_NETWORKS, witness: str | None = "w") -> None:
-        """``networks``: on which the members ask etcd. Without a witness its machine has etcd alone."""
+        """Create the cluster. The members reach etcd over ``networks``.
+
+        Without a witness, the third machine runs only etcd.
+        """
         access = configure_servers(lab, networks)
         endpoints = [arg for endpoint in access["servers"] for arg in ("--etcd", endpoint)]
         tls = ("--etcd-ca", access["ca"], "--etcd-cert", access["certificate"], "--etcd-key", access["key"])
@@ -51,13 +55,13 @@ class EtcdCluster(Cluster):
         self._tls = ("--cacert", access["ca"], "--cert", access["certificate"], "--key", access["key"])
 
     def etcdctl(self, *argv: str, at: str = "w", feed: str | None = None) -> str:
-        """Asks the server on that machine."""
+        """Run etcdctl against the server on the machine ``at``."""
         machine = self.machine(at)
         endpoint = f"https://{machine.address(ETCD_NETWORK)}:{CLIENT_PORT}"
         return machine.run("etcdctl", "--endpoints", endpoint, *self._tls, *argv, feed=feed, timeout=30)
 
     def replace_server(self, name: str) -> None:
-        """One that has lost its data joins as another one, as etcd's "Runtime reconfiguration" says."""
+        """Replace a server that has lost its data with a new member, as in etcd's "Runtime reconfiguration" guide."""
         machine, argv = self.machine(name), self.lab.servers[name]
         listed = json.loads(self.etcdctl("member", "list", "--write-out=json"))["members"]
         (old,) = (member for member in listed if member.get("name") == name)
@@ -68,7 +72,10 @@ class EtcdCluster(Cluster):
         machine.spawn(*self.lab.servers[name])
 
     def _try_member_change(self, step: Sequence[str]) -> bool:
-        """etcd refuses until the others have been connected for five seconds."""
+        """Return whether etcd accepted the change.
+
+        It refuses until its members have been connected for five seconds.
+        """
         try:
             self.etcdctl("member", *step)
         except LabError as e:
@@ -79,7 +86,7 @@ class EtcdCluster(Cluster):
 
 
 def configure_servers(lab: EtcdLab, networks: Sequence[int] = MEMBER_NETWORKS) -> dict[str, Any]:
-    """Each machine will run a server of etcd; returns what node.yaml says of them."""
+    """Configure an etcd server for each machine, and return the ``etcd`` section of node.yaml."""
     addresses = {name: [f"10.{net}.0.{host}" for net in (77, 78, 79)] for host, name in enumerate(("n1", "n2", "w"), 1)}
     ca, data = make_ca("etcd"), lab.record.data
     for name, ips in addresses.items():
@@ -93,7 +100,7 @@ def configure_servers(lab: EtcdLab, networks: Sequence[int] = MEMBER_NETWORKS) -
 
 
 def _server_command(name: str, addresses: dict[str, list[str]], files: CertificateFiles, data: Path) -> tuple[str, ...]:
-    """With ``--pre-vote``, which is etcd's default from 3.5 on."""
+    """Return the command line of a server. It sets ``--pre-vote``, which is the default since etcd 3.5."""
     members = ",".join(f"{other}=https://{ips[ETCD_NETWORK]}:{PEER_PORT}" for other, ips in addresses.items())
     client = ",".join(f"https://{address}:{CLIENT_PORT}" for address in addresses[name])
     peer = f"https://{addresses[name][ETCD_NETWORK]}:{PEER_PORT}"

@@ -1,6 +1,6 @@
-"""A stand-in for DRBD: /proc/drbd, drbdadm and drbdsetup of one resource, by a file that tests may write.
+"""A fake DRBD with one resource: /proc/drbd, drbdadm and drbdsetup, backed by a state file that tests can change.
 
-What it answers is held against tests/conformance/drbd.py, as the real one is in a guest (``make vm-test``).
+tests/conformance/drbd.py checks both this fake and, in a guest, the real DRBD (``make vm-test``).
 """
 
 from __future__ import annotations
@@ -101,7 +101,7 @@ if s["version"] == 8:
 
 @dataclass(frozen=True, slots=True)
 class FakeDrbdPaths(DrbdPaths):
-    """Any path is the device of that minor number."""
+    """DRBD paths that treat every device path as the device with the configured minor number."""
 
     minor_number: int = 0
 
@@ -110,7 +110,7 @@ class FakeDrbdPaths(DrbdPaths):
 
 
 class FakeDrbd:
-    """One resource, ``r0``, that is up, Secondary and in step with a Secondary on another node."""
+    """One resource, ``r0``, that starts up as a Secondary in sync with a Secondary on another node."""
 
     resource = "r0"
 
@@ -139,8 +139,11 @@ class FakeDrbd:
         self._write_state(initial)
 
     def set(self, **changes: object) -> None:
-        """As if something had happened to it: role, disk, state, peer_role, peer_disk, oos, up; held: the number of the
-        process that has it open, or True."""
+        """Change the state as an external event would.
+
+        The keys are ``role``, ``disk``, ``state``, ``peer_role``, ``peer_disk``, ``oos``, ``up`` and ``held``. ``held``
+        is True or the PID of the process that has the device open.
+        """
         self._write_state({**json.loads(self._state.read_text()), **changes})
 
     @property
@@ -149,12 +152,12 @@ class FakeDrbd:
 
     @property
     def calls(self) -> list[str]:
-        """What drbdadm was told."""
+        """The drbdadm commands that have been run."""
         lines = self._calls.read_text().splitlines() if self._calls.exists() else []
         return [line for line in lines if not line.startswith(("status", "show"))]
 
     def run_drbdadm(self, *argv: str) -> tuple[int, str]:
-        """Exit status of drbdadm, and what it said."""
+        """Run drbdadm, and return its exit status and output."""
         result = subprocess.run(
             [self.kernel.program("drbdadm"), *argv], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
             check=False,

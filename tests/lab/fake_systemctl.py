@@ -1,4 +1,4 @@
-"""A stand-in for systemctl. Units are files with a shell command; their processes live where systemd would put them."""
+"""A fake systemctl. A unit is a file with a shell command, which runs in the cgroup that systemd would use."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ esac
 
 
 def install(directory: Path, cgroups: Path) -> Path:
-    """The program; ``directory`` holds the units, ``cgroups`` is where system.slice is."""
+    """Write the program and return its path. ``directory`` holds the units, and ``cgroups`` contains system.slice."""
     directory.mkdir()
     program = directory / ".systemctl"
     program.write_text(SCRIPT.replace("$UNITS", str(directory)).replace("$CGROUPS", str(cgroups)))

@@ -1,4 +1,4 @@
-"""A pair and its witness at home, and dr1 at another site, behind a line that may be long."""
+"""A cluster with two nodes and a witness at the primary site, and dr1 at a remote site behind an optional WAN link."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from tests.lab.watched import Cluster, Lab
 PRIMARY_SITE_MEMBERS = ("n1", "n2", "w")
 REMOTE_SITE = "busan"
 REMOTE_VIP = "10.77.0.110"
-"""The address at the other site."""
+"""The address of the group at the remote site."""
 SLOW_WAN = Way(delay=0.05, loss=0.01)
-"""A round trip of 100 ms, and one frame of a hundred is lost, each way."""
+"""A link with a round-trip time of 100 ms and 1% packet loss in each direction."""
 SHOP_PRIORITIES = {"n1": 100, "n2": 50, "dr1": 0}
 
 
 def start_two_sites(lab: Lab, wan: Way | None = None, profile: str = "default") -> Cluster:
-    """All are ready, and each node has a disk of its own for a replicated directory."""
+    """Start the cluster and wait until it is ready. Each node has its own disk for a replicated directory."""
     if wan is not None:
         lab.line("dr1", wan)
     cluster = Cluster(lab, observers=("dr1",), options=("--site", f"dr1={REMOTE_SITE}"), profile=profile)
@@ -29,8 +29,10 @@ def start_two_sites(lab: Lab, wan: Way | None = None, profile: str = "default") 
 
 
 def start_shop(cluster: Cluster, address: str = "", remote_address: str = REMOTE_VIP) -> DirectoryWorkload:
-    """A group with a replicated directory runs on n1, and dr1 has a whole state of it. ``address``, ``remote_address``: at which
-    it is reached at home and at the other site."""
+    """Run a group with a replicated directory on n1, and wait until the replica on dr1 is consistent.
+
+    Clients reach the group at ``address`` at the primary site and at ``remote_address`` at the remote site.
+    """
     base = manifest(address) if address else manifest()
     primary_manifest = base.replace(group_manifest("shop"), group_manifest("shop", SHOP_PRIORITIES)).replace(
         "eth0", "eth0, nodes: [n1, n2]"

@@ -1,5 +1,8 @@
-"""Three nodes of a farm on one switch, and a client with many addresses, without any process of hasys: gate and filter
-are driven by the test. Every node answers with its own name."""
+"""Three farm nodes on one switch, and a client with many addresses.
+
+No hasys process runs: the test drives the address filter and the farm filter directly. Each node answers with its own
+name.
+"""
 
 from __future__ import annotations
 
@@ -31,23 +34,23 @@ VIP4, VIP6 = "10.88.0.200", "fd88::200"
 VIPS = (VIP4, VIP6)
 PORT, SEED = 8088, 0x5EED1234
 TIMEOUT_SECONDS = 0.4
-"""Seconds in which an answer would have come."""
+"""The time after which a request counts as unanswered."""
 NODE_NAMES = ("n1", "n2", "n3")
 THIRDS = tuple(sum(1 << b for b in range(256) if b % 3 == n) for n in range(3))
-"""What each of three nodes opens."""
+"""The bit mask of the buckets that each of the three nodes opens."""
 ROTATED_THIRDS = THIRDS[1:] + THIRDS[:1]
-"""Every bucket is on another node."""
+"""An assignment in which every bucket is on a different node than in :data:`THIRDS`."""
 HOLD_SECONDS = 600.0
 
 
 class Closeable(Protocol):
-    """What has to be closed."""
+    """An object with a ``close`` method."""
 
     def close(self) -> None: ...
 
 
 class FarmNode:
-    """One node, its gate and its filter."""
+    """One node, with its address filter and its farm filter."""
 
     def __init__(self, name: str, number: int, directory: Path) -> None:
         self.name, self.number, self.instance = name, number, instance_name("web", name)
@@ -58,7 +61,7 @@ class FarmNode:
         self._closeables: list[Closeable] = []
 
     def start(self) -> None:
-        """A guard begins: what an earlier one left in the kernel stays."""
+        """Simulate the start of a guard. The kernel state of an earlier guard remains."""
         self.ns.call(self._start)
 
     def _start(self) -> None:
@@ -71,7 +74,7 @@ class FarmNode:
         self._closeables = [nft, self.route, live, buckets, interfaces]
 
     def stop(self) -> None:
-        """The guard ends."""
+        """Simulate the exit of the guard."""
         for closeable in self._closeables:
             closeable.close()
         self._closeables = []
@@ -98,7 +101,7 @@ class FarmNode:
         sticky: bool = False,
         balanced: bool = False,
     ) -> None:
-        """A seat runs here, and these buckets are open."""
+        """Run a farm instance on this node, with the ``owned`` buckets open."""
         group = group or self.instance
         self.ns.run("; ".join(f"ip addr replace {vip}/{128 if ':' in vip else 32} dev lo" for vip in vips))
         self.set_plan(group, [SharedEntry("eth0", vip, "vip", seed, sticky, balanced) for vip in vips])
@@ -109,7 +112,7 @@ class FarmNode:
         self.filter.set_buckets(self.instance, owned, exclusive)
 
     def become_relay(self, *, multicast: bool = False) -> None:
-        """This node answers for the farm."""
+        """Make this node the relay, which answers for the addresses of the farm."""
         self.ns.run(f"ip addr replace {VIP4}/16 dev eth0; ip addr replace {VIP6}/64 dev eth0 nodad")
         self.set_plan("web", [RelayEntry("eth0", vip, "vip", multicast) for vip in VIPS])
         self.address_filter.hold("web", VIPS, time.monotonic() + HOLD_SECONDS, relays=True)
@@ -119,11 +122,11 @@ class FarmNode:
             self.ns.call(lambda vip=vip: announcer.send(vip, eth0))  # type: ignore[misc]
 
     def is_serving(self, vip: str) -> bool:
-        """Whether the kernel lets the address serve now."""
+        """Return whether the kernel currently allows the address to serve."""
         return vip in self.ns.run(f"nft list set netdev hasys_farm_{self.name} served{6 if ':' in vip else 4}")
 
     def leave(self) -> None:
-        """Nothing of the farm is here any more."""
+        """Remove all addresses and plans of the farm from this node."""
         self.address_filter.drop([self.instance, "web"])
         self.ns.run(
             "; ".join(f"ip addr flush dev {link} to {vip}" for link, vip in itertools.product(("lo", "eth0"), VIPS))
@@ -132,7 +135,7 @@ class FarmNode:
         self.install()
 
     def flush_conntrack(self) -> None:
-        """Empty connection tracking, as ``conntrack -F`` does."""
+        """Flush the connection tracking table, as ``conntrack -F`` does."""
 
         kernel = self.ns.call(lambda: Netlink(12))
         assert kernel.change([Request(1 << 8 | 2, 0, struct.pack("BBH", 0, 0, 0))]) == [0]
@@ -140,7 +143,7 @@ class FarmNode:
 
 
 class Farm:
-    """Everything; addresses 10.88.1.1 to .50 belong to the client."""
+    """The nodes, the switch and the client, which has the addresses 10.88.1.1 to 10.88.1.50."""
 
     def __init__(self, directory: Path) -> None:
         self.nodes = [FarmNode(name, number, directory) for number, name in enumerate(NODE_NAMES, 1)]
@@ -174,7 +177,9 @@ class Farm:
         self._thread.start()
 
     def reset(self, *, exclusive: int = 0, seed: int = 0, sticky: bool = False, multicast: bool = False) -> None:
-        """Each node serves a third, and the first one answers for the farm. Of earlier tests nothing is left."""
+        """Clear the state of earlier tests, give each node a third of the buckets, and make the first node the
+        relay.
+        """
         seed = seed or next(self._seeds)
         self.close_clients()
         self.switch.run("; ".join(f"ip link set port{node.number} up" for node in self.nodes))
@@ -185,7 +190,7 @@ class Farm:
         self.nodes[0].become_relay(multicast=multicast)
 
     def disconnect(self, node: FarmNode) -> None:
-        """As if it were dead."""
+        """Take down the switch port of a node, as if the node had died."""
         self.switch.run(f"ip link set port{node.number} down")
 
     def _serve(self) -> None:
@@ -215,9 +220,9 @@ class Farm:
                 self._servers.unregister(sock)
                 sock.close()
 
-    # ---- the client
+    # ---- Client operations
     def connect(self, count: int, vip: str = VIP4, *, source: Namespace | None = None) -> list[FarmClient]:
-        """So many connections from 50 addresses, each from a port of its own."""
+        """Open ``count`` connections from the 50 client addresses, each from its own port."""
         ports = [next(self._ports) for _ in range(count)]
         clients = (source or self.client).call(
             lambda: [FarmClient(vip, port, any_source=source is not None) for port in ports]
@@ -226,18 +231,18 @@ class Farm:
         return clients
 
     def count_by_node(self, count: int, vip: str = VIP4, *, source: Namespace | None = None) -> Counter[str]:
-        """Who answers so many clients, each of which goes away at once; "" nobody."""
+        """Open and close ``count`` connections, and count them by the node that answered (``""`` for none)."""
         return Counter(client.close() for client in self.connect(count, vip, source=source))
 
     def create_sockets(self, count: int, kind: socket.SocketKind, vip: str = VIP4) -> list[socket.socket]:
-        """Of so many clients."""
+        """Return ``count`` unconnected sockets in the namespace of the client."""
         family = socket.AF_INET6 if ":" in vip else socket.AF_INET
         sockets = self.client.call(lambda: [socket.socket(family, kind) for _ in range(count)])
         self._clients += sockets
         return sockets
 
     def close_clients(self) -> None:
-        """All clients go."""
+        """Close all client sockets."""
         for sock in self._clients:
             sock.close()
         self._clients.clear()
@@ -265,10 +270,10 @@ class Farm:
 
 
 class FarmClient:
-    """One connection, and who accepted it."""
+    """One connection, and the name of the node that accepted it."""
 
     def __init__(self, vip: str, port: int, *, any_source: bool = False) -> None:
-        """``any_source``: from whatever address its machine takes."""
+        """Connect to the farm. With ``any_source``, the kernel chooses the source address and port."""
         v6, number = ":" in vip, port % 50 + 1
         self.sock = socket.socket(socket.AF_INET6 if v6 else socket.AF_INET)
         self.sock.settimeout(TIMEOUT_SECONDS)
@@ -280,12 +285,13 @@ class FarmClient:
             self.name = self.sock.recv(64).decode()
 
     def close(self) -> str:
+        """Close the connection, and return the name of the node that had accepted it."""
         self.sock.close()
         return self.name
 
 
 def rotate_buckets(farm: Farm) -> None:
-    """Every bucket moves: all are closed before one opens."""
+    """Move every bucket to another node. All buckets are closed before any is opened."""
     for node in farm.nodes:
         node.open_buckets(0)
     for node, third in zip(farm.nodes, ROTATED_THIRDS, strict=True):
@@ -293,7 +299,11 @@ def rotate_buckets(farm: Farm) -> None:
 
 
 def probe_connections(clients: Iterable[FarmClient]) -> Counter[str]:
-    """Ask over open connections: "same" who accepted it answers, another name, "reset", or "" nobody."""
+    """Send a request on each open connection, and count the outcomes.
+
+    An outcome is ``"same"`` if the accepting node answered, the name of another node, ``"closed"``, ``"reset"``, or
+    ``""`` for a timeout.
+    """
     counts, connections = Counter[str](), list(clients)
     for client in connections:
         with suppress(OSError):
@@ -312,7 +322,7 @@ def probe_connections(clients: Iterable[FarmClient]) -> Counter[str]:
 
 
 def query_udp(clients: Iterable[socket.socket], vip: str = VIP4, payload: bytes = b"?") -> list[list[str]]:
-    """Each asks once over UDP: who answers each of them."""
+    """Send one datagram from each socket, and return for each the names of the nodes that answered."""
     sockets = list(clients)
     for sock in sockets:
         sock.sendto(payload, (vip, PORT))
@@ -332,7 +342,8 @@ def _open_server_sockets() -> list[socket.socket]:
     sockets = [socket.create_server(("::", PORT), family=socket.AF_INET6, dualstack_ipv6=True, backlog=512)]
     for family, vip in ((socket.AF_INET, VIP4), (socket.AF_INET6, VIP6)):
         sock = socket.socket(family, socket.SOCK_DGRAM)
-        sock.setsockopt(socket.IPPROTO_IP, 15, 1)  # IP_FREEBIND: the address comes later, and answers leave from it
+        # IP_FREEBIND: the address is added later, and replies must come from it.
+        sock.setsockopt(socket.IPPROTO_IP, 15, 1)
         sock.bind((vip, PORT))
         sockets.append(sock)
     return sockets

@@ -1,8 +1,9 @@
-"""One guard on a machine of its own, an imitated leader and a client that asks with real packets.
+"""A test rig with one real guard, a fake leader, and a client that sends real packets.
 
-Two network namespaces joined by a cable: ``node`` (10.77.0.1, fd77::1 on eth0) and ``peer`` (10.77.0.2, fd77::2). The
-leader is a thread of the test with a socket in ``peer``; it grants what :attr:`FakeLeader.groups` says, or nothing when
-told to be silent. The agent is the test itself, but a fence kills the cgroup that it names, where it is not.
+A veth pair connects two network namespaces: ``node`` (10.77.0.1 and fd77::1 on eth0) and ``peer`` (10.77.0.2 and
+fd77::2). The leader is a thread of the test with a socket in ``peer``. It grants the groups in
+:attr:`FakeLeader.groups`, or nothing while granting is disabled. The test acts as the agent. It registers a cgroup that
+it does not run in, because a fence kills that cgroup.
 """
 
 from __future__ import annotations
@@ -35,12 +36,12 @@ REALTIME_PRELUDE = """import contextlib, os
 with contextlib.suppress(OSError):
     os.sched_setscheduler(0, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(1))
 """
-"""As ``hasys guard run`` begins: its lease runs on while it loads its code."""
+"""Code that raises the priority as ``hasys guard run`` does, because the lease keeps running while the guard loads."""
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Namespace:
-    """A network namespace that lives as long as its keeper process."""
+    """A network namespace that a sleeping process keeps alive."""
 
     def __init__(self) -> None:
         self._process = subprocess.Popen(["unshare", "-n", "sleep", "infinity"])
@@ -49,20 +50,23 @@ class Namespace:
         until(lambda: os.readlink(f"/proc/{self.pid}/ns/net") != host_namespace, "namespace")
 
     def run(self, command: str) -> str:
-        """A shell command inside; its output. Raises ``CalledProcessError``."""
+        """Run a shell command in the namespace and return its output. Raises ``CalledProcessError``."""
         return subprocess.run(
             ["nsenter", "-t", str(self.pid), "-n", "sh", "-ec", command], check=True, capture_output=True, text=True
         ).stdout
 
     def mac(self, interface: str = "eth0") -> str:
-        """(Not from /sys: that shows the network namespace in which it was mounted.)"""
+        """Return the MAC address of an interface.
+
+        /sys cannot be used, because it shows the network namespace in which it was mounted.
+        """
         return self.run(f"ip -o link show {interface}").split("link/ether ")[1].split()[0]
 
     def spawn(self, *argv: str) -> subprocess.Popen[bytes]:
         return subprocess.Popen(["nsenter", "-t", str(self.pid), "-n", *argv])
 
     def call(self, function: Callable[[], T]) -> T:
-        """Call in a thread that is inside: sockets made there stay there."""
+        """Call a function in a thread that has entered the namespace. Sockets created by it stay in the namespace."""
         result: list[T] = []
 
         def work() -> None:
@@ -83,11 +87,11 @@ class Namespace:
 
 
 class FakeLeader:
-    """Answers keep-alives with grants, like a store that leads without any doubt."""
+    """A leader that answers every keep-alive with a grant, like a store whose leadership is never in doubt."""
 
     def __init__(self, peer: Namespace) -> None:
         self.groups: dict[str, tuple[int, int]] = {}
-        """Group -> (epoch, version) to grant."""
+        """The epoch and version to grant for each group."""
         self.granting = True
         self.term = 1
         self.last_keepalive: KeepAlive | None = None
@@ -99,7 +103,7 @@ class FakeLeader:
         self._thread.start()
 
     def grant(self, groups: dict[str, tuple[int, int]]) -> None:
-        """From now on; pushed at once, as a store does when a group becomes permitted."""
+        """Replace the granted groups and push a grant at once, as a store does when a group becomes permitted."""
         self._version += 1
         self.groups = groups
         if self.last_keepalive is not None and self._guard_address is not None and self.granting:
@@ -107,7 +111,7 @@ class FakeLeader:
 
     @property
     def guard_address(self) -> tuple[str, int]:
-        """Where the guard's datagrams come from."""
+        """The source address of the guard's datagrams. Waits for the first keep-alive."""
         until(lambda: self._guard_address is not None, "keep-alive")
         assert self._guard_address is not None
         return self._guard_address
@@ -159,7 +163,7 @@ class FakeLeader:
 
 
 class GuardSession:
-    """A blocking client of the guard's socket, for tests."""
+    """A blocking client for the guard's socket."""
 
     def __init__(self, path: Path) -> None:
         self._socket = socket.socket(socket.AF_UNIX)
@@ -170,7 +174,7 @@ class GuardSession:
         self.events: list[dict[str, Any]] = []
 
     def request(self, op: str, **fields: Any) -> dict[str, Any]:
-        """The answer, refusals included; events on the way are kept."""
+        """Send a request and return the reply, even if it is a refusal. Events that arrive meanwhile are queued."""
         self._id += 1
         self._file.write(json.dumps({"id": self._id, "op": op, **fields}).encode() + b"\n")
         while True:
@@ -179,7 +183,7 @@ class GuardSession:
                 return message
 
     def wait_event(self, **fields: Any) -> dict[str, Any]:
-        """The next event with these fields."""
+        """Return the next event that has these field values."""
         while True:
             for event in self.events:
                 if all(event.get(k) == v for k, v in fields.items()):
@@ -204,7 +208,7 @@ class GuardSession:
 
 
 class GuardRig:
-    """A node with a guard, its leader, and the cable between them."""
+    """A node with a guard, its leader, and the link between them."""
 
     def __init__(self, tmp: Path) -> None:
         self.tmp = tmp
@@ -239,13 +243,16 @@ class GuardRig:
         cluster, _, _ = self.instance.rpartition("-")
         run_dir = str(self.tmp / "run")
         raw = {"cluster": cluster, "clusterId": CLUSTER, "node": "n1", "members": members, "runDir": run_dir}
-        raw["lastResort"] = "none"  # this guard runs on the computer itself, not in a machine of the lab
-        path.write_text(json.dumps(raw))  # JSON is YAML
+        raw["lastResort"] = "none"  # This guard runs on the host itself, not on a lab machine.
+        path.write_text(json.dumps(raw))  # JSON is valid YAML.
         return path
 
     def start_guard(self, *, periodic_check: bool = True) -> GuardSession:
-        """Start it and be its agent. Without ``periodic_check`` it never looks by itself whether somebody changed its gate: what
-        it knows of that the kernel told it."""
+        """Start the guard and connect to it as its agent.
+
+        Without ``periodic_check``, the guard never polls its address filter for changes, and learns of them only from
+        kernel notifications.
+        """
         (self.tmp / "run" / "guard.sock").unlink(missing_ok=True)
         self.guard = self.spawn_guard(periodic_check=periodic_check)
         return self.connect_agent()
@@ -258,7 +265,7 @@ class GuardRig:
         return self.node.spawn(sys.executable, "-c", REALTIME_PRELUDE + code, str(self.config))
 
     def spawn_in_cgroup(self, cgroup: Path) -> subprocess.Popen[bytes]:
-        """A process that only SIGKILL ends."""
+        """Start a process in a cgroup. Only SIGKILL ends the process."""
         cgroup.mkdir(parents=True, exist_ok=True)
         script = f"echo $$ > {cgroup}/cgroup.procs; trap '' TERM INT HUP; exec sleep infinity"
         process = subprocess.Popen(["sh", "-c", script])
@@ -274,7 +281,7 @@ class GuardRig:
         return session
 
     def serve(self, session: GuardSession, epoch: int = 1) -> None:
-        """Group web with both addresses, permitted and on the interface."""
+        """Plan the group ``web``, add both of its addresses, and wait until the guard permits it."""
         self.leader.grant({"web": (epoch, 1)})
         reply = session.request("plan", group="web", epoch=epoch, version=1, entries=ENTRIES)
         assert reply["ok"], reply
@@ -286,13 +293,13 @@ class GuardRig:
         self.node.run(f"ip addr replace {VIP4}/24 dev eth0; ip -6 addr replace {VIP6}/64 dev eth0 nodad")
 
     def add_static_neighbors(self) -> None:
-        """The peer knows the node's MAC for both virtual addresses: asks it without ARP or neighbour discovery."""
+        """Give the peer static neighbor entries for both virtual addresses, so that it needs neither ARP nor NDP."""
         mac = self.node.mac()
         for address in (VIP4, VIP6):
             self.peer.run(f"ip neigh replace {address} lladdr {mac} dev eth0 nud permanent")
 
     def listen(self, port: int) -> socket.socket:
-        """A TCP server in the node that greets everybody."""
+        """Start a TCP server on the node that sends a greeting to every client."""
         server = self.node.call(lambda: socket.create_server(("::", port), family=socket.AF_INET6, dualstack_ipv6=True))
         threading.Thread(target=_greet, args=(server,), daemon=True).start()
         return server
@@ -331,11 +338,11 @@ ENTRIES = [
 
 
 class Pinger:
-    """Asks one address every few milliseconds from a namespace and records which questions it answered."""
+    """Pings one address from a namespace every few milliseconds, and records which requests were answered."""
 
     def __init__(self, ns: Namespace, address: str, period: float = 0.005) -> None:
         self._sent: list[float] = []
-        """When each question left, by its number."""
+        """The send time of each request, indexed by its sequence number."""
         self._answered: set[int] = set()
         self._address = address
         self._period = period
@@ -364,7 +371,7 @@ class Pinger:
                 continue
 
     def _echo_request(self, number: int) -> bytes:
-        """An echo request; the kernel fills in the checksum of IPv6 alone."""
+        """Build an echo request. The kernel fills in the checksum only for IPv6."""
         packet = struct.pack(">BBHHH", 128 if self._v6 else 8, 0, 0, 0x4841, number)
         if self._v6:
             return packet
@@ -386,8 +393,10 @@ class Pinger:
         until(lambda: self.last_answered() > started_at, f"an answer of {self._address}")
 
     def longest_loss(self) -> float:
-        """Seconds from the first to the last of questions in a row that were never answered, up to the newest answer.
-        When this process itself pauses it asks nothing, and so loses nothing."""
+        """Return the longest span of consecutive unanswered requests before the latest reply, in seconds.
+
+        If this process stalls, it sends no requests, so a stall does not count as loss.
+        """
         longest, first = 0.0, None
         for number, sent in enumerate(self._sent[min(self._answered) : max(self._answered)], min(self._answered)):
             if number in self._answered:
@@ -398,13 +407,13 @@ class Pinger:
         return longest
 
     def is_silent_for(self, seconds: float) -> bool:
-        """Whether nothing answers for so long, from now on."""
+        """Wait for ``seconds``, and return whether no request sent in that time was answered."""
         started_at = time.monotonic()
         time.sleep(seconds)
-        return self.last_answered() < started_at  # the answer to an earlier question may be read late
+        return self.last_answered() < started_at  # The reply to an earlier request may be read late.
 
     def last_answered(self) -> float:
-        """When the newest question that was answered left: then, or after, the address spoke."""
+        """Return the send time of the latest answered request. The address was active at or after that time."""
         return self._sent[max(self._answered)] if self._answered else 0.0
 
     def close(self) -> None:
@@ -415,7 +424,7 @@ class Pinger:
 
 
 def until(condition: Callable[[], object], description: str, timeout: float = 5.0) -> None:
-    """Wait for it; an ``AssertionError`` names what did not come."""
+    """Wait until the condition holds. Raises ``AssertionError`` with the description on timeout."""
     deadline = time.monotonic() + timeout
     while not condition():
         assert time.monotonic() < deadline, f"{description} did not come within {timeout:g} s"
@@ -424,7 +433,7 @@ def until(condition: Callable[[], object], description: str, timeout: float = 5.
 
 @contextmanager
 def pinging(ns: Namespace, *addresses: str) -> Iterator[list[Pinger]]:
-    """Pingers for the block."""
+    """Ping each address for the duration of the block."""
     pingers = [Pinger(ns, address) for address in addresses]
     try:
         yield pingers
@@ -434,7 +443,7 @@ def pinging(ns: Namespace, *addresses: str) -> Iterator[list[Pinger]]:
 
 
 def can_reach(ns: Namespace, address: str, port: int, timeout: float = 0.3) -> bool:
-    """Whether a TCP service greets a client in the namespace."""
+    """Return whether a client in the namespace receives the greeting of a TCP server."""
 
     def connect() -> bool:
         try:

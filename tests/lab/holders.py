@@ -1,7 +1,7 @@
-"""Who has which disk and program of a group: what every machine's kernel shows, all the time. Never may two have one.
+"""Continuously sample which machines use each disk and program of a group, to prove that two never do at once.
 
-A thread of the lab's process, at ordinary priority: the instruments that ask for addresses go before it. It costs about
-one hundredth of a processor, for of all processes it reads only what is new or a program of a group.
+The sampler is a thread of the lab's process. It runs at normal priority, so the address probes take precedence. It
+needs about 1% of a CPU, because it reads only new processes and those that belong to a group.
 """
 
 from __future__ import annotations
@@ -18,38 +18,40 @@ from hasys.lab.verdict import Hold, Overlap, together
 from tests.lab.things import Disk, ExclusiveResource, ProcessTracker, Program, file_system_markers
 
 SAMPLE_SECONDS = 0.025
-"""Seconds between two looks."""
+"""The pause between two samples."""
 GUARD_RECOVERY_SECONDS = 30.0
-"""Seconds after which a guard that was killed or frozen is there again, and has ended what it should."""
+"""The time after which a killed or frozen guard is back and has fenced everything that it must."""
 
 
 @dataclass
 class UsageHistory:
-    """One thing on one machine: from when to when each sign of it (a process, a mount) was there."""
+    """The usage of one resource on one machine: the interval in which each marker (a process or a mount) existed."""
 
     ended: list[Hold] = field(default_factory=list)
     current: dict[Hashable, Hold] = field(default_factory=dict)
 
     def record_sample(self, began: float, finished: float, markers: Collection[Hashable]) -> None:
-        """These signs, and no others, were there at some instant between asking and answer."""
-        self.ended += [
-            hold for marker, hold in self.current.items() if marker not in markers
-        ]  # first: somebody may be reading
+        """Record that exactly these markers existed at some instant between ``began`` and ``finished``."""
+        # This comes first because another thread may be reading.
+        self.ended += [hold for marker, hold in self.current.items() if marker not in markers]
         previous = self.current
         self.current = {
             s: Hold(previous[s].start, began) if s in previous else Hold(finished, finished) for s in markers
         }
 
     def holds(self) -> list[Hold]:
-        """When the machine had it."""
+        """Return the intervals in which the machine used the resource."""
         return merge_intervals([*self.current.values(), *self.ended])
 
 
 class HolderMonitor:
-    """Looks from the first :meth:`follow` to :meth:`close`; what it saw can be judged afterwards too."""
+    """Samples the machines from the first call of :meth:`track` until :meth:`close`.
 
-    running: list[HolderMonitor] = []  # noqa: RUF012  of this process, for who judges after every test
-    """Those that have something to look at, until they are closed and judged."""
+    The samples can still be checked after the monitor is closed.
+    """
+
+    running: list[HolderMonitor] = []  # noqa: RUF012  # Shared by the whole process.
+    """The monitors that track a resource. A fixture checks them after each test, and removes the closed ones."""
 
     def __init__(self, machines: Mapping[str, Machine]) -> None:
         self._machines = machines
@@ -65,7 +67,7 @@ class HolderMonitor:
         return self._stop.is_set()
 
     def track(self, resources: Iterable[ExclusiveResource]) -> None:
-        """From now on also these."""
+        """Add resources to the tracked set, and start sampling if necessary."""
         self._resources = tuple({*self._resources, *resources})
         if self._resources and self._thread is None:
             self._thread = threading.Thread(target=self._sample_loop, name="holders", daemon=True)
@@ -78,7 +80,7 @@ class HolderMonitor:
             self._thread.join()
 
     def overlaps(self, since: float = 0.0) -> list[tuple[ExclusiveResource, Overlap]]:
-        """Every time that two machines had the same disk or program, though both had a guard."""
+        """Return every interval in which two machines used the same resource although both had a working guard."""
         overlaps = []
         for resource in self._resources:
             held = {
@@ -89,7 +91,7 @@ class HolderMonitor:
         return overlaps
 
     def assert_never_two(self, since: float = 0.0) -> None:
-        """Raises :class:`AssertionError` naming what two nodes had at once, which, and for how long."""
+        """Raise :class:`AssertionError` if two nodes used a resource at once, with the resource, nodes and duration."""
         self.wait_for_sample(since)
         overlaps = self.overlaps(since)
         if overlaps:
@@ -98,7 +100,7 @@ class HolderMonitor:
             )
 
     def wait_for_sample(self, since: float) -> None:
-        """Until one was begun after that moment."""
+        """Wait until a sample has been taken after ``since``."""
         until(lambda: self.closed or self._sampled_at > since, 10, "a look at the disks and programs")
 
     def _sample_loop(self) -> None:
@@ -126,7 +128,7 @@ class HolderMonitor:
 
 
 def merge_intervals(intervals: Iterable[Hold]) -> list[Hold]:
-    """The times in which at least one of these lasted, in order and apart."""
+    """Return the union of the intervals, sorted and without overlaps."""
     merged: list[Hold] = []
     for hold in sorted(intervals, key=lambda h: h.start):
         if merged and hold.start <= merged[-1].end:
@@ -137,7 +139,7 @@ def merge_intervals(intervals: Iterable[Hold]) -> list[Hold]:
 
 
 def exclude_unguarded(held: Iterable[Hold], fault_times: Iterable[float]) -> list[Hold]:
-    """Without the times after the machine's guard was killed or frozen: nobody promises that what runs then ends."""
+    """Remove the periods after the machine's guard was killed or frozen, in which fencing is not guaranteed."""
     parts = list(held)
     for fault_time in fault_times:
         pairs = [

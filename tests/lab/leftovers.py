@@ -1,4 +1,4 @@
-"""What a drill could leave on a machine."""
+"""Find the files that a drill may have left on a machine."""
 
 from __future__ import annotations
 
@@ -7,5 +7,8 @@ from pathlib import Path
 
 
 def find_directories(root: Path, name: str) -> list[str]:
-    """Those of this name, and all below them. They may be removed meanwhile, which ``find`` calls an error."""
+    """Return the directories with this name and all their subdirectories.
+
+    Directories may disappear during the search, which ``find`` would report as an error.
+    """
     return [path for path, _, _ in os.walk(root) if name in Path(path).relative_to(root).parts]

@@ -1,8 +1,8 @@
-"""Long lines: what lies between a site and another one far away, with its delay, its losses and its width.
+"""Emulated WAN links between sites, with delay, packet loss and limited bandwidth.
 
-The port of a machine at the end of such a line stands on a bridge of its own. A relay in user space
-(:mod:`tests.lab.relay`) carries its frames to and from the bridge where everybody else is. So every other fault of the
-switch works as ever, and the observer sees that machine as at once as any.
+The switch port of a remote machine is on a separate bridge. A relay in user space (:mod:`tests.lab.relay`) forwards
+frames between that bridge and the main one. All other faults of the switch therefore still work, and the observer sees
+the remote machine without delay.
 """
 
 from __future__ import annotations
@@ -21,31 +21,31 @@ from hasys.lab.switch import NETWORKS, Direction, Switch, port_name
 
 @dataclass(frozen=True, slots=True)
 class Way:
-    """What a line does to the frames of one direction."""
+    """The impairments of one direction of a WAN link."""
 
     delay: float = 0.0
-    """Seconds."""
+    """The one-way delay in seconds."""
     loss: float = 0.0
-    """Share of the frames, 1: cut."""
+    """The fraction of frames that are lost. At 1, the link is cut."""
     rate: float = 0.0
-    """Bytes per second; 0: as fast as it goes."""
+    """The bandwidth in bytes per second, or 0 for no limit."""
 
 
 @dataclass
 class Line:
-    """The line to one machine. Made by :meth:`LongSwitch.lay`."""
+    """The WAN link to one machine. :meth:`LongSwitch.lay` creates it."""
 
     machine: str
     laid: Way
     relay: subprocess.Popen[str]
 
     def change(self, way: Way) -> None:
-        """From now on it is like that, both ways."""
+        """Apply new impairments to both directions."""
         self.laid = way
         self.heal()
 
     def cut(self, direction: Direction = Direction.BOTH) -> None:
-        """Lose everything that the machine says (OUT), that it should hear (IN), or both, until :meth:`heal`."""
+        """Drop all frames that the machine sends (OUT), receives (IN), or both, until :meth:`heal` is called."""
         cut = Way(self.laid.delay, 1.0, self.laid.rate)
         if direction is not Direction.IN:
             self._configure("near", cut)
@@ -53,7 +53,7 @@ class Line:
             self._configure("far", cut)
 
     def heal(self) -> None:
-        """As it was laid or changed last."""
+        """Restore the impairments with which the link was created or last changed."""
         self._configure("near", self.laid)
         self._configure("far", self.laid)
 
@@ -64,14 +64,14 @@ class Line:
         self.await_answer()
 
     def await_answer(self) -> None:
-        """Raises :class:`LabError`."""
+        """Wait for the relay's next acknowledgement. Raises :class:`LabError` if the relay has exited."""
         assert self.relay.stdout
         if not self.relay.stdout.readline():
             raise LabError(f"the line to {self.machine} is gone")
 
 
 class LongSwitch(Switch):
-    """A switch from which long lines may lead to some machines."""
+    """A switch that can connect some machines through WAN links."""
 
     def __init__(self, record: Record) -> None:
         super().__init__(record.netns("switch"))
@@ -79,8 +79,10 @@ class LongSwitch(Switch):
         self.lines: dict[str, Line] = {}
 
     def lay(self, machine: str, way: Way, observer: str) -> Line:
-        """The machine is far away from now on, switched on or not. ``observer``: the MAC address for which there is no
-        distance."""
+        """Put a machine behind a WAN link, whether or not it is powered on.
+
+        ``observer`` is the MAC address whose frames bypass the impairments.
+        """
         ports = [port_name(machine, network) for network in range(len(NETWORKS))]
         relay_cgroup = self._record.cgroup / "lines"
         relay_cgroup.mkdir(exist_ok=True)
@@ -121,19 +123,19 @@ class LongSwitch(Switch):
         super().cut((self._main_bridge_port(a), self._main_bridge_port(b)) for a, b in pairs)
 
     def heal(self) -> None:
-        """Lines are as they were laid, too."""
+        """Remove all faults of the switch, and restore every WAN link."""
         super().heal()
         for line in self.lines.values():
             line.heal()
 
     def close(self) -> None:
-        """Before the lab removes its processes."""
+        """Stop the relays. Call this before the lab kills its processes."""
         cgroup.kill(self._record.cgroup / "lines")
         for line in self.lines.values():
             line.relay.communicate()
 
     def _main_bridge_port(self, port: str) -> str:
-        """Through which port everybody else sees that machine."""
+        """Return the port through which the other machines reach the machine on ``port``."""
         return _near(port) if port.rpartition(".")[0] in self.lines else port
 
 

@@ -23,7 +23,7 @@ from tests.lab.watched import Cluster, Lab
 
 PORT = 7443
 START_TIMEOUT_SECONDS = 90.0
-"""Seconds within which a manager must start, on a busy machine too."""
+"""The time within which a manager must start, even on a busy machine."""
 _ACCESS = "apiVersion: hasys/v1\nkind: Access\nmetadata: {name: kim}\nspec: {person: kim, role: Viewer}\n"
 
 
@@ -65,7 +65,7 @@ class Receiver:
 
         class Server(ThreadingHTTPServer):
             def server_bind(self) -> None:
-                self.socket.bind(self.server_address)  # without the name lookup of the base class
+                self.socket.bind(self.server_address)  # Avoid the name lookup of the base class.
 
         server = in_netns(lab.client.netns, lambda: Server((lab.client.address(), 0), Handler))
         self.url = f"http://{lab.client.address()}:{server.socket.getsockname()[1]}/"

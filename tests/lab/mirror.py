@@ -1,4 +1,4 @@
-"""Two copies in one process: what a served directory tells the other copies is done on a second one at once."""
+"""Two replicas in one process: each change to a served directory is applied to the second replica at once."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ from hasys.replication.port import ApplyError
 
 
 class Mirror(NullReplicator):
-    """The port ``Others``, with one other copy."""
+    """A ``Replicator`` that has one secondary replica, in the same process."""
 
     def __init__(self, primary: DiskStore, secondary: DiskStore) -> None:
         super().__init__(primary)
         self._primary, self._secondary = primary, secondary
         self._known = {ROOT}
         self.errors: list[str] = []
-        """What the other copy could not do."""
+        """The changes that could not be applied to the secondary replica."""
 
     def after_change(self, changes: Sequence[Change], reply: Callable[[], None]) -> None:
         for change in changes:
@@ -75,7 +75,7 @@ def _referenced_ids(change: Change) -> Iterator[ObjectId]:
 
 
 def snapshot_tree(root: Path) -> dict[bytes, tuple[object, ...]]:
-    """All that a copy must have in common with the others, by path."""
+    """Return, for each path, the content and metadata that must be equal on all replicas."""
     snapshot: dict[bytes, tuple[object, ...]] = {}
     top, inodes = os.fsencode(root), dict[int, bytes]()
     for directory, subdirectories, files in os.walk(top):
@@ -103,7 +103,10 @@ def snapshot_tree(root: Path) -> dict[bytes, tuple[object, ...]]:
 
 
 class MirroredDirectory:
-    """A served directory and its other copy, in a process of their own: it ends, and with it the mount, when we do."""
+    """A served directory and its secondary replica, run by a child process.
+
+    The child exits with the test process, which also ends the mount.
+    """
 
     def __init__(self, primary: Path, secondary: Path, *options: str) -> None:
         self.primary, self.secondary = primary, secondary
@@ -118,14 +121,14 @@ class MirroredDirectory:
         assert self._read_line() == "mounted"
 
     def cached_node_count(self) -> int:
-        """Objects that the worker remembers."""
+        """Return the number of objects in the cache of the worker."""
         assert self._process.stdin is not None
         self._process.stdin.write("\n")
         self._process.stdin.flush()
         return int(self._read_line())
 
     def stop(self) -> list[str]:
-        """Unmount it. What the other copy could not do."""
+        """Unmount the directory, and return the changes that could not be applied to the secondary replica."""
         for path in mount.mount_points(str(self.primary)):
             mount.unmount(path)
         errors = self._process.communicate(timeout=30)[0].splitlines()
@@ -133,7 +136,7 @@ class MirroredDirectory:
         return errors
 
     def kill(self) -> None:
-        """Whatever happened."""
+        """Force the unmount and kill the child, in any state."""
         for path in mount.mount_points(str(self.primary)):
             mount.force_unmount(path)
         self._process.kill()

@@ -1,4 +1,4 @@
-"""A network namespace of the test's own, entered by the thread that runs it."""
+"""A private network namespace for the thread that runs a test."""
 
 from __future__ import annotations
 
@@ -12,14 +12,16 @@ CLONE_NEWNET = 0x40000000
 
 
 def ip(*argv: str) -> str:
-    """Run ip(8) and return what it printed."""
+    """Run ip(8) and return its output."""
     return subprocess.run(["ip", *argv], check=True, capture_output=True, text=True).stdout
 
 
 @contextmanager
 def private_network() -> Iterator[None]:
-    """A namespace with eth0 (10.9.0.1/24), whose cable ends at the link ``far``. Threads and processes made from here
-    on live in it too."""
+    """Enter a new namespace that has eth0 (10.9.0.1/24), whose veth peer is ``far``.
+
+    Threads and processes that are started in the block inherit the namespace.
+    """
     libc = ctypes.CDLL(None, use_errno=True)
     original_namespace = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
     assert libc.unshare(CLONE_NEWNET) == 0, os.strerror(ctypes.get_errno())

@@ -25,7 +25,7 @@ OLD_COMMIT = os.environ.get("HASYS_OLD", "72836f7e")
 NEW_ENVIRONMENT = Path(sys.prefix)
 """The environment of the version under test."""
 STEP_TIMEOUT_SECONDS = 90.0
-"""Timeout of each step, in seconds. Only a fault should reach it."""
+"""The timeout of each step. Only a fault should reach it."""
 
 
 def install_old_version(commit: str = OLD_COMMIT) -> Path:
@@ -36,7 +36,7 @@ def install_old_version(commit: str = OLD_COMMIT) -> Path:
     directory = NEW_ENVIRONMENT / "old-versions" / key
     directory.parent.mkdir(exist_ok=True)
     with (directory.parent / "lock").open("w") as mutex:
-        fcntl.flock(mutex, fcntl.LOCK_EX)  # tests in other processes wait for the same installation
+        fcntl.flock(mutex, fcntl.LOCK_EX)  # Tests in other processes wait for the same installation.
         if not (directory / "complete").exists():
             shutil.rmtree(directory, ignore_errors=True)
             _install(revision, directory, lock)

@@ -1,9 +1,9 @@
-"""A long line between two sites, in user space: ``python -m tests.lab.relay SEED OBSERVER NEAR FAR [NEAR FAR...]``.
+"""A WAN emulator in user space: ``python -m tests.lab.relay SEED OBSERVER NEAR FAR [NEAR FAR...]``.
 
-NEAR and FAR name the tap devices at the two ends of the line, one pair for each network; they are made here, and a line
-on standard output says when they are there. Each line on standard input sets one direction anew, as JSON:
-``{"to": "far", "delay": 0.05, "loss": 0.01, "rate": 125000.0}``: seconds, share of the frames, bytes per second (0: as
-fast as it goes). Frames of the machine with the MAC address OBSERVER cross at once.
+NEAR and FAR name the tap devices at the two ends of the link, one pair for each network. The relay creates them and
+then prints a line. Each line on standard input configures one direction, as JSON: ``{"to": "far", "delay": 0.05,
+"loss": 0.01, "rate": 125000.0}``. The units are seconds, the fraction of frames, and bytes per second (0 for no limit).
+Frames from and to the MAC address OBSERVER bypass the impairments.
 """
 
 from __future__ import annotations
@@ -25,24 +25,24 @@ _TUNSETIFF = 0x400454CA
 _IFF_TAP, _IFF_NO_PI = 0x0002, 0x1000
 _MAX_FRAME_BYTES = 1 << 16
 _BATCH_FRAMES = 64
-"""Frames that are read from one end before the others have their turn."""
+"""The number of frames that are read from one device before the other devices are served."""
 QUEUE_SECONDS = 0.25
-"""Seconds of traffic that wait where the line is too slow for what comes; what comes then is lost, as in a router."""
+"""The amount of traffic that is queued when the link is saturated. Further frames are dropped, as in a router."""
 
 
 @dataclass
 class LinkDirection:
-    """One direction of the line. Pure: who calls brings the time."""
+    """One direction of the link. It does no I/O, and the caller supplies the time."""
 
     rng: random.Random
     delay: float = 0.0
     loss: float = 0.0
     rate: float = 0.0
     _idle_at: float = field(default=0.0, init=False)
-    """When the last frame so far will have left this end."""
+    """The time at which the last queued frame will have been transmitted."""
 
     def arrival_time(self, now: float, size: int) -> float | None:
-        """When a frame that comes now reaches the other end; None: never."""
+        """Return the time at which a frame sent at ``now`` reaches the other end, or None if it is lost."""
         if self.loss and self.rng.random() < self.loss:
             return None
         if not self.rate:
@@ -54,14 +54,14 @@ class LinkDirection:
 
 
 def open_tap(name: str) -> int:
-    """A device of that name in this network namespace, as an open file that does not block."""
+    """Create a tap device in the current network namespace, and return its non-blocking descriptor."""
     fd = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
     fcntl.ioctl(fd, _TUNSETIFF, struct.pack("16sH22x", name.encode(), _IFF_TAP | _IFF_NO_PI))
     return fd
 
 
 class Relay:
-    """Carries frames between pairs of devices."""
+    """Forwards frames between pairs of tap devices."""
 
     def __init__(self, seed: int, observer: bytes, pairs: list[tuple[int, int]]) -> None:
         rng = random.Random(seed)
@@ -73,7 +73,7 @@ class Relay:
         self._sequence = 0
 
     def run_once(self) -> None:
-        """Wait for the next frame, arrival or order, and see to it."""
+        """Wait for the next incoming frame, due delivery or command, and handle it."""
         wait = max(0.0, self._in_flight[0][0] - time.monotonic()) if self._in_flight else None
         ready, _, _ = select.select([*self._routes, 0], [], [], wait)
         self._deliver()
@@ -88,7 +88,7 @@ class Relay:
         for _ in range(_BATCH_FRAMES):
             try:
                 frame = os.read(fd, _MAX_FRAME_BYTES)
-            except OSError:  # nothing more; or the device is down
+            except OSError:  # No frame is left, or the device is down.
                 return
             if self._observer in (frame[:6], frame[6:12]):
                 _write(destination, frame)
@@ -115,7 +115,7 @@ class Relay:
 def _write(fd: int, frame: bytes) -> None:
     try:
         os.write(fd, frame)
-    except OSError:  # the device is down, as is its machine
+    except OSError:  # The device is down because its machine is off.
         return
 
 
@@ -125,7 +125,7 @@ def _print_line(line: str) -> None:
 
 
 def main() -> None:
-    """Carry frames until standard input ends."""
+    """Forward frames until standard input is closed."""
     seed, observer, *names = sys.argv[1:]
     devices = [open_tap(name) for name in names]
     relay = Relay(

@@ -1,5 +1,6 @@
-"""Orderly restarts of single members, one after the other: ``python -m tests.lab.restarts [--times 1000] [--labs 2]``
-(root). Each time every member must be ready and the group redundant within 10 s from the order to stop.
+"""Restart the members gracefully, one at a time: ``python -m tests.lab.restarts [--times 1000] [--labs 2]``.
+
+Within 10 s of each stop signal, every member must be ready and the group must be redundant. The test needs root.
 """
 
 from __future__ import annotations
@@ -21,11 +22,10 @@ from tests.lab.stage import GROUP, VIP
 from tests.lab.watched import Cluster, Lab
 
 LIMIT_SECONDS = 10.0
-"""Seconds."""
+"""The time allowed from the stop signal until the group is redundant again."""
 
 
 def main() -> int:
-    """Command line."""
     parser = argparse.ArgumentParser(description="Orderly restarts, each followed by a wait for redundancy.")
     parser.add_argument("--times", type=int, default=1000)
     parser.add_argument("--profile", default="default", choices=("default", "fast"))
@@ -39,7 +39,10 @@ def main() -> int:
 
 
 def run_restarts(times: int, profile: str) -> int:
-    """1 at the first one that takes too long: the cluster is shown as it is then."""
+    """Run the restarts and return the exit status.
+
+    At the first slow restart, print the cluster's state and return 1.
+    """
     with Lab() as lab:
         cluster = Cluster(lab, profile=profile)
         cluster.start()
@@ -61,7 +64,10 @@ def run_restarts(times: int, profile: str) -> int:
 
 
 def _restart(cluster: Cluster, name: str, started_at: float) -> None:
-    """Stop the member in order; the lab starts it again. Raises TimeoutError."""
+    """Stop a member gracefully, and wait until the lab has restarted it and redundancy is back.
+
+    Raises :class:`TimeoutError`.
+    """
     machine = cluster.machine(name)
     role = "witness" if name == cluster.witness else "node"
 

@@ -1,7 +1,8 @@
-"""Silent drops of whoever serves, the next one as soon as status says that the group is redundant:
-``python -m tests.lab.silences [--times 100] [--profile fast] [--labs 2]`` (root).
+"""Repeatedly drop all traffic of a member, as soon as the status reports that the group is redundant.
 
-Each drop but the first is the second of a pair. The client may miss the address for as long as that very status said.
+Run it as root: ``python -m tests.lab.silences [--times 100] [--profile fast] [--labs 2]``. The target is the Active,
+and every third time the leader. Every drop after the first therefore follows closely on another fault. The outage that
+the client sees must not exceed the failover bound in the preceding status.
 """
 
 from __future__ import annotations
@@ -20,11 +21,10 @@ from tests.lab.stage import GROUP, VIP, pause
 from tests.lab.watched import Cluster, Lab
 
 RECOVERY_TIMEOUT_SECONDS = 60.0
-"""Seconds until a healed cluster must be redundant again."""
+"""The time within which the group must be redundant again after the network is healed."""
 
 
 def main() -> int:
-    """Command line."""
     parser = argparse.ArgumentParser(
         description="A silent drop, healed; as soon as status says redundant the next one."
     )
@@ -41,7 +41,7 @@ def main() -> int:
 
 
 def run_drops(times: int, profile: str, duration: float) -> int:
-    """The number of outages that were longer than status had said."""
+    """Run the drops, and return the number of outages that exceeded the bound in the status."""
     with Lab() as lab:
         cluster = Cluster(lab, profile=profile)
         cluster.start()
@@ -81,7 +81,7 @@ def run_drops(times: int, profile: str, duration: float) -> int:
 
 
 def is_redundant(status: Status) -> bool:
-    """Every member is ready, and the group would survive the loss of its node."""
+    """Return whether every member is ready and the group would survive the loss of its Active."""
     return is_ready(status) and runs(status, GROUP) and bool(group_of(status, GROUP)["redundant"])
 
 

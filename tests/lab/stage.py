@@ -1,4 +1,4 @@
-"""The stage of the failover tests: one cluster, one group (two addresses, one web server), every instrument running."""
+"""The environment of the failover tests: one cluster, a group with two addresses and a web server, and all probes."""
 
 from __future__ import annotations
 
@@ -25,19 +25,23 @@ VIP, VIP6, PORT = "10.77.0.100", "fd77::100", 8080
 GROUP = "web"
 
 USE_ETCD = os.environ.get("HASYS_LAB_STORE") == "etcd"
-"""Play the same faults with a cluster that keeps its state in etcd: ``make matrix-etcd``."""
+"""Whether the tests run against a cluster that keeps its state in etcd (``make matrix-etcd``)."""
 MAX_OUTAGE_SECONDS = 8.0 if USE_ETCD else 3.0
-"""Seconds: no single failover may take the address away from the client for longer. etcd elects its own leader first,
-and leases outlast that."""
+"""The longest outage of the address that a single failover may cause.
+
+etcd has to elect its own leader first, so leases are longer with etcd.
+"""
 LEASE_EXPIRY_SECONDS = 5.3 if USE_ETCD else 2.0
-"""Seconds after which a cut-off holder must have fallen silent."""
+"""The time after which an isolated holder must have stopped answering."""
 NEGLIGIBLE_OUTAGE_SECONDS = 0.1
-"""Seconds: what must not be felt may cost no more than this, the probe's own pauses aside."""
+"""The longest outage that counts as unnoticed by clients. Stalls of the probe itself are excluded."""
 
 _SERVE = f"python3 -m http.server {PORT} --directory /proc/sys/kernel/random"
 WEB_SERVER = ("sh", "-c", f"chrt --fifo --pid 1 $$ 2>/dev/null; test ! -e /run/broken && exec {_SERVE}")
-"""Dies at once on a machine where /run/broken exists. It has real-time priority, because a probe would count the time
-for which it waits for a processor as an outage."""
+"""The command of the web server, which exits at once on a machine where /run/broken exists.
+
+It has real-time priority, because a probe would count the time for which it waits for a CPU as an outage.
+"""
 
 MANIFEST = (
     group_manifest(GROUP)
@@ -49,7 +53,7 @@ MANIFEST = (
 
 @dataclass
 class FailoverEnv:
-    """A settled cluster and what watches it."""
+    """A running cluster and the instruments that observe it."""
 
     cluster: Cluster
     watch: Watch
@@ -61,7 +65,7 @@ class FailoverEnv:
         return self.cluster.lab
 
     def settle(self) -> str:
-        """Undo the last fault, wait until the group could survive the next one; returns its Active."""
+        """Undo the last fault, wait until the group could survive another one, and return its Active."""
         active = self.cluster.settle(GROUP)
         self.web.wait_answer(10)
         return active
@@ -73,7 +77,7 @@ class FailoverEnv:
         return self.lab.machines[name]
 
     def wait_holder(self, node: str | None, timeout: float = 10.0) -> None:
-        """Wait until exactly ``node`` (None: nobody) holds the addresses, IPv4 and IPv6."""
+        """Wait until only ``node`` holds the IPv4 and IPv6 addresses. With None, wait until no node holds them."""
         expected = [node] if node else []
         until(
             lambda: all(self.watch.holders(address) == expected for address in (VIP, VIP6)),
@@ -82,18 +86,21 @@ class FailoverEnv:
         )
 
     def make_leader(self, member: str) -> None:
-        """``member`` leads, and the group is settled."""
+        """Make a member the leader, and wait until the group has settled."""
         self.cluster.make_leader(member, GROUP, freeze=isinstance(self.cluster, EtcdCluster))
         self.web.wait_answer(10)
 
     def assert_outage_at_most(self, since: float, seconds: float) -> None:
-        """The client is served, and missed the address for no longer than that, the probe's own pauses aside."""
+        """Assert that the address answers, and that no outage exceeded ``seconds``.
+
+        Stalls of the probe are excluded.
+        """
         self.probe.wait_answer(10)
         outage = self.probe.outage(since).felt
         assert outage <= seconds, f"away for {outage * 1000:.0f} ms"
 
     def assert_stayed(self, node: str, since: float) -> None:
-        """Nobody but ``node`` answered for the address since then, and the client felt nothing."""
+        """Assert that only ``node`` has answered for the address since ``since``, with no noticeable outage."""
         for name in self.cluster.nodes:
             if name != node:
                 assert self.watch.last_answer(VIP, name, since) is None, f"{name} answered"
@@ -101,32 +108,32 @@ class FailoverEnv:
 
 
 MOVE_REASONS = frozenset({"GroupAssigned", "FailoverStarted", "MoveStarted", "RestartOnNode", "GroupUnassigned"})
-"""Reasons of events that tell of another epoch."""
+"""The reasons of the events that indicate a new epoch."""
 
 
 @dataclass(frozen=True)
 class Scenario:
-    """One test's view of the stage."""
+    """The starting point of one test: the roles of the nodes, and the time at which the cluster had settled."""
 
     env: FailoverEnv
     active: str
     standby: str
     since: float
-    """When the stage was settled; never-two is asserted from here to the test's end."""
+    """The monotonic time at which the cluster had settled. The single-holder check covers the test from then on."""
     began: datetime
-    """The same by the wall clock, which events carry."""
+    """The same moment as wall-clock time, for comparison with events."""
 
     @classmethod
     def begin(cls, env: FailoverEnv, active: str) -> Scenario:
         return cls(env, active, env.other(active), time.monotonic(), datetime.now(UTC))
 
     def events(self) -> list[dict[str, Any]]:
-        """What was recorded since the stage was settled, oldest first."""
+        """Return the events that were recorded since the scenario began, oldest first."""
         events = json.loads(self.env.cluster.hasys("events", "--limit", "300", "-o", "json"))
         return [e for e in events if datetime.fromisoformat(e["time"]) >= self.began]
 
     def wait_for_event(self, reason: str, *fragments: str, timeout: float = 10.0) -> str:
-        """Wait until an event of that reason with all these words in it is recorded; returns its text."""
+        """Wait for an event with this reason whose message contains all ``fragments``, and return the message."""
 
         def message() -> str:
             texts = [e["message"] for e in self.events() if e["reason"] == reason]
@@ -135,19 +142,19 @@ class Scenario:
         return until(message, timeout, f"an event {reason} that says {', '.join(fragments)}", every=0.2)
 
     def move_events(self, *groups: str) -> list[str]:
-        """Events of the group, or of these, that tell of another epoch, since the stage was settled."""
+        """Return the messages of the events that indicate a new epoch for these groups, by default for ``web``."""
         names = groups or (GROUP,)
         return [e["message"] for e in self.events() if e["reason"] in MOVE_REASONS and e["regarding"]["name"] in names]
 
     def assert_unmoved(self, since: float) -> None:
-        """Nobody but the Active answered, nothing was felt, and no event tells of another epoch."""
+        """Assert that only the Active has answered, with no noticeable outage, and that no new epoch has begun."""
         self.env.assert_stayed(self.active, since)
         assert self.move_events() == []
 
 
 @contextmanager
 def lab_or_skip(lab_class: type[Lab] = Lab) -> Iterator[Lab]:
-    """An empty lab (switch, client, observer); where there can be none the test is skipped, and says why."""
+    """Yield an empty lab (switch, client and observer), or skip the test with the reason if none can be created."""
     unmet = missing()
     if unmet:
         pytest.skip(unmet)
@@ -157,19 +164,19 @@ def lab_or_skip(lab_class: type[Lab] = Lab) -> Iterator[Lab]:
 
 @contextmanager
 def cluster_or_skip(*, use_etcd: bool = USE_ETCD) -> Iterator[Cluster]:
-    """In a lab of its own, not started yet."""
+    """Yield a cluster in a new lab. The cluster has not been started."""
     with lab_or_skip(EtcdLab if use_etcd else Lab) as lab:
         yield EtcdCluster(lab) if isinstance(lab, EtcdLab) else Cluster(lab)
 
 
 def create_failover_env(*, use_etcd: bool = USE_ETCD) -> Iterator[FailoverEnv]:
-    """Build everything; take it down when resumed."""
+    """Yield a started environment for a fixture, and tear it down afterwards."""
     with cluster_or_skip(use_etcd=use_etcd) as cluster:
         yield start_failover_env(cluster)
 
 
 def start_failover_env(cluster: Cluster) -> FailoverEnv:
-    """Start it, with the group and the instruments."""
+    """Start the cluster, apply the group, and start the instruments."""
     cluster.start()
     cluster.wait_ready(2 * READY)
     cluster.apply(MANIFEST)
@@ -181,6 +188,6 @@ def start_failover_env(cluster: Cluster) -> FailoverEnv:
 
 
 def pause(seconds: float) -> None:
-    """Let real time pass while the instruments record: for claims that something does *not* happen."""
+    """Let real time pass while the instruments record, for tests which assert that something does not happen."""
     end = time.monotonic() + seconds
     until(lambda: time.monotonic() >= end, seconds + 5, "time to pass")

@@ -1,5 +1,7 @@
-"""A store and a guard for one agent process: the real API over an in-memory engine, and a guard that permits what it is
-told to. The agent under test is the real process."""
+"""A harness that runs a real agent process against a fake store and a fake guard.
+
+The store is the real API over an in-memory engine. The guard permits the groups that the test specifies.
+"""
 
 from __future__ import annotations
 
@@ -34,14 +36,14 @@ NODE = "n1"
 
 
 class FakeGuard:
-    """Speaks the guard's protocol on a socket; ``allowed`` is what a grant would name."""
+    """Implements the guard's protocol on a socket. ``allowed`` holds the groups and epochs that a grant would name."""
 
     def __init__(self) -> None:
         self.allowed: dict[str, int] = {}
         self.plans: dict[str, Plan] = {}
         self.released: dict[str, tuple[int, float]] = {}
         self.filtered: set[str] = set()
-        """Addresses of which the agent has told: it knows the groups that have them."""
+        """The addresses that the agent has reported, which shows that it knows their groups."""
         self.agent_pids: list[int] = []
         self.changed = asyncio.Event()
         self._writer: asyncio.StreamWriter | None = None
@@ -56,7 +58,7 @@ class FakeGuard:
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._writer = writer
-        with contextlib.suppress(ConnectionResetError):  # it ended with answers unread
+        with contextlib.suppress(ConnectionResetError):  # The agent exited with unread replies.
             while line := await reader.readline():
                 self._handle_line(line)
         writer.close()
@@ -102,15 +104,17 @@ class FakeGuard:
 
 
 class NodeCgroup(Cgroup):
-    """The cgroups of the node."""
+    """The root of the node's cgroups."""
 
     def pids_of(self, group: str, resource: str) -> list[int]:
         return Cgroup(self.path / "groups" / group / resource).pids()
 
 
 class FakeLeaseServer(asyncio.DatagramProtocol):
-    """Grants what the state machine assigns, as a leader with an old and quiet majority would. ``silent``: answers
-    nothing, as a store that was lost."""
+    """Grants the groups that the state machine assigns, like a leader with a long-standing, stable majority.
+
+    While ``silent`` is set, it sends nothing, like a store that has been lost.
+    """
 
     KEY = bytes(32)
 
@@ -129,7 +133,7 @@ class FakeLeaseServer(asyncio.DatagramProtocol):
 
     def datagram_received(self, data: bytes, addr: Any) -> None:
         if data.startswith(probing.MAGIC):
-            return  # what it goes without, the guard must bear
+            return  # The guard must tolerate unanswered probes.
         message = wire.decode(data, CLUSTER_ID, lambda node: self.KEY)
         if self.silent or not isinstance(message, wire.KeepAlive):
             return
@@ -154,7 +158,7 @@ class FakeLeaseServer(asyncio.DatagramProtocol):
 
 
 class HasysProcess:
-    """A process of hasys that runs in the network of who started it."""
+    """A hasys process that runs in the network namespace of its creator."""
 
     def __init__(self, argv: Sequence[str], log: IO[bytes]) -> None:
         self._status_fd, child_fd = os.pipe()
@@ -173,14 +177,14 @@ class HasysProcess:
         return self._process.poll() is not None
 
     async def wait(self) -> str:
-        """Until it has ended. Returns its exit status; nothing when it was killed."""
+        """Wait for the process to exit. Return its exit status, or an empty string if it was killed."""
         await asyncio.to_thread(self._process.wait)
         self._exit_status = self._exit_status or os.read(self._status_fd, 8).decode()
         return self._exit_status
 
 
 class AgentNode:
-    """One node: stand-ins around the real agent process."""
+    """One node that runs the real agent process against fakes."""
 
     def __init__(self, directory: Path, cluster: Cluster, guard: FakeGuard) -> None:
         self.directory = directory
@@ -192,7 +196,7 @@ class AgentNode:
         self._config = self._write_config()
 
     def put(self, *messages: Any) -> None:
-        """Store objects as the leader would: specs, and the status of groups."""
+        """Store objects as the leader would: their specs, and for groups also the status."""
         self._command_count += 1
         mutations = []
         for message in messages:
@@ -208,13 +212,13 @@ class AgentNode:
         self.agent = self.start_process("agent")
 
     def start_process(self, role: str) -> HasysProcess:
-        """``hasys ROLE run``; its output goes to ROLE.log."""
+        """Start ``hasys ROLE run``, with its output in ROLE.log."""
         with (self.directory / f"{role}.log").open("ab") as log:
             process = self.processes[role] = HasysProcess([role, "run", "--config", str(self._config)], log)
         return process
 
     async def kill_all(self) -> None:
-        """End every process that was started here."""
+        """Kill every process that this node has started."""
         for process in self.processes.values():
             process.kill()
             await process.wait()
@@ -231,7 +235,10 @@ class AgentNode:
         return resource.status if resource is not None else pb.ResourceStatus()
 
     async def until(self, condition: Callable[[], object], description: str, timeout: float = 10) -> float:
-        """Wait until something holds, looking after each change of the store or word to the guard; returns seconds."""
+        """Wait until the condition holds, and return the elapsed seconds.
+
+        The condition is checked every 2 ms and after each request to the guard.
+        """
         started_at = time.monotonic()
         try:
             async with asyncio.timeout(timeout):
@@ -272,7 +279,7 @@ class AgentNode:
             "runDir": str(self.directory / "run"),
         }
         path = self.directory / "node.yaml"
-        path.write_text(json.dumps(config))  # JSON is YAML
+        path.write_text(json.dumps(config))  # JSON is valid YAML.
         return path
 
     @property
@@ -286,7 +293,7 @@ class AgentNode:
 
 @asynccontextmanager
 async def agent_node(directory: Path) -> AsyncIterator[AgentNode]:
-    """A node whose agent is not started yet; nothing of it is left afterwards."""
+    """Yield a node whose agent has not been started. Its processes and cgroups are removed afterwards."""
     (directory / "run").mkdir()
     guard = FakeGuard()
     async with running_cluster(directory / "pki", ("n1", "n2")) as cluster:
@@ -302,7 +309,7 @@ async def agent_node(directory: Path) -> AsyncIterator[AgentNode]:
 
 @asynccontextmanager
 async def guarded_node(directory: Path) -> AsyncIterator[tuple[AgentNode, FakeLeaseServer]]:
-    """A node with its real guard, which runs already and hears a granting store."""
+    """Yield a node whose real guard has been started, and the lease server that sends grants to it."""
     (directory / "run").mkdir()
     async with running_cluster(directory / "pki", ("n1", "n2")) as cluster:
         node = AgentNode(directory, cluster, FakeGuard())

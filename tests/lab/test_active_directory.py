@@ -1,4 +1,4 @@
-"""People log in with the accounts of their Active Directory: a real domain controller, which is Samba's."""
+"""Test logging in with Active Directory accounts against a real Samba domain controller."""
 
 from __future__ import annotations
 
@@ -37,7 +37,11 @@ print(json.dumps([asyncio.run(said(*one)) for one in json.loads(sys.argv[2])]))
 
 @pytest.fixture(scope="module")
 def authenticate(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Authenticate]:
-    """What the manager learns of people, by name and password: name and groups, nothing, or why not."""
+    """Start a domain controller, and yield a function that authenticates (name, password) pairs against it.
+
+    For each pair, the function returns the manager's result: the user's name and groups, None if the credentials are
+    wrong, or an error message.
+    """
     samba, tool = shutil.which("samba"), shutil.which("samba-tool")
     if samba is None or tool is None:
         pytest.skip("needs Debian's samba with its modules, and samba-ad-provision: make deep")

@@ -1,4 +1,4 @@
-"""What a user sees after applying a virtual IP that is taken, or one on an interface's alternative name."""
+"""Test the errors for a virtual IP that is already in use or that names an interface by its alternative name."""
 
 from __future__ import annotations
 

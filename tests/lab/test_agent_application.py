@@ -1,4 +1,4 @@
-"""B5: Application on a real kernel: processes, cgroups, adoption by the next agent."""
+"""Test the Application resource on a real kernel: processes, cgroups and adoption by a new agent (B5)."""
 
 from __future__ import annotations
 
@@ -34,13 +34,14 @@ async def test_program_runs_in_its_cgroup_with_configured_environment_and_user(h
     script = 'echo "$A $HASYS_GROUP $(id -un) $HOME $(pwd)"; exec sleep 60'
     app = harness.new_agent(harness.shell_spec(script, env={"A": "b"}, user="nobody", working_directory="/usr"))
     async with app.running():
-        await until(lambda: app.output_file() == "b web nobody /nonexistent /usr\n")  # once it has lived a while
+        # The output appears only after a delay.
+        await until(lambda: app.output_file() == "b web nobody /nonexistent /usr\n")
         assert app.cgroup.pids() == [app.pid]
 
 
 @pytest.fixture
 def protected_agent() -> Iterator[None]:
-    """This process has what a daemon of hasys may have, and what a careless start leaves open."""
+    """Give this process settings that a hasys daemon may have, and a file descriptor that a careless start leaks."""
     oom_score_file = Path("/proc/self/oom_score_adj")
     oom_score, priority = oom_score_file.read_text(), os.getpriority(os.PRIO_PROCESS, 0)
     mask, handler = os.umask(0o077), signal.signal(signal.SIGHUP, signal.SIG_IGN)
@@ -89,7 +90,7 @@ async def test_program_is_gracefully_replaced_when_spec_changes(harness: Applica
         harness.shell_spec("trap 'echo bye; exit' TERM; echo first; while :; do sleep 0.01; done")
     )
     async with first.running():
-        await until(lambda: first.output_file() == "first\n")  # from here on it can be asked
+        await until(lambda: first.output_file() == "first\n")  # The signal handler is now installed.
         old_pid = first.pid
     second = harness.new_agent(harness.shell_spec("echo second; exec sleep 60"))
     assert not await second.driver.adopt()
@@ -215,7 +216,7 @@ async def test_stop_uses_configured_signal_and_leaves_no_children(harness: Appli
 
 
 async def test_stop_signals_program_behind_wrapper_before_killing(harness: ApplicationHarness) -> None:
-    """As `start.sh` runs java: a shell ends at once by a signal, and does not pass it on."""
+    """Imitate a ``start.sh`` that runs Java: the shell exits on the signal and does not forward it."""
     program = "trap 'sleep 0.2; echo saved; exit 0' TERM; echo ready; while :; do sleep 0.01; done"
     app = harness.new_agent(harness.shell_spec(f'sh -c "{program}"; echo never'))
     async with app.running():
@@ -314,7 +315,7 @@ async def test_unkillable_process_is_named_in_error(
 ) -> None:
     app = harness.new_agent(harness.shell_spec("exec sleep 60"))
     async with app.running():
-        await until(lambda: "(sleep) S" in Path(f"/proc/{app.pid}/stat").read_text())  # the shell has become it
+        await until(lambda: "(sleep) S" in Path(f"/proc/{app.pid}/stat").read_text())  # Wait for the shell's exec.
         with monkeypatch.context() as patched:
             patched.setattr(Cgroup, "kill", lambda self: None)
             with pytest.raises(TemporaryError, match=rf"still there: process {app.pid} \(sleep, state S\)"):

@@ -1,4 +1,4 @@
-"""Agent and guard, both real processes, between a real API and a store that grants: they must agree on every step."""
+"""Test that real agent and guard processes agree on every step, with a real API and a store that grants leases."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def is_on_eth0(address: str = "10.9.0.100/24") -> bool:
 
 
 async def start_group(node: AgentNode) -> int:
-    """Group web runs here; returns its program's process number."""
+    """Start the group ``web`` on this node, and return the PID of its program."""
     node.put(make_group(), make_vip(), make_app())
     node.start_agent()
     await node.until_state("Application", "app", "Running")

@@ -1,4 +1,4 @@
-"""The cheap look at the kernel's addresses."""
+"""Test ``NetlinkListener``, which cheaply detects changes of the kernel's IP addresses."""
 
 from __future__ import annotations
 

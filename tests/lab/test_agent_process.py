@@ -1,4 +1,4 @@
-"""The agent as a process, between a real API and a guard that obeys: what it does, how fast, what its death does."""
+"""Test the agent process with a real API and a fake guard: its actions, its speed and the effect of its death."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def make_app(name: str = "app", after: str = "ip", group: str = "web") -> pb.App
 
 
 async def start_group(n: AgentNode) -> int:
-    """Group web runs; returns the program's process number."""
+    """Start the group ``web``, and return the PID of its program."""
     n.put(make_group(), make_vip(), make_app())
     n.guard.permit("web", 1)
     n.start_agent()
@@ -73,7 +73,7 @@ async def test_resources_outlive_agent_and_are_adopted_by_next_agent(tmp_path: P
         assert " 10.9.0.100/24 " in ip("address", "show", "dev", "eth0")
         n.start_agent()
         await n.until(lambda: len(n.guard.agent_pids) == 2, "hello of the second agent")
-        os.kill(pid, signal.SIGKILL)  # it is watched again: its death is noticed
+        os.kill(pid, signal.SIGKILL)  # A restart proves that the new agent supervises the program.
         await n.until(lambda: n.base_cgroup.pids_of("web", "app") not in ([], [pid]), "the restart of the program")
 
 

@@ -1,4 +1,4 @@
-"""B5: programs that detach, on a real kernel: scripts that start, stop and ask them."""
+"""Test daemonizing programs that are controlled by start, stop and status scripts, on a real kernel (B5)."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def harness(tmp_path: Path) -> Iterator[ApplicationHarness]:
 
 
 def scripted_spec(directory: Path, **overrides: str) -> pb.ApplicationSpec:
-    """A program that detaches: it leaves its number in a file."""
+    """Return the spec of a program that daemonizes and writes a PID file."""
     pidfile = directory / "pid"
     commands = {
         "start": f"setsid sleep 60 & echo $! > {pidfile}",
@@ -118,7 +118,10 @@ async def test_start_script_failure_includes_its_output(harness: ApplicationHarn
 
 @pytest.mark.parametrize("stop", ["kill $(cat {pid})", ""])
 async def test_program_gets_time_to_exit_after_stop_script_returns(harness: ApplicationHarness, stop: str) -> None:
-    """`apachectl stop` and Tomcat's `shutdown.sh` only ask for it; without any, it is asked by SIGTERM."""
+    """``apachectl stop`` and Tomcat's ``shutdown.sh`` only request a shutdown.
+
+    Without a stop script, SIGTERM is the request.
+    """
     saved_file = harness.directory / "saved"
     program = f"trap 'sleep 0.2; touch {saved_file}; exit 0' TERM; while :; do sleep 0.01; done"
     pid = harness.directory / "pid"
@@ -132,7 +135,7 @@ async def test_program_gets_time_to_exit_after_stop_script_returns(harness: Appl
 
 
 async def test_program_is_not_signaled_after_stop_script_while_status_is_running(harness: ApplicationHarness) -> None:
-    """`virsh shutdown` returns at once: a signal to the emulator would be a power cut for its guest."""
+    """``virsh shutdown`` returns immediately, and a signal to the emulator would cut the power of its guest."""
     saved_file, pid = harness.directory / "saved", harness.directory / "pid"
     save = f"trap exit TERM; sleep 0.3; touch {saved_file}; exit"
     start = f"setsid sh -c 'trap \"{save}\" TERM; while :; do sleep 0.01; done' & echo $! > {pid}"
@@ -165,7 +168,7 @@ async def test_start_script_survives_cancellation_but_not_kill(harness: Applicat
         await until(app.cgroup.is_populated)
         tasks.cancel_scope.cancel()
         with anyio.CancelScope(shield=True):
-            await until((harness.directory / "done").exists)  # cancelled, and still it went on
+            await until((harness.directory / "done").exists)  # The script continues despite the cancellation.
         app.driver.kill()
     await app.driver.stop(force=True)
     assert not app.cgroup.is_populated()
@@ -203,7 +206,7 @@ async def test_program_that_never_becomes_ready_is_restarted(harness: Applicatio
 
 
 async def test_restart_does_not_find_zombie_of_killed_program(harness: ApplicationHarness) -> None:
-    """As mysqld_safe looks whether it runs already."""
+    """Imitate ``mysqld_safe``, which checks whether the program is already running."""
     pid = harness.directory / "pid"
     start = f"test -e {pid} && kill -0 $(cat {pid}) && exit 1; sleep 60 & echo $! >{pid}"
     app = harness.new_agent(
@@ -274,7 +277,7 @@ async def test_stop_script_may_fail_when_start_failed(harness: ApplicationHarnes
     ("stop", "status", "is_gone"),
     [
         ("exit 1", "", False),
-        ("exit 7", "", True),  # LSB: it is not running
+        ("exit 7", "", True),  # LSB: the program is not running.
         ("exit 1", "test ! -e off", True),
         ("exit 1", "exit 0", False),
         ("exit 1", "test ! -e off || exit 75", False),
@@ -284,9 +287,8 @@ async def test_stop_script_may_fail_when_start_failed(harness: ApplicationHarnes
 async def test_failed_stop_script_is_accepted_only_when_program_is_gone(
     harness: ApplicationHarness, stop: str, status: str, is_gone: bool
 ) -> None:
-    spec = scripted_spec(
-        harness.directory, start="true", stop=stop, status=status
-    )  # elsewhere: nothing is in its cgroup
+    # The program runs outside of its cgroup, which is empty.
+    spec = scripted_spec(harness.directory, start="true", stop=stop, status=status)
     spec.status.working_directory = str(harness.directory)
     if not status:
         spec.ClearField("status")

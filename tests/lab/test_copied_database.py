@@ -1,4 +1,4 @@
-"""A PostgreSQL with its data on both servers, from ``hasys new`` to a counted row, as a newcomer sees it."""
+"""Test the newcomer's path through replicated PostgreSQL, from ``hasys new`` to counting the surviving rows."""
 
 import re
 import subprocess

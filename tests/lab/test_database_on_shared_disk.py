@@ -1,4 +1,4 @@
-"""A short form of ``make databases``: one power loss under a PostgreSQL on a shared disk."""
+"""Run a short form of ``make databases``: one power loss of a PostgreSQL server on a shared disk."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A replicated directory across a cold start with stray writes, the deletion of its group and the removal of hasys."""
+"""Test a replicated directory through a cold start with stray writes, group deletion and the removal of hasys."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ signal.sigwait([signal.SIGTERM])
 time.sleep(1)
 pathlib.Path("/srv/state").write_text("saved")
 """
-"""Like a database, this program needs some time to shut down, and opens a file during it."""
+"""A program that, like a database, takes time to shut down and opens a file while doing so."""
 CLEANUP_SCRIPT = """
 import pathlib, sys
 from hasys.cli import remains
@@ -43,7 +43,7 @@ def other_node(stage: DirectoryWorkload, node: str) -> str:
 
 
 def cold_start(stage: DirectoryWorkload, node: str) -> None:
-    """Cut the power of the cluster. While it boots, a stray program overwrites the ledger on one node."""
+    """Power-cycle the cluster. While it boots, a stray program overwrites the file ``ledger`` on ``node``."""
     cluster = stage.cluster
     for name in cluster.members:
         cluster.lab.power_off(name)
@@ -53,7 +53,7 @@ def cold_start(stage: DirectoryWorkload, node: str) -> None:
 
 
 def quarantined_ledgers(stage: DirectoryWorkload, node: str) -> set[str]:
-    """Return the ledgers in the entries that ``hasys quarantine list`` shows on a node."""
+    """Return the contents of the ``ledger`` files in the entries that ``hasys quarantine list`` shows on a node."""
     config = str(stage.cluster.folder / node / "node.yaml")
     entries = json.loads(stage.cluster.on_node(node, "quarantine", "list", "--config", config, "-o", "json").stdout)
     ledgers = (stage.replica_path(node) / entry["location"].removeprefix("/srv/") / "ledger" for entry in entries)

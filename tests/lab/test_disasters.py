@@ -1,4 +1,4 @@
-"""A25: a few rounds of ``make disasters``, by their seeds."""
+"""Run a few rounds of ``make disasters`` with fixed seeds (A25)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def env() -> Iterator[DisasterEnv]:
         yield environment
 
 
-@pytest.mark.usefixtures("two_may_run")  # by a wrong word; else the round itself says so
+@pytest.mark.usefixtures("two_may_run")  # Only after a false confirmation; the round checks other cases.
 @pytest.mark.parametrize("seed", [3, 8])
 def test_a25_one_site_serves_and_no_data_is_overwritten_after_disaster(env: DisasterEnv, seed: int) -> None:
     run_round(env, generate_schedule(seed), lambda line: print(line, file=sys.stderr))

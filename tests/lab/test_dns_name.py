@@ -1,4 +1,4 @@
-"""A29: a name of a real BIND leads clients to whoever has the group, and to nobody who had it earlier."""
+"""Test against a real BIND that a DNS name points to the group's current node and never to a former one (A29)."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def short_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def servers(tmp_path: Path) -> Iterator[tuple[NameServer, NameServer]]:
-    """One at each site."""
+    """Yield one name server for each site."""
     with private_network():
         ip("address", "add", f"{REMOTE_SERVER_IP}/24", "dev", "eth0")
         with (
@@ -54,7 +54,7 @@ def servers(tmp_path: Path) -> Iterator[tuple[NameServer, NameServer]]:
 
 
 class FakeNode:
-    """That has the group since this epoch."""
+    """A node that has owned the group since the given epoch."""
 
     def __init__(self, directory: Path, name: str, epoch: int, address: str, generation: int = 0) -> None:
         self.events: list[tuple[str, str]] = []
@@ -167,7 +167,7 @@ async def test_clock_skew_is_reported_instead_of_key_error(
     run = nameserver._run
 
     async def run_with_clock_skew(argv: list[str], *args: Any) -> tuple[int, str]:
-        return await run([argv[0], "+fuzztime", *argv[1:]], *args)  # dig signs with a time of long ago
+        return await run([argv[0], "+fuzztime", *argv[1:]], *args)  # dig signs with a time far in the past.
 
     monkeypatch.setattr(nameserver, "_run", run_with_clock_skew)
     async with FakeNode(tmp_path, "n1", 3, "192.0.2.1").run_driver(servers[0]) as driver:

@@ -1,4 +1,4 @@
-"""A name is written in a zone with wildcards, and real records that hasys did not write are still protected."""
+"""Test that a name can be written in a zone with wildcards, and that records of other owners stay protected."""
 
 from __future__ import annotations
 

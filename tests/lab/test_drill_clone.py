@@ -1,4 +1,4 @@
-"""Clones of a directory that is being changed: on XFS and btrfs they share its bytes, elsewhere they are a copy."""
+"""Test cloning a directory while it changes: XFS and btrfs share extents, and other file systems copy the data."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ MIB = 1 << 20
 
 @pytest.fixture(params=["ext4", "xfs", "btrfs"])
 def directory(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
-    """A directory as a disk's own file system has it."""
+    """Yield a data directory on a newly created file system of each type."""
     if shutil.which(f"mkfs.{request.param}") is None:
         pytest.skip(f"needs mkfs.{request.param}")
     image, mount_point = tmp_path / "image", tmp_path / "disk"
@@ -38,7 +38,7 @@ def directory(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
 
 
 def populate(directory: Path, rng: random.Random) -> None:
-    """What a database and a program leave: files, holes, links, owners."""
+    """Create what a database or application leaves on disk: files, holes, links and different owners."""
     (directory / "base/1").mkdir(parents=True)
     for number in range(20):
         (directory / f"base/1/{number}").write_bytes(rng.randbytes(rng.randrange(3 * MIB)))
@@ -62,7 +62,7 @@ def modify(directory: Path, rng: random.Random) -> None:
 
 
 def snapshot(directory: Path) -> dict[str, object]:
-    """All that programs see."""
+    """Return the content and metadata of every path that programs can see."""
     entries = {}
     for path in sorted(directory.rglob("*")):
         if path.relative_to(directory).parts[0] == ".hasys":
@@ -91,7 +91,8 @@ def test_clone_takes_no_space_when_file_system_shares_extents(directory: Path) -
     (directory / "large").write_bytes(os.urandom(150 * MIB))
     os.sync()
     free_blocks = os.statvfs(directory).f_bavail
-    if directory.parent.joinpath("lost+found").exists():  # ext4: two of them leave less than a tenth
+    # On ext4, a copy would leave less than a tenth of the disk free.
+    if directory.parent.joinpath("lost+found").exists():
         (directory / "more").write_bytes(bytes(40 * MIB))
         with pytest.raises(Refused, match="no room for a copy"):
             DirectoryClone(str(directory)).run_pass()

@@ -1,4 +1,4 @@
-"""Drills of what most groups have: a copied PostgreSQL, and a service of systemd that needs it."""
+"""Test drills of the most common resources: replicated PostgreSQL and a systemd service that needs it."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ now = time.time
 time.time = lambda: now() + 3600
 runpy.run_module("hasys", run_name="__main__", alter_sys=True)
 """
-"""An agent whose clock is an hour ahead."""
+"""A script that runs the agent with its clock one hour ahead."""
 SHOP_MANIFEST = """\
 apiVersion: hasys/v1
 kind: Group
@@ -74,19 +74,19 @@ spec: {unit: shop.service, checkInterval: 200ms, restart: {retries: 0, startTime
 
 @dataclass
 class ShopCluster:
-    """It serves, and so does its database."""
+    """A cluster that runs the group ``shop`` and its database."""
 
     cluster: Cluster
 
     def settle(self) -> tuple[str, str]:
-        """Active and Standby of both groups."""
+        """Wait until both groups are redundant and on the same node, and return the Active and the Standby."""
         active = self.cluster.wait_redundant("db", 120)
         if self.cluster.wait_redundant("shop", 60) != active:
             self.cluster.hasys("switchover", "shop", "--to", active, timeout=90)
         return active, next(node for node in self.cluster.nodes if node != active)
 
     def drill(self, *args: str) -> dict[str, Any]:
-        """How it went."""
+        """Run a drill, assert that it succeeded, and return its report."""
         try:
             report = json.loads(self.cluster.hasys("drill", *args, "-o", "json", timeout=240))
         except CommandFailed as e:
@@ -95,7 +95,7 @@ class ShopCluster:
         return dict(report)
 
     def leftovers(self, node: str) -> dict[str, Any]:
-        """What could be left of a drill."""
+        """Return everything that a drill could leave behind on the node."""
         machine = self.cluster.machine(node)
         return {
             "cgroups": find_directories(machine.cgroup, "drill"),
@@ -108,9 +108,9 @@ class ShopCluster:
 @pytest.fixture(scope="module")
 def shop() -> Iterator[ShopCluster]:
     with lab_or_skip() as lab:
-        cluster = Cluster(lab, profile="wan")  # it claims nothing of times, and is to survive a busy machine
+        cluster = Cluster(lab, profile="wan")  # No test measures time, and the cluster must survive a busy machine.
         booted.start(cluster)
-        lab.record.data.chmod(0o711)  # the database's user must get there
+        lab.record.data.chmod(0o711)  # The database user must be able to enter it.
         for name in cluster.nodes:
             machine = cluster.machine(name)
             database.install(machine, starts=False)
@@ -174,7 +174,7 @@ def test_killed_drill_with_private_systemd_leaves_nothing_behind(shop: ShopClust
 
 @pytest.mark.deep
 def test_scheduled_drill_runs_and_status_shows_last_success(shop: ShopCluster) -> None:
-    """Its hour has come for an agent whose clock is ahead."""
+    """The drill becomes due because the agent's clock is set one hour ahead."""
     _, standby = shop.settle()
     machine, unit = shop.cluster.machine(standby), f"hasys-demo-{standby}-agent"
     group = SHOP_MANIFEST.partition("---")[0].replace("needs: [db]", "needs: [db], drill: {every: 1h}")

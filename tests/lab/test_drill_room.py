@@ -1,4 +1,7 @@
-"""Behind the walls of a drill, without a cluster: what fails there says why, for nobody can look at its log later."""
+"""Test the drill sandbox without a cluster.
+
+A step that fails must report the reason, because the sandbox's log cannot be read afterwards.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +45,7 @@ def cgroup() -> Iterator[Cgroup]:
 
 
 def run_drill(cgroup: Cgroup, directory: Path, *objects: pb.Object) -> dict[str, Step]:
-    """Name -> how it went."""
+    """Run a drill of ``objects``, and return the result of each step by name."""
     content = api_pb2.ListResponse(objects=objects).SerializeToString()
     args = ("play", "--systemd", "--node", "n1", "--groups", "web", "--cgroup", str(cgroup.path), "--folder", directory)
     with subprocess.Popen(
@@ -51,14 +54,14 @@ def run_drill(cgroup: Cgroup, directory: Path, *objects: pb.Object) -> dict[str,
         assert process.stdin is not None
         assert process.stdout is not None
         process.stdin.write(b"%d\n%s" % (len(content), content))
-        process.stdin.flush()  # it ends with its input
+        process.stdin.flush()  # The process exits when its input is closed.
         messages: list[DrillMessage] = [forms.decode(DrillMessage, line) for line in process.stdout]
     return {message.name: message for message in messages if isinstance(message, Step)}
 
 
 @pytest.mark.deep
 def test_service_that_dies_after_start_fails_with_its_own_output(cgroup: Cgroup, tmp_path: Path) -> None:
-    """Another one runs, with what it requires; and what programs write beside their data is thrown away."""
+    """A second service runs along with its dependency, and writes outside of the data directory are discarded."""
     archive = Path("/var/tmp") / f"drill-{os.getpid()}"
     command = pb.CommandStep(metadata=pb.Metadata(group="web", name="units"))
     command.spec.run.command.extend(["sh", "-ec", CREATE_UNITS_SCRIPT.format(archive=archive)])

@@ -1,4 +1,4 @@
-"""Drills: Debian's PostgreSQL is tried on the node that does not have it, and nobody notices."""
+"""Test that a drill starts Debian's PostgreSQL on the Standby without any effect on production."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ PSQL = "psql -h /run/postgresql -qXtA -U postgres -c"
 
 
 SYSTEM_SOCKETS = ("/run/dbus/system_bus_socket", "/run/docker.sock", "/var/spool/postfix/public/pickup")
-"""Sockets as the programs of a machine have them."""
+"""Typical Unix sockets of a machine's system services."""
 LISTENER_SCRIPT = """
 import os, selectors, socket, sys
 met = selectors.DefaultSelector()
@@ -66,7 +66,7 @@ for command in ("systemctl start drill-test.service", f"mount -t nfs -o nolock,s
     subprocess.run(command.split(), capture_output=True, timeout=20)
 print("tried all")
 """
-"""What sends something outside: a letter into the mail queue, sockets, a server of NFS, a unit."""
+"""A script that causes external side effects: it queues mail, connects to sockets and NFS, and starts a unit."""
 
 
 def manifest(version: str) -> str:
@@ -84,7 +84,7 @@ def manifest(version: str) -> str:
 
 
 def resource_manifest(kind: str, name: str, spec: object) -> str:
-    """Of the group's manifest."""
+    """Return the manifest of one resource of the group ``shop``."""
     return (
         f"---\napiVersion: hasys/v1\nkind: {kind}\nmetadata: {{name: {name}, group: shop}}\nspec: {json.dumps(spec)}\n"
     )
@@ -92,12 +92,12 @@ def resource_manifest(kind: str, name: str, spec: object) -> str:
 
 @dataclass
 class ShopCluster:
-    """It serves."""
+    """A cluster that runs the group ``shop``."""
 
     cluster: Cluster
 
     def settle(self) -> tuple[str, str]:
-        """Active and Standby, with both copies in step."""
+        """Wait until both replicas are in sync, and return the Active and the Standby."""
         active = self.cluster.wait_redundant("shop", 60)
 
         def replica_states() -> list[str]:
@@ -113,19 +113,19 @@ class ShopCluster:
         )
 
     def add_monitor(self, name: str, script: str, timeout: str = "5s", user: str = "postgres") -> None:
-        """A monitor that a script answers for."""
+        """Apply a script monitor to the group."""
         spec = {"script": {"command": ["sh", "-c", script], "user": user}, "interval": "1s", "timeout": timeout}
         self.cluster.apply(resource_manifest("Monitor", name, spec))
 
     def drill(self) -> dict[str, Any]:
-        """How it went."""
+        """Run a drill and return its report."""
         try:
             return json.loads(self.cluster.hasys("drill", "shop", "-o", "json", timeout=180))
         except LabError as e:
             pytest.fail(str(e))
 
     def leftovers(self, node: str) -> dict[str, Any]:
-        """What could be left of a drill on a machine."""
+        """Return everything that a drill could leave behind on the node."""
         machine = self.cluster.machine(node)
         return {
             "processes": machine.processes("hasys.drill") + drill_pids(machine.cgroup),
@@ -138,7 +138,10 @@ class ShopCluster:
 
 
 def is_local_segment(columns: list[str]) -> bool:
-    """A row of ``ipcs -m -p``: the machines of a lab see the host's, but not the numbers of processes elsewhere."""
+    """Return whether a row of ``ipcs -m -p`` describes a shared memory segment that this machine created.
+
+    Lab machines see the host's segments, but not the PIDs of processes on other machines.
+    """
     return len(columns) == 4 and columns[0].isdecimal() and columns[2] != "0"
 
 
@@ -147,7 +150,7 @@ def drill_pids(cgroup_root: Path) -> list[int]:
 
 
 def replica_path(machine: Any) -> Path:
-    """The copy itself, as it lies on the disk."""
+    """Return the path of the machine's replica on its underlying disk."""
     return machine.disk / DATA_DIR.strip("/").replace("/", "-")
 
 
@@ -200,7 +203,7 @@ def test_drill_fails_when_rows_are_missing(shop: ShopCluster) -> None:
 
 @contextmanager
 def blocked_drill(shop: ShopCluster, standby: str) -> Iterator[subprocess.Popen[bytes]]:
-    """A drill that waits for its monitor, for as long as the test likes."""
+    """Start a drill that waits for its monitor until the context exits."""
     shop.add_monitor("slow", 'test -z "$HASYS_DRILL" || sleep 300', "5m")
     argv = shop.cluster.lab.client.command(*shop.cluster.command("drill", "shop"))
     with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as drill_process:
@@ -228,7 +231,7 @@ def drill_process_names(cgroup_root: Path) -> list[str]:
     [("hasys.drill", "its processes on {} were ended"), ("agent", "the agent of {} ended"), ("", "{} is lost")],
 )
 def test_killed_drill_leaves_nothing_behind_and_proves_nothing(shop: ShopCluster, victim: str, reason: str) -> None:
-    """``victim``: without one the node loses its power."""
+    """An empty ``victim`` means that the node loses power."""
     _, standby = shop.settle()
     last_report, before = shop.drill(), shop.leftovers(standby)
     with blocked_drill(shop, standby) as drill_process:
@@ -243,7 +246,7 @@ def test_killed_drill_leaves_nothing_behind_and_proves_nothing(shop: ShopCluster
             shop.cluster.lab.power_on(standby)
             shop.cluster.machine(standby).run(
                 "systemd-tmpfiles", "--create", "--prefix=/run/postgresql"
-            )  # as a boot does
+            )  # A real boot does this too.
             shop.settle()
         until(lambda: shop.leftovers(standby) == before, 60, "everything to be gone")
     assert group_of(shop.cluster.status(), "shop")["drill"] == last_report
@@ -266,12 +269,10 @@ def test_drill_has_no_side_effects_outside_its_sandbox(shop: ShopCluster) -> Non
     machine, client = shop.cluster.machine(standby), shop.cluster.lab.client
     mail_file = "/var/spool/postfix/maildrop/drill"
     machine.run("mkdir", "-p", "/run/spool/postfix/maildrop")
-    machine.run("mount", "--bind", "/run/spool", "/var/spool")  # the machines of a lab share the host's
+    machine.run("mount", "--bind", "/run/spool", "/var/spool")  # Lab machines share the host's /var/spool.
     (replica_path(machine).parent / "reach.py").write_text(SIDE_EFFECTS_SCRIPT)
-    sockets = [
-        *SYSTEM_SOCKETS,
-        str(replica_path(machine).parent / "own.sock"),
-    ]  # the last one lies among files that a drill sees
+    # The last socket is among the files that a drill can see.
+    sockets = [*SYSTEM_SOCKETS, str(replica_path(machine).parent / "own.sock")]
     side_effects = ["python3", str(replica_path(machine).parent / "reach.py"), mail_file, client.address(), *sockets]
     logs = {name: replica_path(machine).parent / name for name in ("doors", "nfs")}
     listen = 'exec python3 -c "$0" "$@" >{}'
@@ -283,7 +284,7 @@ def test_drill_has_no_side_effects_outside_its_sandbox(shop: ShopCluster) -> Non
     assert {step["name"]: step["outcome"] for step in report["steps"]}["outside"] == "Ok"
     assert [file.read_text() for file in logs.values()] == ["ready\n", "ready\n"]
     assert machine.run("ls", "/var/spool/postfix/maildrop") == ""
-    machine.run(*side_effects, timeout=60)  # without walls each of them is reached
+    machine.run(*side_effects, timeout=60)  # Outside the sandbox, every side effect occurs.
     until(lambda: set(logs["doors"].read_text().split()) == {"ready", *sockets}, 10, "the sockets to be reached")
     assert "2049" in logs["nfs"].read_text()
     assert machine.run("cat", mail_file) == "an invoice"

@@ -1,4 +1,4 @@
-"""A cluster that keeps its state in etcd, on real kernels. The servers of etcd stand on its machines."""
+"""Test a cluster that stores its state in etcd, on real kernels. The etcd servers run on the cluster's machines."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from tests.proofs import proves
 pytestmark = [pytest.mark.lab, pytest.mark.long, proves("S1a")]
 
 LEASE_EXPIRY_SECONDS = 5.2
-"""Seconds: the lease of profile wan, by the slowest clock."""
+"""The lease duration of the ``wan`` profile, measured by the slowest clock."""
 MAX_OUTAGE_SECONDS = LEASE_EXPIRY_SECONDS + 3.0
-"""etcd may have to elect a leader first, and hasys after it."""
+"""The bound for a failover, in which etcd may have to elect a leader before hasys can."""
 
 
 @pytest.fixture(scope="module")
@@ -55,7 +55,7 @@ def test_switchover_does_not_wait_for_lease_expiry(scenario: Scenario) -> None:
 
 @pytest.mark.parametrize("name", ["n1", "n2", "w"])
 def test_loss_of_one_etcd_server_causes_no_outage(scenario: Scenario, name: str) -> None:
-    """One of the three leads etcd."""
+    """One of the three servers is the etcd leader."""
     fault_time = time.monotonic()
     machine = scenario.env.machine(name)
     machine.kill("etcd")
@@ -65,7 +65,7 @@ def test_loss_of_one_etcd_server_causes_no_outage(scenario: Scenario, name: str)
 
 
 def test_briefly_frozen_etcd_causes_no_outage(scenario: Scenario) -> None:
-    """All of it, for longer than hasys waits for a leader and shorter than a lease."""
+    """All servers freeze for longer than hasys waits for a leader, but for less than a lease."""
     fault_time = time.monotonic()
     machines = [scenario.env.machine(name) for name in scenario.env.cluster.members]
     frozen = [machine.freeze("etcd") for machine in machines]

@@ -1,4 +1,4 @@
-"""The members ask etcd over a network of its own: one that is cut from the others still reaches etcd."""
+"""Test members that reach etcd over a separate network, so that an isolated member can still reach etcd."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 TTL_SECONDS = 5.0
 MAX_OUTAGE_SECONDS = 9.0
-"""Seconds: until the others take the lead, then a lease, then the start."""
+"""The time for another member to become leader, for the lease to expire and for the group to start."""
 
 
 @pytest.fixture(scope="module", params=["w", None], ids=["with a witness", "two members"])
@@ -24,6 +24,7 @@ def env(request: pytest.FixtureRequest) -> Iterator[FailoverEnv]:
 
 
 def isolate_as_leader(act: Scenario, name: str, method: str) -> float:
+    """Make ``name`` the leader, cut it off from the other members, and return the time of the fault."""
     if method == "silently" and act.env.cluster.witness is None:
         pytest.skip("of two that hear nothing of each other, nothing tells who is cut off")
     act.env.make_leader(name)

@@ -1,4 +1,4 @@
-"""What is done to an etcd by those who look after it, and takes the services of other products down."""
+"""Test etcd maintenance operations and faults that are known to cause outages in other products."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def is_healthy(act: Scenario, name: str) -> bool:
 
 
 def assert_store_writable(act: Scenario, name: str) -> None:
-    """A change is stored, and the nodes hear of it."""
+    """Assert that a change is stored and that the nodes act on it."""
     cluster = act.env.cluster
     cluster.hasys("apply", "-f", "-", "--wait", feed=group_manifest(name))
     assert group_of(cluster.status(), name)["phase"] == "Running"
@@ -97,6 +97,7 @@ def test_returning_zone_with_old_active_and_etcd_does_not_take_group_back(scenar
 
 
 def test_full_etcd_is_reported_while_group_keeps_serving(scenario: Scenario) -> None:
+    """Another tenant of the same etcd exhausts its quota."""
     cluster, fault_time = scenario.env.cluster, time.monotonic()
 
     def is_full() -> bool:
@@ -134,7 +135,7 @@ def test_manual_deletion_of_leader_key_causes_no_outage(scenario: Scenario) -> N
 
 
 def test_deleting_all_keys_starts_no_empty_cluster_and_status_advises_restore(scenario: Scenario) -> None:
-    """The last test: nothing of the cluster is left."""
+    """This test must come last, because it destroys the cluster."""
     etcdctl(scenario, "del", "--prefix", "/hasys/")
     scenario.env.wait_holder(None, 3 * LEASE_EXPIRY_SECONDS)
     output = " ".join(scenario.env.cluster.on_node(scenario.active, "status").stdout.split())

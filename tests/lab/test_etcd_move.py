@@ -1,4 +1,7 @@
-"""From the members' own store to an etcd and back, as docs/reference/etcd.md says it, while a client asks."""
+"""Test migrating from the built-in store to etcd and back while a client probes the address.
+
+The steps are those in docs/reference/etcd.md.
+"""
 
 from __future__ import annotations
 
@@ -19,11 +22,11 @@ from tests.proofs import proves
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(600), proves("S1a")]
 
 HOLD_PROCESS = "hold"
-"""A word of the command line of 'hasys store hold'."""
+"""The argument that identifies the process of ``hasys store hold``."""
 
 
 def hold_stores(cluster: Cluster) -> list[Path]:
-    """The stores of all members stand still; their last states."""
+    """Hold the stores of all members, and return the files with their final states."""
     files = []
     for name in cluster.members:
         file = cluster.folder / f"{name}.state"
@@ -38,7 +41,7 @@ def hold_stores(cluster: Cluster) -> list[Path]:
 
 
 def resume_stores(cluster: Cluster) -> None:
-    """Every store starts again, with the node.yaml of now."""
+    """Restart every store with the current ``node.yaml``."""
     for name in cluster.members:
         cluster.machine(name).kill(HOLD_PROCESS, signal.SIGINT)
     cluster.wait_settled(GROUP)
@@ -71,7 +74,7 @@ def test_state_migrates_to_etcd_and_back_while_group_serves() -> None:
         restore(cluster, files)
         resume_stores(cluster)
         assert cluster.wait_redundant(GROUP) == active
-        cluster.apply(group_manifest("later"))  # it takes changes
+        cluster.apply(group_manifest("later"))  # The new store accepts changes.
 
         files = hold_stores(cluster)
         for name in cluster.members:

@@ -1,4 +1,7 @@
-"""Machines and networks that go away: who serves then, how soon, and never two at once (fixture ``act`` asserts it)."""
+"""Test the loss of machines and networks: which node serves afterwards, and how soon.
+
+The fixture ``act`` asserts that two nodes never serve at the same time.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ add rule inet small in ip saddr {{ {leader} }} meta l4proto tcp meta length gt 2
 
 
 def assert_failed_over(act: Scenario, fault_time: float) -> None:
-    """The Standby serves, address and web server, within the bound."""
+    """Assert that the Standby serves both the address and the web server within the time limit."""
     act.env.wait_holder(act.standby)
     act.env.assert_outage_at_most(fault_time, MAX_OUTAGE_SECONDS)
     act.env.web.wait_answer(10)
@@ -101,12 +104,12 @@ def test_one_way_packet_loss_ends_with_one_active(scenario: Scenario, direction:
 
 @pytest.mark.deep
 def test_isolation_never_leaves_two_web_servers_running(scenario: Scenario) -> None:
-    """S1b: the guard of the lost node kills its processes before the other node may start them."""
+    """The guard of the isolated node kills its processes before the other node may start them (S1b)."""
     lost, other = scenario.env.machine(scenario.active), scenario.env.machine(scenario.standby)
     lost.drop()
 
     def are_both_running() -> bool:
-        """Both at one instant: the other's was seen between two sightings of the lost node's."""
+        """Return whether the other node's server was seen between two sightings of the isolated node's server."""
         return bool(
             lost.processes(SERVER_PROCESS) and other.processes(SERVER_PROCESS) and lost.processes(SERVER_PROCESS)
         )
@@ -191,7 +194,7 @@ def test_partition_between_active_and_standby_causes_no_failover(scenario: Scena
 def test_switchover_works_through_witness_when_nodes_are_partitioned(scenario: Scenario) -> None:
     scenario.env.make_leader(scenario.active)
     scenario.env.lab.partition([scenario.active], [scenario.standby])
-    pause(2.5)  # the standby's own server knows by now that it has no leader
+    pause(2.5)  # Give the Standby's store time to notice that it has no leader.
     scenario.env.cluster.hasys("switchover", GROUP, "--to", scenario.standby)
     scenario.env.wait_holder(scenario.standby)
     assert len(scenario.move_events()) == 1
@@ -199,7 +202,7 @@ def test_switchover_works_through_witness_when_nodes_are_partitioned(scenario: S
 
 @pytest.mark.deep
 def test_switchover_is_rolled_back_when_target_never_receives_assignment(scenario: Scenario) -> None:
-    """Full packets are lost on the way there, as in a tunnel: leases go on, the store's news do not arrive."""
+    """Large packets to the target are dropped, as in a tunnel, so leases are renewed but store updates are lost."""
     scenario.env.make_leader(scenario.active)
     leader, standby = (scenario.env.machine(name) for name in (scenario.active, scenario.standby))
     standby.run(
@@ -229,7 +232,7 @@ def test_resources_are_unknown_on_lost_node_without_replacement(scenario: Scenar
 def test_no_node_serves_without_majority(scenario: Scenario) -> None:
     scenario.env.lab.power_off("w")
     scenario.env.lab.power_off(scenario.standby)
-    fault_time = time.monotonic()  # until here there was a majority
+    fault_time = time.monotonic()  # The majority existed until now.
     scenario.env.wait_holder(None, timeout=LEASE_EXPIRY_SECONDS)
     pause(LEASE_EXPIRY_SECONDS)
     assert scenario.env.watch.last_answer(VIP, scenario.active, fault_time + LEASE_EXPIRY_SECONDS) is None
@@ -249,5 +252,5 @@ def test_power_loss_of_all_members_ends_with_one_active(scenario: Scenario) -> N
 def test_application_is_reachable_again_after_power_loss(scenario: Scenario) -> None:
     fault_time = time.monotonic()
     scenario.env.lab.power_off(scenario.active)
-    scenario.env.web.wait_answer(10)  # asked now: who lost its power answered until it did
+    scenario.env.web.wait_answer(10)  # Wait for a new response, since the old Active answered until it lost power.
     assert scenario.env.web.outage(fault_time).longest <= MAX_OUTAGE_SECONDS + NEGLIGIBLE_OUTAGE_SECONDS

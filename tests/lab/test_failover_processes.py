@@ -1,4 +1,7 @@
-"""Processes that die, freeze or are meddled with: what must not be felt, what must move, and never two at once."""
+"""Test processes that die, freeze or are tampered with.
+
+Some faults must cause no outage and others must cause a failover. Two nodes must never serve at the same time.
+"""
 
 from __future__ import annotations
 
@@ -30,12 +33,12 @@ pytestmark = [pytest.mark.lab, proves("S1a")]
 
 
 def web_server_pids(act: Scenario) -> list[int]:
-    """Host pids of the group's web server on the Active."""
+    """Return the host PIDs of the group's web server on the Active."""
     return act.env.machine(act.active).processes("http.server")
 
 
 def kill_and_wait_for_restart(act: Scenario, role: str) -> float:
-    """SIGKILL a role on the Active and wait until the role is back; returns when it was struck."""
+    """Send SIGKILL to a role on the Active, wait until it has restarted, and return the time of the kill."""
     machine = act.env.machine(act.active)
     fault_time = time.monotonic()
     killed_pids = set(machine.kill(role))
@@ -128,7 +131,7 @@ def test_frozen_store_or_agent_on_active_causes_no_failover(scenario: Scenario, 
 @pytest.mark.deep
 @proves("L3")
 def test_agent_survives_long_store_freeze(scenario: Scenario) -> None:
-    """Longer than a report of live figures is waited for, twice."""
+    """The store stays frozen for more than twice the timeout of a metrics report."""
     machine = scenario.env.machine(scenario.active)
     agent = machine.processes("agent")
     fault_time = time.monotonic()
@@ -176,8 +179,8 @@ def test_killed_leader_store_causes_no_failover(scenario: Scenario) -> None:
 def test_dead_application_is_restarted_in_place(scenario: Scenario) -> None:
     fault_time = time.monotonic()
     scenario.env.machine(scenario.active).kill("http.server")
-    scenario.env.web.wait_answer(10)  # asked now: it answered until it was killed
-    assert scenario.env.web.outage(fault_time).felt < 1.5  # under 1 s, and the start time of its Python
+    scenario.env.web.wait_answer(10)  # Wait for a new response, since the server answered until it was killed.
+    assert scenario.env.web.outage(fault_time).felt < 1.5  # Less than 1 s, plus Python's startup time.
     scenario.env.cluster.wait_running(GROUP, active=scenario.active)
     scenario.env.assert_stayed(scenario.active, fault_time)
 
@@ -193,9 +196,8 @@ def test_application_that_cannot_restart_locally_fails_over(scenario: Scenario) 
         scenario.env.wait_holder(scenario.standby)
     finally:
         machine.run("rm", "-f", "/run/broken")
-    scenario.env.cluster.hasys(
-        "switchover", GROUP, "--to", scenario.active
-    )  # forgets the failure, for the tests after this
+    # Clear the recorded failure for later tests.
+    scenario.env.cluster.hasys("switchover", GROUP, "--to", scenario.active)
 
 
 @proves("row-14")
@@ -226,7 +228,7 @@ def test_neighbor_caches_are_corrected_after_stray_address_on_standby(scenario: 
         scenario.env.machine(scenario.active).mac(),
     )
     client.run("ip", "neigh", "replace", VIP, "lladdr", standby.mac(), "dev", "eth0", "nud", "reachable")
-    pause(1.2)  # the kernel believes no announcement within a second of the last
+    pause(1.2)  # The kernel ignores an announcement within a second of the last update.
     standby.run("ip", "addr", "add", f"{VIP}/24", "dev", "eth0")
     until(lambda: mac in client.run("ip", "neigh", "show", VIP), 5, "the client to know better")
     scenario.env.probe.wait_answer(2)
@@ -256,7 +258,7 @@ IDLE_CLIENT_SCRIPT = (
 
 
 def test_idle_connection_is_reset_when_address_moves(scenario: Scenario) -> None:
-    """Of a server that the group does not stop before its address."""
+    """The server is not part of the group, so it is not stopped before the address is removed."""
     machine = scenario.env.machine(scenario.active)
     machine.spawn("python3", "-c", IDLE_SERVER_SCRIPT)
     try:
@@ -294,6 +296,7 @@ def test_drained_node_runs_nothing_until_undrained(scenario: Scenario) -> None:
 def test_killing_all_processes_of_active_ends_with_one_active(scenario: Scenario) -> None:
     for role in ("node", "agent", "guard", "store"):
         scenario.env.machine(scenario.active).kill(role, signal.SIGKILL)
-    pause(LEASE_EXPIRY_SECONDS)  # until then the kernel answers for the guard that is gone, and the leader counts on it
+    # Until the lease expires, the kernel answers despite the dead guard, and the leader still relies on the node.
+    pause(LEASE_EXPIRY_SECONDS)
     scenario.env.probe.wait_answer(15)
     scenario.env.cluster.wait_redundant(GROUP)

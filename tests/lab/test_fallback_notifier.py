@@ -1,4 +1,4 @@
-"""Alerts still go out, once, when the manager dies with the node on which it ran."""
+"""Test that alerts are still sent, exactly once, when the manager dies together with its node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A25: a replicated directory at two sites: the first one loses power, and the loss is what was said."""
+"""Test a directory that is replicated to a remote site (A25).
+
+When the primary site loses power, the actual data loss must match the reported loss.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(420), prove
 
 
 def start_replicated_group(lab: Lab) -> DirectoryWorkload:
-    """The group runs on n1, and dr1 has a whole state of its directory."""
+    """Start the group on n1, and wait until dr1 has a consistent replica of its directory."""
     return start_shop(start_two_sites(lab))
 
 
@@ -30,7 +33,7 @@ def test_a25_remote_replica_takes_over_with_reported_data_loss(lab: Lab) -> None
     stage.start_client()
     assert stage.replica_states() == {"n1": "Writing", "n2": "InStep", "dr1": "Following"}
     until(lambda: (stage.replica_path("dr1") / "journal").exists(), 60, "another round")
-    for name in reversed(PRIMARY_SITE_MEMBERS):  # the Active last: nobody takes over between two plugs
+    for name in reversed(PRIMARY_SITE_MEMBERS):  # The Active goes last, so that no other node takes over in between.
         lab.power_off(name)
     config = str(cluster.folder / "dr1" / "node.yaml")
     result = cluster.on_node("dr1", "site", "recover", "--config", config, "--yes", "--others-are-off")

@@ -1,4 +1,4 @@
-"""E1, E2: a farm of three nodes as its clients see it, through everything that may happen to a node."""
+"""Test a farm of three nodes from the clients' point of view, through every kind of node fault (E1, E2)."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ VIP, PORT = "10.77.0.100", 8080
 NODES = ("n1", "n2", "n3")
 DRAIN_SECONDS = 6.0
 MAX_WAIT_SECONDS = 7.5
-"""Seconds that no client waits for an answer: what was lost during a failover is sent again after 1, 3 and 7 s."""
+"""The longest time that a client may wait. Packets lost in a failover are retransmitted after 1, 3 and 7 s."""
 SERVER_SCRIPT = f"""
 import socket, socketserver
 class Client(socketserver.BaseRequestHandler):
@@ -41,24 +41,25 @@ Server(("0.0.0.0", {PORT}), Client).serve_forever()
 
 
 def farm_manifest(**weights: int) -> str:
-    """The farm; 1 is the weight of who is not named."""
+    """Return the manifest of the farm. A node that is not named has weight 1."""
     nodes = [{"name": name, "weight": weights.get(name, 1)} for name in NODES]
     spec = {"mode": "Farm", "nodes": nodes, "farm": {"drain": f"{DRAIN_SECONDS:g}s"}}
     return json.dumps({"apiVersion": "hasys/v1", "kind": "Group", "metadata": {"name": "web"}, "spec": spec}) + "\n"
 
 
 class ClientLoad:
-    """The clients, from now on."""
+    """A background process that simulates many clients and records their results."""
 
     def __init__(self, lab: Lab, log_file: Path) -> None:
-        self._log_file = log_file  # a file: whoever speaks into a full pipe waits, and would blame the farm
+        # Not a pipe: a full pipe would block the clients, and the delay would be blamed on the farm.
+        self._log_file = log_file
         with log_file.open("wb") as out:
             self._process = lab.client.spawn(
                 "python3", str(Path(crowd.__file__)), VIP, str(PORT), "240", output=out.fileno()
             )
 
     def answers_since(self, start_time: float) -> list[RequestResult]:
-        """What clients began after this moment and know the end of."""
+        """Return the completed requests that began at or after ``start_time``."""
         *lines, _ = self._log_file.read_text().split("\n")
         return [answer for answer in map(RequestResult.parse, lines) if answer.began >= start_time]
 
@@ -96,17 +97,20 @@ def _add_client_route(lab: Lab, node: str) -> None:
 
 
 def client_percentages(status: Status) -> dict[str, int]:
-    """Node -> its part of the clients."""
+    """Return each node's share of the clients, in percent."""
     return {instance["node"]: instance["percent"] for instance in group_of(status, "web").get("seats", [])}
 
 
 def serving_nodes(status: Status) -> set[str]:
-    """The nodes that have clients."""
+    """Return the nodes that have a share of the clients."""
     return {node for node, percent in client_percentages(status).items() if percent}
 
 
 def check_answers(clients: ClientLoad, began: float, *, lost: int = 0) -> Counter[str]:
-    """Who answered new clients since then. At most ``lost`` were turned away, and as many lost their connection."""
+    """Check the requests since ``began``, and count the new connections that each node answered.
+
+    At most ``lost`` new connections may have failed, and at most ``lost`` established connections may have broken.
+    """
     answers = clients.answers_since(began)
     slowest = max(answers, key=lambda a: a.ended - a.began)
     assert slowest.ended - slowest.began < MAX_WAIT_SECONDS, slowest
@@ -126,19 +130,19 @@ def test_clients_are_served_through_any_single_node_fault(lab: Lab, farm: tuple[
     assert set(shares) == {*NODES}
     assert min(shares.values()) > sum(shares.values()) / 6, shares
 
-    # Other weights: nobody loses a connection, or finds no server.
+    # Changing the weights breaks no connection and leaves no client without a server.
     began = time.monotonic()
     cluster.apply(farm_manifest(n3=3))
     cluster.wait(lambda s: client_percentages(s)["n3"] == 60, 10, "n3 to have more clients")
     pause(2)
     check_answers(clients, began)
 
-    # Drained: the others get the new clients, who is connected has time.
+    # During a drain, new clients go to the other nodes and established connections get time to finish.
     began = time.monotonic()
     cluster.hasys("drain", "n3")
     drained_at = time.monotonic()
     assert drained_at - began >= DRAIN_SECONDS
-    cluster.apply(farm_manifest())  # which brings no client back to it
+    cluster.apply(farm_manifest())  # This must not send clients back to n3.
     pause(1)
     established = [a for a in clients.answers_since(began) if a.persistent and a.ended < began + DRAIN_SECONDS - 0.5]
     assert established
@@ -147,14 +151,14 @@ def test_clients_are_served_through_any_single_node_fault(lab: Lab, farm: tuple[
     cluster.hasys("undrain", "n3")
     cluster.wait(lambda s: serving_nodes(s) == {*NODES}, 30, "n3 to serve again")
 
-    # Killed: the kernel ends its connections, the agent starts it again.
+    # When the server is killed, the kernel closes its connections and the agent restarts it.
     began = time.monotonic()
     lab.machines["n2"].kill("farm-server")
     pause(5)
     check_answers(clients, began, lost=2 * ADDRESS_COUNT)
     cluster.wait(lambda s: serving_nodes(s) == {*NODES}, 30, "n2 to serve again")
 
-    # Frozen: its lease ends in the kernel, and it is silent before others take its clients.
+    # A frozen node's lease expires in the kernel, so it stops answering before other nodes take over its clients.
     relay = next(instance["node"] for instance in group_of(cluster.status(), "web")["seats"] if instance["relay"])
     other = next(node for node in NODES if node != relay)
     began = time.monotonic()
@@ -164,7 +168,7 @@ def test_clients_are_served_through_any_single_node_fault(lab: Lab, farm: tuple[
     lab.machines[other].thaw(frozen)
     cluster.wait(lambda s: serving_nodes(s) == {*NODES}, 40, f"{other} to serve again")
 
-    # Dead: also the node that answers for all.
+    # The farm survives the loss of any node, even of the relay.
     relay = next(instance["node"] for instance in group_of(cluster.status(), "web")["seats"] if instance["relay"])
     began = time.monotonic()
     lab.power_off(relay)

@@ -1,4 +1,4 @@
-"""A farm on three whole nodes: every client is answered, by all of them, also after one has died."""
+"""Test a farm on three complete nodes: all nodes serve, and every client is answered even after a node dies."""
 
 from __future__ import annotations
 
@@ -49,12 +49,12 @@ spec: {mode: Farm, nodes: [{name: n1}, {name: n2}, {name: n3}]}
 
 
 def count_answers(lab: Lab) -> Counter[str]:
-    """Who answers 40 clients, one after the other."""
+    """Make 40 connections in sequence, and count the answers by node."""
     return Counter(json.loads(lab.client.run(sys.executable, "-c", CLIENTS_SCRIPT)))
 
 
 def wait_served_by(lab: Lab, names: set[str], timeout: float) -> float:
-    """Seconds until every client is answered, by these nodes together."""
+    """Wait until every client is answered and exactly these nodes answer, and return the elapsed seconds."""
     started_at = time.monotonic()
     while set(counts := count_answers(lab)) != names:
         assert time.monotonic() < started_at + timeout, f"{counts} in place of {names}"
@@ -62,13 +62,13 @@ def wait_served_by(lab: Lab, names: set[str], timeout: float) -> float:
 
 
 def set_multicast_flooding(lab: Lab, node: str, state: str) -> None:
-    """Whether the switch does so on the node's public port."""
+    """Turn multicast flooding on the node's public switch port ``"on"`` or ``"off"``."""
     run("bridge", "-n", lab.switch.netns, "link", "set", "dev", port_name(node, 0), "mcast_flood", state)
 
 
 @pytest.fixture
 def cluster(lab: Lab) -> Cluster:
-    """A farm that serves on each of three nodes."""
+    """Return a cluster with a farm that serves on each of its three nodes."""
     cluster = Cluster(lab, nodes=NODES, witness=None)
     cluster.start()
     cluster.wait_ready()
@@ -102,7 +102,10 @@ def test_three_nodes_share_one_address_and_survive_loss_of_one(lab: Lab, cluster
 
 @pytest.mark.usefixtures("two_may_run")
 def test_farm_recovers_from_removed_addresses_and_recreated_interface(lab: Lab, cluster: Cluster) -> None:
-    """They take away addresses that they do not know, and make interfaces anew: a node then hears clients again."""
+    """Network management services remove unknown addresses and recreate interfaces.
+
+    The node must receive client traffic again afterwards.
+    """
     relay = relay_of(cluster)
     for node in NODES:
         lab.machines[node].run("ip", "address", "del", f"{VIP}/32", "dev", "lo")

@@ -1,5 +1,7 @@
-"""How the kernels of a farm share its clients, with real packets: also in each history that could give a client two
-servers, or none."""
+"""Test with real packets how the kernels of a farm distribute its clients.
+
+The tests include each sequence of events that could give a client two servers or none.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +34,7 @@ from tests.proofs import proves
 pytestmark = [pytest.mark.lab, proves("S1a")]
 
 ECHO_REQUEST4, ECHO_REQUEST6 = 8, 128
-"""Kind of a ping; of its answer 0 and 129."""
+"""The ICMP types of an echo request. The types of the reply are 0 and 129."""
 BOTH_VIPS = [VIP4, pytest.param(VIP6, marks=pytest.mark.deep)]
 
 
@@ -75,7 +77,7 @@ def test_all_connections_of_sticky_client_go_to_one_node(shared_farm: Farm) -> N
 
 
 def test_isolated_node_stops_answering_established_connections(farm: Farm) -> None:
-    """Its lease ends in the kernel, before another node opens its buckets."""
+    """The node's lease expires in the kernel before another node opens its buckets."""
     n2 = farm.nodes[1]
     clients = [client for client in farm.connect(60) if client.name == "n2"]
     n2.address_filter.hold(n2.instance, {VIP4, VIP6}, time.monotonic() + 0.3)
@@ -94,7 +96,7 @@ def test_datagram_gets_one_reply_before_and_after_bucket_move(farm: Farm, vip: s
 
 
 def ping(vip: str, client: str) -> list[int]:
-    """Kinds of the ICMP messages that come back to this client."""
+    """Ping ``vip`` from ``client``, and return the ICMP types of the echo replies."""
     v6 = ":" in vip
     family, protocol = (socket.AF_INET6, socket.IPPROTO_ICMPV6) if v6 else (socket.AF_INET, socket.IPPROTO_ICMP)
     with socket.socket(family, socket.SOCK_RAW, protocol) as sock:
@@ -117,7 +119,7 @@ def test_ping_gets_exactly_one_reply(farm: Farm, vip: str) -> None:
 
 
 def test_adjacent_addresses_expire_independently(farm: Farm) -> None:
-    """Neighbours in a set are never one element with one time."""
+    """Adjacent addresses in an nftables set must not be merged into one element with one timeout."""
     node = farm.nodes[0]
     first, second = ({"10.88.0.210"}, {"10.88.0.211"})
     for group, vips in (("a@n1", first), ("b@n1", second)):
@@ -130,7 +132,7 @@ def test_adjacent_addresses_expire_independently(farm: Farm) -> None:
 
 
 def test_lost_syn_ack_and_bucket_move_reset_no_connection(farm: Farm) -> None:
-    """The client asks again, and the new node answers; the old one, which waits for the client, keeps quiet."""
+    """The client retransmits and the new node answers. The old node, which waits for the client, sends nothing."""
     farm.client.run(
         "nft add table ip t; nft 'add chain ip t i { type filter hook input priority 0; }';"
         "nft add rule ip t i tcp flags '&' '(syn|ack)' == '(syn|ack)' drop"
@@ -164,7 +166,7 @@ def test_client_on_farm_node_is_served_locally(farm: Farm, vip: str) -> None:
 
 
 def test_node_inheriting_bucket_resets_no_connection_of_live_node(farm: Farm) -> None:
-    """A connection stayed on n1 when its bucket moved to n2, which dies; n3 gets the bucket."""
+    """A connection stays on n1 while its bucket moves to n2. Then n2 dies, and n3 inherits the bucket."""
     n1, n2, n3 = farm.nodes
     clients = [client for client in farm.connect(60) if client.name == "n1"]
     n1.open_buckets(0)
@@ -195,7 +197,7 @@ def test_connections_on_other_nodes_survive_loss_of_relay(farm: Farm) -> None:
 
 
 def test_multicast_probe_detects_node_that_receives_no_farm_frames(farm: Farm) -> None:
-    """A switch that does not pass them, of which the node itself would notice nothing."""
+    """The switch stops forwarding the farm's frames, which the node could not notice without the probe."""
     links = [next(link for link in node.route.links() if link.name == "eth0") for node in farm.nodes]
     probes = [node.ns.call(lambda node=node: MulticastProbe("eth0", VIP4, node.name)) for node in farm.nodes]  # type: ignore[misc]
 
@@ -216,7 +218,7 @@ def test_multicast_probe_detects_node_that_receives_no_farm_frames(farm: Farm) -
 
 @pytest.mark.parametrize("vip", BOTH_VIPS)
 def test_node_with_flushed_ruleset_answers_nothing_until_repaired(farm: Farm, vip: str) -> None:
-    """It answers nobody whom others serve, and harms none of them."""
+    """The node neither answers nor disturbs the clients of other nodes."""
     n3 = farm.nodes[2]
     n3.ns.run("nft flush ruleset")
     responders = query_udp(farm.create_sockets(60, socket.SOCK_DGRAM, vip), vip)
@@ -240,7 +242,7 @@ def test_connections_survive_conntrack_flush(shared_farm: Farm) -> None:
 
 
 def test_node_serves_address_without_announcing_it(farm: Farm) -> None:
-    """Behind a load balancer, which knows where its servers are."""
+    """This is the setup behind a load balancer, which knows the addresses of its servers."""
     for node in farm.nodes:
         node.leave()
     n2 = farm.nodes[1]
@@ -293,9 +295,8 @@ def test_multicast_mode_advertises_farm_mac_address(shared_farm: Farm, vip: str)
     shared_farm.client.run("ip neigh flush dev eth0")
     assert set(shared_farm.count_by_node(30, vip)) == set(NODE_NAMES)
     assert multicast_mac(vip).hex(":") in shared_farm.client.run(f"ip neigh show {vip}")
-    shared_farm.nodes[0].become_relay(
-        multicast=True
-    )  # it announces the address once more, with its own hardware address
+    # The relay announces the address again, with its own MAC address.
+    shared_farm.nodes[0].become_relay(multicast=True)
     assert set(shared_farm.count_by_node(30, vip)) == set(NODE_NAMES)
     assert multicast_mac(vip).hex(":") in shared_farm.client.run(f"ip neigh show {vip}")
 
@@ -326,7 +327,7 @@ def test_removing_last_farm_restores_interface_settings(farm: Farm) -> None:
     node.serve(THIRDS[2])
     assert node.ns.run(READ_SYSCTLS).split() == ["2", "1", "1", "1"]
     assert multicast_mac(VIP6).hex(":") in node.ns.run("ip maddr show dev eth0")
-    node.start()  # another guard: it knows from the file
+    node.start()  # A new guard reads the original settings from the file.
     node.leave()
     assert node.ns.run(READ_SYSCTLS).split() == before
     assert node.ns.run("ip maddr show dev eth0") == multicast_addresses

@@ -1,4 +1,4 @@
-"""A farm keeps its connections and shares its clients under common settings of the host's firewall."""
+"""Test that a farm keeps its connections and distributes its clients under common host firewall settings."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def farm(shared_farm: Farm) -> Iterator[Farm]:
 
 
 def assign_buckets(farm: Farm, shares: tuple[int, ...]) -> None:
-    """Move the buckets as a leader does: a bucket is whole unless another node reports connections in it."""
+    """Move the buckets as the leader does: a bucket is exclusive unless another node reports connections in it."""
     for node in farm.nodes:
         node.open_buckets(0)
     draining = {node.name: node.filter.draining_buckets(node.instance) for node in farm.nodes}

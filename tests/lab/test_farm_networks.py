@@ -1,5 +1,7 @@
-"""What networks do to a farm beyond passing frames: the histories are those of people who share an address by other
-means."""
+"""Test a farm against network behavior beyond plain frame forwarding.
+
+The scenarios come from the experience of users who share an address by other means.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,7 @@ def farm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Farm]:
 
 
 def test_second_interface_in_same_subnet_does_not_answer_arp_for_farm(farm: Farm) -> None:
-    """Else all clients that believe it go to one node, past its filter (known as ARP flux)."""
+    """Otherwise, all clients that accept the reply would go to one node and bypass its filter (ARP flux)."""
     relay = farm.nodes[0]
     farm.switch.run(f"ip link add more type veth peer name eth1 netns {relay.ns.pid}; ip link set more master br0 up")
     relay.ns.run("ip link set eth1 up; ip addr add 10.88.0.101/16 dev eth1")
@@ -37,7 +39,7 @@ def test_second_interface_in_same_subnet_does_not_answer_arp_for_farm(farm: Farm
 
 
 def test_unicast_flooding_gives_no_client_two_replies(farm: Farm) -> None:
-    """It then floods: each node gets each frame."""
+    """A switch that has forgotten a MAC address floods its frames, so every node receives every frame."""
     farm.switch.run(
         "; ".join(f"bridge link set dev port{n} learning off" for n in range(1, 5)) + "; bridge fdb flush dev br0"
     )
@@ -48,7 +50,7 @@ def test_unicast_flooding_gives_no_client_two_replies(farm: Farm) -> None:
 
 @pytest.mark.deep
 def test_multicast_probe_detects_snooping_that_blocks_clients(farm: Farm) -> None:
-    """As soon as anybody asks for members, a bridge keeps IP packets from who is none: other frames go on to come."""
+    """Once a querier is active, a bridge withholds IP multicast from non-members but still forwards other frames."""
     links = [next(link for link in node.route.links() if link.name == "eth0") for node in farm.nodes]
     probes = [
         node.ns.call(lambda node=node, vip=vip: MulticastProbe("eth0", vip, node.name))  # type: ignore[misc]
@@ -65,7 +67,7 @@ def test_multicast_probe_detects_snooping_that_blocks_clients(farm: Farm) -> Non
         exchange_probes(10)
         assert (exchange_probes(11), [probe.is_ip_blocked for probe in probes]) == ([True] * 6, [False] * 6)
         farm.switch.run("ip link set br0 type bridge mcast_snooping 1 mcast_query_response_interval 10")
-        farm.switch.run("ip addr add fe80::1/64 dev br0 nodad")  # without one that is usable it does not ask by IPv6
+        farm.switch.run("ip addr add fe80::1/64 dev br0 nodad")  # The IPv6 querier needs a usable address.
         farm.switch.run("ip link set br0 type bridge mcast_querier 1")
         until(lambda: "" in farm.count_by_node(12) and "" in farm.count_by_node(12, VIP6), "clients that nobody serves")
         assert (exchange_probes(20), [probe.is_ip_blocked for probe in probes]) == ([False] * 6, [True] * 6)
@@ -77,7 +79,7 @@ def test_multicast_probe_detects_snooping_that_blocks_clients(farm: Farm) -> Non
 @pytest.mark.deep
 @pytest.mark.parametrize("vip", [VIP4, VIP6])
 def test_fragmented_datagram_gets_one_reply(farm: Farm, vip: str) -> None:
-    """Only the first piece names the port by which clients are shared (RADIUS with certificates, SIP, large DNS)."""
+    """Only the first fragment has the port that selects the node (RADIUS with certificates, SIP, large DNS)."""
     responders = query_udp(farm.create_sockets(30, socket.SOCK_DGRAM, vip), vip, bytes(4000))
     assert ({len(names) for names in responders}, {name for names in responders for name in names}) == (
         {1},
@@ -88,7 +90,10 @@ def test_fragmented_datagram_gets_one_reply(farm: Farm, vip: str) -> None:
 @pytest.mark.deep
 @pytest.mark.parametrize("moved", [False, True])
 def test_rebooted_client_is_served_again_from_same_source_port(farm: Farm, *, moved: bool) -> None:
-    """Controllers of machines always use one. A node still has the old connection, perhaps no longer the right one."""
+    """Industrial controllers always use the same source port.
+
+    One node still has the old connection, and that node may no longer own the client's bucket.
+    """
     old_clients = farm.connect(30)
     ports = [client.sock.getsockname()[1] for client in old_clients]
     farm.client.run(
@@ -96,7 +101,8 @@ def test_rebooted_client_is_served_again_from_same_source_port(farm: Farm, *, mo
         "nft add rule ip t o tcp flags '&' '(fin|rst)' != 0 drop"
     )
     for client in old_clients:
-        client.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))  # forgotten at once
+        # Discard the connection immediately.
+        client.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         client.close()
     farm.client.run("nft delete table ip t")
     if moved:
@@ -128,7 +134,7 @@ for _ in range(12):
 
 
 def test_path_mtu_discovery_works_on_every_node(farm: Farm) -> None:
-    """The router says so by ICMP to the farm's address: who sent the packet must hear it."""
+    """The router sends its ICMP error to the farm's address, and the node that sent the packet must receive it."""
     router, remote = Namespace(), Namespace()
     servers = [node.ns.spawn(sys.executable, "-c", SERVER_SCRIPT) for node in farm.nodes]
     try:

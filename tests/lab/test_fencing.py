@@ -1,4 +1,4 @@
-"""The second level: a lost node with a frozen guard is switched off before its programs start elsewhere."""
+"""Test power fencing: a lost node with a frozen guard is switched off before its programs start elsewhere."""
 
 from __future__ import annotations
 

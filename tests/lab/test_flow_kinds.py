@@ -1,4 +1,7 @@
-"""B10: Database, Command, SystemdUnit on a real kernel; SystemdUnit beside a stand-in of systemctl and systemd."""
+"""Test the Database, Command and SystemdUnit resources on a real kernel (B10).
+
+SystemdUnit is tested against both a fake ``systemctl`` and a real systemd.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +45,7 @@ FAST_RESTART.backoff.FromMilliseconds(10)
 
 
 class DriverHarness:
-    """Where the resources of one test live."""
+    """The cgroup, files and recorded events of the resources of one test."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -82,13 +85,13 @@ def harness(tmp_path: Path) -> Iterator[DriverHarness]:
 
 async def until(condition: Callable[[], bool]) -> None:
     with anyio.fail_after(10):
-        while not condition():  # noqa: ASYNC110  # other processes tell nobody
+        while not condition():  # noqa: ASYNC110  # Other processes send no notification.
             await anyio.sleep(0.005)
 
 
 @asynccontextmanager
 async def running(driver: Driver, *states: State) -> AsyncIterator[None]:
-    """Run it until it is in one of these states, and then as long as the caller likes."""
+    """Run the driver until it reaches one of ``states``, and keep it running until the context exits."""
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(driver.run)
         await until(lambda: driver.condition.state in (states or (State.RUNNING, State.FAILED)))
@@ -203,7 +206,7 @@ async def test_forced_stop_skips_undo(harness: DriverHarness) -> None:
 
 
 def database_driver(harness: DriverHarness, status: str = "") -> SupervisedDriver:
-    """Detaches, writes who it is, and stops when asked."""
+    """Return the driver of a fake database that daemonizes, logs its user name and stops on request."""
     directory = harness.directory
     directory.chmod(0o777)
     serve = "trap 'echo clean >>said; exit' TERM; touch serving; while :; do sleep 0.01; done"
@@ -225,7 +228,7 @@ async def test_database_runs_as_its_user_and_stops_gracefully(harness: DriverHar
     async with running(driver):
         assert driver.condition.state is State.RUNNING
         await until(lambda: harness.read_log() == "nobody\n")
-        await until((harness.directory / "serving").exists)  # from here on it can be asked
+        await until((harness.directory / "serving").exists)  # The signal handler is now installed.
     await driver.stop(force=False)
     await until(lambda: harness.read_log() == "nobody\nclean\n")
     assert not Cgroup(harness.base.path / "groups/web/step").is_populated()
@@ -245,7 +248,7 @@ async def test_unresponsive_database_is_restarted_in_place_and_then_fails(harnes
 
 
 class SystemdHarness:
-    """A systemd, and a unit of ours in it."""
+    """A real or fake systemd in which tests create their units."""
 
     def __init__(
         self, harness: DriverHarness, systemctl: Systemctl, units: Path, cgroups: Path, *, is_real: bool = False
@@ -261,6 +264,7 @@ class SystemdHarness:
     def create_unit(
         self, name: str = "demo-test.service", command: str = "exec sleep 600", extra_lines: str = ""
     ) -> SupervisedDriver:
+        """Write a unit that runs ``command``, and return a driver for it."""
         text = f"[Service]\nExecStart=/bin/sh -c '{command}'\n{extra_lines}" if self.is_real else f"{command}\n"
         (self.units / name).write_text(text)
         if self.is_real:
@@ -272,12 +276,12 @@ class SystemdHarness:
         return create_systemd_unit_driver(context, spec, paths, self.cgroups, self.systemctl)
 
     def run_systemctl(self, *args: str) -> str:
-        """What the real systemctl says; also when it refuses."""
+        """Run the real ``systemctl`` and return its output, even if it fails."""
         command = [self.systemctl.program, *args]
         return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False).stdout
 
     def edit(self, name: str, text: str) -> None:
-        """What ``systemctl edit`` does."""
+        """Write an override for the unit, as ``systemctl edit`` does."""
         drop_in_dir = self.units / f"{name}.d"
         drop_in_dir.mkdir(exist_ok=True)
         (drop_in_dir / "override.conf").write_text(text)
@@ -331,7 +335,7 @@ async def test_fence_target_is_unit_cgroup_and_systemd_does_not_restart_unit(
     async with running(driver):
         Cgroup(Path(target.path)).kill()
         await until(lambda: bool(systemd.harness.events))
-        assert "restart 1 of 1" in systemd.harness.events[0]  # by hasys: systemd left it as it was
+        assert "restart 1 of 1" in systemd.harness.events[0]  # Restarted by hasys, not by systemd.
         await until(lambda: driver.condition.state is State.RUNNING)
     assert "Restart=no" in (systemd.systemctl.runtime_dir / "demo-test.service.d/zzz-hasys.conf").read_text()
 
@@ -346,9 +350,8 @@ async def test_unit_is_failed_when_main_process_dies_while_systemd_still_cleans_
         assert "demo-test.service is deactivating (signal): restart 1 of 1" in systemd.harness.events[0]
         await until(lambda: driver.condition.state is State.RUNNING)
         assert systemd.run_systemctl("is-active", "demo-test.service") == "active\n"
-        await anyio.to_thread.run_sync(
-            systemd.run_systemctl, "restart", "demo-test.service"
-        )  # an order, and no end by itself
+        # A requested restart is not a failure.
+        await anyio.to_thread.run_sync(systemd.run_systemctl, "restart", "demo-test.service")
         assert (len(systemd.harness.events), driver.condition.state) == (1, State.RUNNING)
     await driver.stop(force=True)
 
@@ -381,7 +384,7 @@ async def test_fenced_unit_cannot_start_until_next_agent_cleans_up(systemd: Syst
         assert systemd.run_systemctl("is-active", "demo-test.socket") == "active\n"
     start_link = systemd.systemctl.runtime_dir / "demo-test.service.d" / START_LINK
     start_link.unlink()
-    start_link.symlink_to("/proc/1/fd/gone")  # what is left of an agent that was killed
+    start_link.symlink_to("/proc/1/fd/gone")  # A killed agent leaves a dangling link.
     driver.kill()
     await until(lambda: systemd.run_systemctl("is-active", "demo-test.service") == "failed\n")
     assert "Assertion failed" in systemd.run_systemctl("start", "demo-test.service")

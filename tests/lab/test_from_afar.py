@@ -1,4 +1,4 @@
-"""What an operator asks of a cluster from his desk: machines, logs, a file for his helper; and what he plans."""
+"""Test remote administration: inventory, logs, support bundles and scheduled operations."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def test_scheduled_switchover_and_timed_pause_take_effect_on_time(cluster: Clust
 
 
 def test_example_program_moves_group_and_prints_its_node(cluster: Cluster) -> None:
-    """On a machine that is no node, with the client alone."""
+    """The example runs on a machine that is not a node and has only the client."""
     active = cluster.wait_redundant("web")
     other = next(node for node in cluster.nodes if node != active)
     example = Path(__file__).parents[2] / "examples/python/moves.py"
@@ -91,6 +91,6 @@ def test_example_program_moves_group_and_prints_its_node(cluster: Cluster) -> No
     )
     assert process.stdout is not None
     with process.stdout as output:
-        target_line = next(line for line in output if other.encode() in line)  # at first it may see where the group was
+        target_line = next(line for line in output if other.encode() in line)  # The first line may name the old node.
         process.kill()
     assert target_line.decode().strip() == f"web runs on {other}"

@@ -1,4 +1,7 @@
-"""The kernel-held lease with real packets: what a muted address does not do, and that it mutes by itself."""
+"""Test the kernel-enforced lease with real packets.
+
+A blocked address must send and answer nothing, and the kernel must block an address by itself when the lease expires.
+"""
 
 from __future__ import annotations
 
@@ -36,9 +39,9 @@ from tests.proofs import proves
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 QUIET_SECONDS = 0.3
-"""Seconds in which an address that speaks would have answered 60 times."""
+"""The observation period, during which an unblocked address would answer 60 times."""
 CLOCK_TOLERANCE_SECONDS = 0.02
-"""Seconds of tolerance for the clocks of this test itself."""
+"""The tolerance for this test's own time measurements."""
 
 
 @pytest.fixture
@@ -49,7 +52,7 @@ def rig(tmp_path: Path) -> Iterator[GuardRig]:
 
 @pytest.fixture
 def blocked(rig: GuardRig) -> GuardSession:
-    """A guard whose group is planned and whose addresses are on the interface, but not permitted."""
+    """Start a guard whose group is planned and whose addresses are on the interface but not yet permitted."""
     return plan_without_permit(rig, rig.start_guard())
 
 
@@ -65,7 +68,7 @@ def permit(rig: GuardRig, guard: GuardSession) -> None:
 
 
 def test_blocked_address_answers_no_arp_or_neighbor_solicitation(rig: GuardRig, blocked: GuardSession) -> None:
-    with pinging(rig.peer, VIP4, VIP6) as pingers:  # each ping asks for the MAC address first
+    with pinging(rig.peer, VIP4, VIP6) as pingers:  # Each ping first resolves the MAC address.
         assert all(pinger.is_silent_for(QUIET_SECONDS) for pinger in pingers)
         for address in (VIP4, VIP6):
             assert "lladdr" not in rig.peer.run(f"ip neigh show {address}")
@@ -125,7 +128,7 @@ def test_announcement_from_packet_socket_is_dropped_while_blocked(rig: GuardRig,
     sender, receiver = rig.node.call(_packet_socket), rig.peer.call(_packet_socket)
     with sender, receiver:
         receiver.settimeout(QUIET_SECONDS)
-        with suppress(OSError):  # the kernel says "no buffer space" for a frame that the gate dropped
+        with suppress(OSError):  # The kernel reports ENOBUFS for a frame that the filter dropped.
             sender.send(frame)
         assert not _receives_announcement(receiver, vip)
         permit(rig, blocked)
@@ -184,8 +187,10 @@ def test_interface_added_later_is_filtered_before_its_address_answers(rig: Guard
 
 @proves("row-38")
 def test_flushed_filter_is_reinstalled_immediately(rig: GuardRig) -> None:
-    """On the kernel's word, not at the guard's next look: this one never looks. That its first word to the kernel then
-    closes the gate is shown in tests/unit/guard/test_gate_model.py."""
+    """The guard reacts to the kernel's notification, because its periodic check is disabled here.
+
+    tests/unit/guard/test_gate_model.py shows that the guard's first request to the kernel then blocks the addresses.
+    """
     guard = plan_without_permit(rig, rig.start_guard(periodic_check=False))
     rig.add_static_neighbors()
     with pinging(rig.peer, VIP4, VIP6) as pingers:
@@ -209,20 +214,20 @@ def test_flushing_filter_of_active_address_fences_nothing(rig: GuardRig) -> None
         for pinger in pingers:
             pinger.wait_answer()
         assert not guard.request("status")["fences"]
-        rig.signal(STOP)  # and it is the kernel's lease again
+        rig.signal(STOP)  # The kernel must enforce the lease again.
         time.sleep(TTL)
         assert all(pinger.is_silent_for(QUIET_SECONDS) for pinger in pingers)
 
 
-# ---- the gate itself, without the process around it, under a clock that can be told to stand still
+# ---- The filter alone, without the guard process, under a clock that can be frozen
 
 
 class FreezableClock:
-    """Real time, except that the caller can be frozen right after one read and then acts on the old time."""
+    """A real-time clock that can freeze its caller right after a read, so that the caller acts on a stale time."""
 
     def __init__(self) -> None:
         self.skipped = 0.0
-        """Seconds that are added to real time, so that a long freeze takes no real time."""
+        """The seconds that are added to real time, so that a long freeze takes no real time."""
         self._freeze_at: int | None = None
         self._thawed: Callable[[], object] = lambda: True
         self._skip = 0.0
@@ -312,7 +317,7 @@ add element netdev {0} gated4 {{ {1} }}
 add element netdev {0} live4 {{ {1} timeout 60s }}
 add element netdev {0} held {{ 0x{2:08x} timeout 60s }}
 """
-"""The table of a version that knows no farms, with an address that speaks."""
+"""The table of a version without farm support, with one unblocked address."""
 
 
 def test_newer_guard_adopts_live_address_without_blocking_it() -> None:

@@ -1,4 +1,4 @@
-"""The guard's address probes pass its own gate, and find other machines but not this one."""
+"""Test that the guard's address probes pass its own filter and detect other machines, but not this one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The guard process on a real kernel: fencing, release, restart, several groups, bad input."""
+"""Test the guard process on a real kernel: fencing, release, restart, multiple groups and invalid input."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.proofs import proves
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 MAX_INTERRUPTION_SECONDS = 0.1
-"""Seconds. The longest silence of an address that a restart of the guard may cause."""
+"""The longest interruption of an address that a restart of the guard may cause."""
 
 
 @pytest.fixture
@@ -32,13 +32,13 @@ def eth0_addresses(rig: GuardRig) -> str:
 
 
 def entries_with_process(rig: GuardRig, group: str = "web") -> tuple[list[dict[str, Any]], Path]:
-    """Entries of a group that has a process too, and its cgroup."""
+    """Return the plan entries of a group that also has a process, and the path of that process's cgroup."""
     path = rig.cgroups / "groups" / group / f"{group}-app"
     return [*ENTRIES, {"kind": "cgroup", "path": str(path), "resource": f"{group}-app"}], path
 
 
 def serve_with_process(rig: GuardRig, guard: GuardSession) -> Path:
-    """Group web permitted, with both addresses on the interface and a process."""
+    """Permit the group ``web``, add both of its addresses, start its process and return the cgroup's path."""
     entries, path = entries_with_process(rig)
     rig.leader.grant({"web": (1, 1)})
     reply = guard.request("plan", group="web", epoch=1, version=1, entries=entries)
@@ -151,7 +151,7 @@ def test_guard_restart_interrupts_no_address_and_kills_no_process(rig: GuardRig)
         assert rig.guard is not None
         rig.guard.wait()
         guard = rig.start_guard()
-        time.sleep(2 * TTL)  # longer than what the kernel had left
+        time.sleep(2 * TTL)  # Longer than the remaining lease in the kernel.
         for pinger in pingers:
             pinger.wait_answer()
             assert pinger.longest_loss() < MAX_INTERRUPTION_SECONDS
@@ -172,7 +172,7 @@ def test_guard_restarted_after_lease_expiry_fences_first(rig: GuardRig) -> None:
         guard = rig.start_guard()
         assert rig.processes[0].wait(1) == -KILL
         assert VIP4 not in eth0_addresses(rig)
-        rig.add_addresses()  # by hand: the leader still grants epoch 1, the guard has given it up for ever
+        rig.add_addresses()  # The leader still grants epoch 1, but the guard has released it for good.
         assert all(pinger.is_silent_for(0.3) for pinger in pingers)
     assert guard.request("status")["released"] == {"web": 1}
 

@@ -1,4 +1,4 @@
-"""What a group leaves behind in the kernel, because its disk does not answer, keeps the group from nothing."""
+"""Test that a process stuck in the kernel on an unresponsive disk does not block its group."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def harness(tmp_path: Path) -> Iterator[ApplicationHarness]:
 
 @pytest.fixture
 def frozen_disk(tmp_path: Path) -> Iterator[Path]:
-    """Nothing can be written to it."""
+    """Yield the mount point of a frozen file system, on which every write blocks."""
     image, mount_point = tmp_path / "disk.img", tmp_path / "disk"
     mount_point.mkdir()
     for argv in (
@@ -61,7 +61,7 @@ async def test_program_stuck_on_disk_is_abandoned_and_blocks_second_instance(
     with anyio.fail_after(5):
         await app.driver.stop(force=True)
     assert app.cgroup.is_populated()
-    assert not cgroup.has_live_processes(app.cgroup.path)  # so the guard lets the group go
+    assert not cgroup.has_live_processes(app.cgroup.path)  # So the guard can release the group.
     with pytest.raises(TemporaryError, match=rf"still there: process {pid} \(touch, state D\)"):
         await app.cgroup.destroy(0.1)
     thaw(frozen_disk)

@@ -1,4 +1,4 @@
-"""A load balancer of somebody else (HAProxy) goes by the health endpoint of real nodes."""
+"""Test that an external load balancer (HAProxy) can route by the health endpoint of real nodes."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ listen web
 
 
 def http_get(lab: Lab, url: str) -> str:
-    """Status and text, as the client machine gets them; empty: no answer."""
+    """Fetch ``url`` from the client machine, and return the status and body, or an empty string on no response."""
     try:
         return lab.client.run(sys.executable, "-c", HTTP_GET_SCRIPT, url).strip()
     except LabError:

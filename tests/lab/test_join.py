@@ -1,4 +1,4 @@
-"""Bare machines become a cluster, one more comes, one leaves: each by the line that an operator types on it."""
+"""Test forming a cluster from bare machines, adding a member and removing one, with the commands an operator types."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ JOIN_COMMAND_PATTERN = re.compile(r"^  on (\S+): +hasys (join \S+)$", re.MULTILI
 
 @pytest.fixture(scope="module")
 def machines() -> Iterator[dict[str, Machine]]:
-    """Four, run by systemd."""
+    """Yield four bare machines that run systemd."""
     with lab_or_skip() as lab:
         yield {name: booted.bare(lab, name, host) for host, name in enumerate(("n1", "n2", "w", "n3"), start=1)}
 
 
 def hasys(machine: Machine, *args: str, feed: str | None = None) -> str:
-    """What a command prints that its machine's root types, with nothing in the environment. Fails with it."""
+    """Run hasys as root on the machine without ``HASYS_CONTEXT``, and return its output. Raise if it fails."""
     return machine.run("env", "-u", "HASYS_CONTEXT", *hasys_command(), *args, feed=feed, timeout=200)
 
 
@@ -52,7 +52,7 @@ def test_bare_machines_form_cluster_whose_service_survives_leaving_member(machin
     assert "cluster shop serves: n1, n2, w run" in hasys(w, *join_commands["w"].split())
 
     manifest = group_manifest(GROUP) + address_manifest(f"{VIP}/24")
-    hasys(n2, "apply", "-f", "-", "--wait", feed=manifest)  # a server that joined may change things
+    hasys(n2, "apply", "-f", "-", "--wait", feed=manifest)  # A node that has joined may make changes.
     for machine in (n1, n2, w):
         assert [group["phase"] for group in status(machine)["groups"]] == ["Running"]
     with pytest.raises(LabError, match="ask for"):

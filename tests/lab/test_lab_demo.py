@@ -1,4 +1,4 @@
-"""``hasys demo`` keeps its promise without a terminal, in time, and leaves nothing behind."""
+"""Test that ``hasys demo`` works without a terminal, finishes in time and leaves nothing behind."""
 
 from __future__ import annotations
 
@@ -20,7 +20,6 @@ from hasys.lab.lab import missing
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(150)]
 
 MAX_DURATION_SECONDS = 90.0
-"""Seconds."""
 
 
 @pytest.fixture(autouse=True)
@@ -31,14 +30,14 @@ def require_lab() -> None:
 
 
 def labs_left_by(pid: int) -> list[str]:
-    """Labs that a process made and that are still there; other labs may come and go meanwhile."""
+    """Return the labs that process ``pid`` created and that still exist. Other labs may come and go meanwhile."""
     owners = {p.parent.name: p.read_text() for p in registry.ROOT.glob("*/owner")}
     return [name for name, owner in owners.items() if owner.split()[:1] == [str(pid)]]
 
 
 @dataclass(frozen=True)
 class DemoResult:
-    """A demo that has ended."""
+    """The result of a finished demo."""
 
     pid: int
     status: int
@@ -74,7 +73,7 @@ def fetch(port: int) -> str:
 
 @pytest.fixture
 def kept_demo() -> Iterator[tuple[DemoResult, Path]]:
-    """A demo that was asked to stay, and its script; removed whatever the test finds."""
+    """Yield the result of ``hasys demo --keep`` and its control script, and remove the lab afterwards in any case."""
     result = run_demo("--keep")
     records = [registry.Record(name) for name in labs_left_by(result.pid)]
     yield result, records[0].folder / "lab" if records else Path()

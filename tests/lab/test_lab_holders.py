@@ -1,4 +1,4 @@
-"""That two nodes with one disk or program are seen, on a real kernel and without hasys."""
+"""Test that the lab detects a disk or program held by two nodes, on a real kernel and without hasys."""
 
 from __future__ import annotations
 
@@ -21,10 +21,11 @@ pytestmark = pytest.mark.lab
 @pytest.fixture
 def nodes(lab: Lab) -> Iterator[list[Machine]]:
     yield [lab.machine("n1", 1), lab.machine("n2", 2)]
-    HolderMonitor.running.remove(lab.holders)  # what it found here was meant
+    HolderMonitor.running.remove(lab.holders)  # The overlaps in these tests are intentional.
 
 
 def overlap_detected(lab: Lab) -> Callable[[], bool]:
+    """Return a predicate that is true once the lab has seen an overlap of more than 0.1 s."""
     return lambda: any(overlap.end - overlap.start > 0.1 for _, overlap in lab.holders.overlaps())
 
 

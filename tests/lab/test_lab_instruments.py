@@ -1,4 +1,4 @@
-"""Probe and watcher tell the truth, shown on addresses moved by hand and on keepalived, whose faults are known."""
+"""Validate the probe and the watcher against manually moved addresses and keepalived, whose faults are known."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def remove_address(machine: Machine, address: str = VIP) -> None:
 
 @pytest.fixture
 def watched_pair(lab: Lab) -> tuple[Lab, Machine, Machine, Watch]:
-    """Two machines under watch."""
+    """Return the lab, two machines and a watcher that observes both."""
     n1, n2 = lab.machine("n1", 1), lab.machine("n2", 2)
     return lab, n1, n2, lab.watch([VIP, VIP6], ["n1", "n2"])
 
@@ -129,11 +129,11 @@ def test_http_probe_counts_responses_with_status_200(lab: Lab) -> None:
     n1.kill("python3")
     since = time.monotonic()
     probe.wait_answer(10, since)
-    assert probe.outage(since).longest > 0.15  # the machine's init waits 0.2 s before it starts the server again
+    assert probe.outage(since).longest > 0.15  # Init waits 0.2 s before it restarts the server.
 
 
 def active_of(watch: Watch, probe: Probe) -> str:
-    """The machine that serves the client."""
+    """Return the machine that serves the client."""
     probe.wait_answer(10)
     (active,) = until(lambda: holders if len(holders := watch.holders(VIP)) == 1 else None, 5, "one holder")
     return active
@@ -146,13 +146,13 @@ def test_keepalived_fails_over_within_three_adverts_after_power_loss(lab: Lab) -
     before = time.monotonic()
     lab.power_off(active)
     probe.wait_answer(5)
-    assert 0.15 < probe.outage(before).longest < 1.0  # three intervals, the first of them begun before the fault
+    assert 0.15 < probe.outage(before).longest < 1.0  # Three intervals, the first of which began before the fault.
     watch.assert_never_two(before)
 
 
 @proves("S1a")
 def test_keepalived_has_two_holders_when_master_is_isolated(lab: Lab) -> None:
-    """VRRP has no lease: the old master goes on answering. This is the fault that the watcher must never miss."""
+    """VRRP has no lease, so the old master keeps answering. The watcher must never miss this fault."""
     keepalived.start(lab, {"n1": 1, "n2": 2}, f"{VIP}/24", interval=0.1)
     watch, probe = lab.watch([VIP], ["n1", "n2"]), lab.probe(VIP)
     active = active_of(watch, probe)

@@ -1,4 +1,4 @@
-"""A lab's machines do what real ones do: boot, lose power, lose their cables; and the lab leaves nothing behind."""
+"""Test that lab machines boot, lose power and lose cables like real ones, and that a lab leaves nothing behind."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ IDLE_COMMAND = ("tail", "-f", "/dev/null")
 
 
 def can_ping(lab: Lab, source: str, address: str) -> bool:
-    """One echo answered within half a second."""
+    """Return whether one echo request from ``source`` is answered within half a second."""
     v6 = ":" in address
     family, protocol = (socket.AF_INET6, socket.IPPROTO_ICMPV6) if v6 else (socket.AF_INET, socket.IPPROTO_ICMP)
     ident = int.from_bytes(os.urandom(2), "big")
@@ -38,7 +38,7 @@ def can_ping(lab: Lab, source: str, address: str) -> bool:
                 message = data if v6 else data[(data[0] & 15) * 4 :]
                 if message[0] == (129 if v6 else 0) and message[4:6] == ident.to_bytes(2, "big"):
                     return True
-        except OSError:  # no route, no neighbour, or the time was up
+        except OSError:  # No route, no neighbor, or a timeout.
             pass
     return False
 
@@ -82,6 +82,7 @@ def test_boot_command_is_restarted_when_it_dies(lab: Lab) -> None:
 
 
 def test_forked_child_is_not_listed_separately_but_is_killed(lab: Lab) -> None:
+    """A child that has not called exec has the same command line as its parent."""
     n1 = lab.machine("n1", 1)
     with n1.spawn("sh", "-c", "(echo forked; sleep 4711; :); :", "twins", output=subprocess.PIPE) as twins:
         assert twins.stdout is not None
@@ -201,7 +202,7 @@ def test_killed_lab_is_cleaned_up_by_next_lab(lab: Lab) -> None:
 
 
 def leftovers_of(record: registry.Record) -> list[str]:
-    """Everything that a lab could have left."""
+    """Return the namespaces and directories of a lab that still exist."""
     namespaces = [str(p) for p in Path("/run/netns").glob(f"hl-{record.id}-*")]
     return namespaces + [str(p) for p in (record.folder, record.cgroup, record.data) if p.exists()]
 

@@ -1,4 +1,4 @@
-"""S1b: a disk that nothing can unmount, on a node that is heard and on one that is cut off."""
+"""Test a disk that cannot be unmounted, on a reachable node and on an isolated one (S1b)."""
 
 from __future__ import annotations
 
@@ -22,8 +22,11 @@ pytestmark = [pytest.mark.lab, proves("S1b")]
 
 @dataclass
 class StuckDiskCluster:
-    """A group with a disk. The image on it is attached as a loop device, which no kill ends; and XFS cannot be made to
-    stop writing, for it writes at its unmount."""
+    """A cluster whose group has a disk that cannot be released.
+
+    An image on the disk is attached as a loop device, which killing processes does not detach. The file system is XFS,
+    which cannot be made to stop writing because it writes when it is unmounted.
+    """
 
     cluster: Cluster
     active: str

@@ -1,4 +1,7 @@
-"""A guard lets go of a disk, on a real kernel: whatever a user did to the disk, the kernel says when it is free."""
+"""Test how the guard releases a disk on a real kernel.
+
+However the disk was used, the kernel decides when it is free.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ def test_mounts_of_these_tests_are_invisible_to_other_processes() -> None:
 
 
 class MountedDisk:
-    """A mounted disk, and programs of a user."""
+    """A mounted disk and the user programs that run on it."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -46,7 +49,7 @@ class MountedDisk:
         ).stdout
 
     def start_program(self, script: str) -> subprocess.Popen[str]:
-        """Returns once it has said that it is there."""
+        """Start a script, and return its process once it has reported that it is ready."""
         process = subprocess.Popen(["sh", "-ec", script], cwd=self.directory, stdout=subprocess.PIPE, text=True)
         self.programs.append(process)
         assert process.stdout is not None
@@ -54,8 +57,8 @@ class MountedDisk:
         return process
 
     def release(self, timeout: float = 20) -> str:
-        """Returns what the guard says when it is done."""
-        machine = LinuxMachine(cast(RouteNetlink, None))  # no address is looked at
+        """Let the guard release the disk, and return its final message."""
+        machine = LinuxMachine(cast(RouteNetlink, None))  # No address is involved.
         progress: list[ReleaseProgress] = []
 
         def is_released() -> bool:
@@ -130,7 +133,7 @@ def test_b3_dirty_data_is_written_before_disk_is_released(mounted: MountedDisk) 
 
 @pytest.fixture
 def loop_device(mounted: MountedDisk) -> Iterator[Callable[[], str]]:
-    """An image on the disk that is attached as a loop device: no kill ends that."""
+    """Attach an image on the disk as a loop device, which killing processes does not detach."""
     loop = mounted.sh("truncate -s 8M mnt/in.img; losetup --find --show mnt/in.img").strip()
     yield lambda: loop
     mounted.sh(f"losetup --detach {loop}")

@@ -1,4 +1,4 @@
-"""A short, fixed run of the life-cycle test. ``make lifecycle`` runs random steps on every topology."""
+"""Run a short, fixed part of the lifecycle test. ``make lifecycle`` runs random steps on every topology."""
 
 from __future__ import annotations
 

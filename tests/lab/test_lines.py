@@ -1,4 +1,4 @@
-"""A long line does to frames what it is told to, and nothing to the observer's."""
+"""Test that a simulated WAN link affects frames as configured, and never affects the observer's frames."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ REQUEST_COUNT = 20
 
 
 def round_trip_times(probe: Probe, count: int = REQUEST_COUNT, wait_seconds: float = 1.0) -> list[float]:
-    """How long each answer took, of so many questions that begin now."""
+    """Return the round-trip time of each of the next ``count`` requests that gets a reply."""
     since = time.monotonic()
     until(lambda: len(probe.questions(since)) >= count, 20, "the questions to be asked")
     last = probe.questions(since)[count - 1].sent
@@ -43,7 +43,7 @@ def test_link_delays_remote_machine_but_not_observer(lab: Lab) -> None:
         assert min(durations) >= 0.2
     watch = lab.watch([VIP], ["dr1"])
     remote.run("ip", "addr", "add", f"{VIP}/32", "dev", "eth0")
-    until(lambda: watch.holders(VIP) == ["dr1"], 5, "the observer to see it")  # it looks back no further than 50 ms
+    until(lambda: watch.holders(VIP) == ["dr1"], 5, "the observer to see it")  # It considers only the last 50 ms.
 
 
 @pytest.mark.deep
@@ -66,7 +66,7 @@ def test_link_can_be_cut_one_way_and_combined_with_other_faults(lab: Lab) -> Non
         link.cut(direction)
         before = _received_echo_requests(remote)
         assert round_trip_times(probe) == []
-        assert (_received_echo_requests(remote) > before + 2) == should_receive  # some were under way
+        assert (_received_echo_requests(remote) > before + 2) == should_receive  # Some requests were already in flight.
         link.heal()
         probe.wait_answer(5)
     lab.partition(["n1"], ["dr1"])
@@ -83,7 +83,7 @@ def test_link_can_be_cut_one_way_and_combined_with_other_faults(lab: Lab) -> Non
 
 
 def _received_echo_requests(machine: Machine) -> int:
-    """Questions that reached it."""
+    """Return the number of echo requests that the machine has received."""
     names, values = (
         row.split() for row in machine.run("cat", "/proc/net/snmp").splitlines() if row.startswith("Icmp:")
     )

@@ -1,4 +1,7 @@
-"""A25: another site behind a line that is long, cut, deaf or too narrow: home notices nothing, status tells of it."""
+"""Test a remote site behind a WAN link that has high latency, is cut in either direction or is saturated (A25).
+
+The primary site must be unaffected, and the status must report the lag.
+"""
 
 from __future__ import annotations
 
@@ -22,11 +25,14 @@ from tests.proofs import proves
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(420), proves("A25")]
 WEB_VIP = "10.77.0.101"
 SLOW_LINK = Way(delay=0.02, rate=250_000)
-"""2 Mbit/s."""
+"""A link with a bandwidth of 2 Mbit/s."""
 
 
 def remote_replica_age(stage: DirectoryWorkload) -> int:
-    """Seconds, as status tells of the copy at the other site; -1: it does not follow, for its node is lost just now."""
+    """Return the age of the remote replica in seconds, according to the status.
+
+    Return -1 if the replica is not following because its node is currently lost.
+    """
     resources = group_of(stage.cluster.status(), "shop")["resources"]
     replicas = next(resource for resource in resources if resource["kind"] == "ReplicatedDirectory")["copies"]
     (remote,) = (replica for replica in replicas if replica["node"] == "dr1")
@@ -64,25 +70,25 @@ def test_a25_remote_replica_lags_while_link_is_cut_and_then_catches_up(lab: Lab,
 
 
 def write_rate(stage: DirectoryWorkload, seconds: float = 10.0) -> float:
-    """That the client gets in a second."""
+    """Return the number of acknowledged client writes per second."""
     began, before = time.monotonic(), len(stage.acknowledged())
     until(lambda: time.monotonic() > began + seconds, seconds + 5, "the client to write for a while")
     return (len(stage.acknowledged()) - before) / (time.monotonic() - began)
 
 
 def received_bytes(stage: DirectoryWorkload) -> int:
-    """Bytes that came over the line."""
+    """Return the number of bytes that the remote node has received over the link."""
     counters = (f"/sys/class/net/eth{number}/statistics/rx_bytes" for number in (0, 1))
     return sum(int(line) for line in stage.machine("dr1").run("cat", *counters).split())
 
 
 def leases(status: Status) -> dict[str, object]:
-    """By node, with the epoch since which it has one."""
+    """Return each node's lease, which includes the epoch since which the node has held it."""
     return {node["name"]: node["lease"] for node in status["nodes"]}
 
 
 def test_a25_saturated_link_blocks_no_writes_and_replica_catches_up(lab: Lab) -> None:
-    """Half a minute's writes take it minutes."""
+    """The link needs minutes to transfer half a minute of writes."""
     stage = start_shop(start_two_sites(lab, SLOW_LINK))
     cluster = stage.cluster
     stage.start_client()

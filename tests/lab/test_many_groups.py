@@ -1,4 +1,4 @@
-"""A24 with as many groups as are promised: 256 of one address each on three nodes."""
+"""Test the promised number of groups: 256 groups with one address each, on three nodes (A24)."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.long, proves("A24")]
 
 GROUP_COUNT = 256
 EXTRA_SECONDS = 2.0
-"""Seconds that all of them may take beyond the bound of a single group."""
+"""The time by which the failover of all groups may exceed the bound for a single group."""
 TIMEOUT_SECONDS = 120.0
 
 
@@ -25,7 +25,7 @@ def address(number: int) -> str:
 
 
 def manifest() -> str:
-    """Half of the groups prefer n1, half n2; n3 is every group's second node."""
+    """Return the manifest of all groups. Half prefer n1 and half prefer n2, and n3 is every group's second node."""
     return "".join(
         group_manifest(f"g{i}", {("n1", "n2")[i % 2]: 100, "n3": 50})
         + address_manifest(f"{address(i)}/32", f"g{i}-ip", f"g{i}")
@@ -34,7 +34,7 @@ def manifest() -> str:
 
 
 def count_running(status: Status, node: str) -> int:
-    """Groups that run on a node, with their addresses."""
+    """Return the number of groups that run on the node together with their addresses."""
     return sum(runs(status, group["name"], node) for group in status["groups"])
 
 

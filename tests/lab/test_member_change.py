@@ -1,4 +1,7 @@
-"""Members are replaced while a group runs: it stays where it is, and its guards find stores that no node.yaml names."""
+"""Test replacing members while a group runs.
+
+The group must stay on its node, and the guards must discover stores that no ``node.yaml`` lists.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ pytestmark = pytest.mark.lab
 
 
 def guard_status(cluster: Cluster, node: str) -> dict[str, Any]:
-    """What the guard of that node says of itself."""
+    """Return the status that the node's guard reports."""
 
     async def query() -> dict[str, Any]:
         path = cluster.machine(node).root / f"run/hasys/demo-{node}/guard.sock"
@@ -57,7 +60,7 @@ def test_witness_is_replaced_while_group_runs_and_new_witness_grants_leases(lab:
 
     cluster.make_leader("w2", "web")
     standby = "n2" if active == "n1" else "n1"
-    lab.power_off(standby)  # the own store is a follower now, and every grant is the newcomer's
+    lab.power_off(standby)  # The local store is now a follower, and every grant comes from w2.
     cluster.wait(lambda s: any(n["name"] == standby and n["state"] == "Lost" for n in s["nodes"]), 10, "it to be lost")
     guard_report = guard_status(cluster, active)
     assert guard_report["leader"] == "w2"

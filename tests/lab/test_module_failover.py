@@ -1,4 +1,4 @@
-"""A short form of ``make modules``: one module is installed under systemd and survives a power loss."""
+"""Run a short form of ``make modules``: one module is installed under systemd and survives a power loss."""
 
 from __future__ import annotations
 
@@ -21,5 +21,5 @@ def test_service_installed_from_a_module_answers_again_after_a_power_loss(lab: L
     module_test.install("--yes")
     module_test.begin()
     active = module_test.active
-    module_test.strike("power")  # returns when the client is served again
+    module_test.strike("power")  # Returns when the client is served again.
     assert module_test.active != active

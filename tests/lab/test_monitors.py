@@ -1,4 +1,4 @@
-"""Monitors on a whole cluster: what each feature promises, with real processes, ports, mounts and addresses."""
+"""Test each monitor feature on a complete cluster, with real processes, ports, mounts and addresses."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ WEB_SERVER = ("python3", "-m", "http.server", "8080", "--directory", "/proc/sys/
 
 
 class MonitorHarness:
-    """One cluster for all tests; each test brings its monitors and takes them away."""
+    """The monitors of one test on the shared cluster. Each test adds its own monitors, which are removed afterwards."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
@@ -41,14 +41,14 @@ class MonitorHarness:
         return next(n for n in self.cluster.nodes if n != node)
 
     def add_monitor(self, name: str, **spec: Any) -> None:
-        """A monitor, applied with others when one of them is waited for."""
+        """Queue a monitor. All queued monitors are applied together when the test first waits for one."""
         self._pending[name] = (
             f"---\napiVersion: hasys/v1\nkind: Monitor\nmetadata: {{name: {name}, group: {GROUP}}}\n"
             f"spec: {json.dumps({**FAST_CHECKS, **spec})}\n"
         )
 
     def wait_state(self, name: str, state: str, text: str = "", node: str = "") -> dict[str, Any]:
-        """Wait until the status shows the monitor in this state."""
+        """Wait until the status shows the monitor in this state, with ``text`` in its message, and return its entry."""
 
         if self._pending:
             self.cluster.apply("".join(self._pending.values()))
@@ -71,16 +71,16 @@ class MonitorHarness:
         return match
 
     def events(self, name: str) -> list[str]:
-        """What events say of a monitor, oldest first."""
+        """Return the events of a monitor, oldest first."""
         items = json.loads(self.cluster.hasys("get", "events", "-g", GROUP, "-o", "json"))["items"]
         return [f"{e['reason']}: {e['message']}" for e in items if e["regarding"].get("name") == name]
 
     def forget(self, name: str) -> None:
-        """The test has deleted it."""
+        """Exclude a monitor that the test has already deleted from the cleanup."""
         del self._applied[name]
 
     def reset(self) -> None:
-        """No monitors, and the group on n1."""
+        """Delete all monitors and move the group back to n1."""
         if self._applied:
             self.cluster.hasys("delete", "-f", "-", feed="".join(self._applied.values()))
             self._applied.clear()
@@ -165,7 +165,7 @@ def test_a5_and_c4_cpu_usage_over_limit_fails_over_after_start_delay(harness: Mo
     harness.add_monitor("cpu", cpu={"limit": 1}, action="Failover", startDelay="1s", failures=3)
     assert harness.wait_state("cpu", "Waiting")
     harness.wait_state("memory", "Ok")
-    # a cluster at work always uses more than 1 %: a moment later n2 is over the limit too
+    # A running cluster always uses more than 1%, so n2 soon exceeds the limit too.
     harness.cluster.wait(lambda s: group_of(s, GROUP)["active"] == "n2", 30, "n2 to be Active")
 
 
@@ -182,7 +182,7 @@ def test_a6_and_c5_lost_mount_causes_failover(harness: MonitorHarness) -> None:
     harness.machine("n1").run("umount", "/run/data")
     harness.cluster.wait_running(GROUP, active="n2")
     harness.machine("n2").run("mount", "-o", "remount,ro", "/run/data")
-    # n1 was tried: the group stays where it serves, and says what is wrong
+    # The group has already failed on n1, so it stays on n2 and reports the problem.
     status = harness.cluster.wait(lambda s: group_of(s, GROUP)["phase"] == "Degraded", 10, "the group to be degraded")
     assert "monitor data: /run/data is read-only; no other node is better" in group_of(status, GROUP)["reason"]
     assert group_of(status, GROUP)["active"] == "n2"
@@ -289,7 +289,7 @@ def test_c11_hasys_monitors_its_own_processes(harness: MonitorHarness) -> None:
     harness.add_monitor("own", hasys={}, on="All")
     harness.wait_state("own", "Ok", node="n2")
     machine = harness.machine("n2")
-    frozen = machine.freeze("node")  # who would start the guard again
+    frozen = machine.freeze("node")  # The supervisor would restart the guard.
     machine.kill("guard")
     try:
         harness.wait_state("own", "Failed", "the guard does not answer", node="n2")

@@ -1,4 +1,4 @@
-"""The day without a majority, on real nodes: what still works, on whose word, and how it ends."""
+"""Test real nodes that have lost their majority: what still works, and how a quorum override starts and ends."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ pytestmark = [pytest.mark.lab, proves("A11", "A12")]
 
 MANIFEST = group_manifest(GROUP) + address_manifest(f"{VIP}/24") + application_manifest(WEB_SERVER)
 LEASE_EXPIRY_SECONDS = 2.0
-"""Seconds after which what a node held without a majority must have ended (TTL 1 s, and the fence)."""
+"""The time after which a node without a majority must have stopped its groups (a TTL of 1 s plus the fence)."""
 OVERRIDE_DELAY_SECONDS = 1.3
-"""Seconds after the loss of the majority from which a guard takes an operator's word (TTL 1 s)."""
+"""The time after the loss of the majority from which a guard accepts a quorum override (the TTL is 1 s)."""
 
 
 class SharedCluster:
-    """Two nodes and a witness, for all tests of this file."""
+    """A cluster of two nodes and a witness that all tests in this file share."""
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
@@ -42,7 +42,7 @@ class SharedCluster:
 
 
 class Scenario:
-    """Everything runs and is redundant; then only ``survivor``, the Standby, is left."""
+    """One test's view of the cluster, which starts out redundant. Then only ``survivor``, the Standby, is left."""
 
     def __init__(self, shared_cluster: SharedCluster) -> None:
         self.lab, self.cluster, self.watch, self.web = (
@@ -57,7 +57,10 @@ class Scenario:
         self.began, self.began_utc = time.monotonic(), datetime.now(UTC)
 
     def _has_settled(self) -> bool:
-        """What the Standby would run on its operator's word is the group as it is: the day before may still move it."""
+        """Return whether the Standby's last known state has the group's current epoch.
+
+        An override runs the group from that state, and the effects of the previous test may still move the group.
+        """
         status = self.cluster.wait(lambda s: runs(s, GROUP) and group_of(s, GROUP)["redundant"], 30, "redundancy")
         self.lost, self.epoch = group_of(status, GROUP)["active"], group_of(status, GROUP)["epoch"]
         self.survivor = next(name for name in self.cluster.nodes if name != self.lost)
@@ -68,11 +71,14 @@ class Scenario:
         return any(g.metadata.name == GROUP and g.status.assignment.epoch == self.epoch for g in groups)
 
     def on_survivor(self, *argv: str) -> subprocess.CompletedProcess[str]:
-        """A command typed on the node that is left."""
+        """Run a hasys command on the surviving node."""
         return self.cluster.on_node(self.survivor, *argv)
 
     def lose_majority(self) -> None:
-        """The witness first: with it the Standby, once the Active is off, would still be given the group."""
+        """Power off the other members, the witness first.
+
+        Otherwise, the witness and the Standby would form a majority and fail the group over once the Active is off.
+        """
         for name in reversed(self.cluster.members):
             if name != self.survivor:
                 self.lab.power_off(name)
@@ -80,7 +86,7 @@ class Scenario:
         pause(OVERRIDE_DELAY_SECONDS)
 
     def events(self) -> list[dict[str, str]]:
-        """What was recorded since the day began."""
+        """Return the events that were recorded since the scenario began."""
         recorded = json.loads(self.cluster.hasys("events", "--limit", "500", "-o", "json"))
         return [e for e in recorded if datetime.fromisoformat(e["time"]) >= self.began_utc]
 
@@ -88,18 +94,19 @@ class Scenario:
         return {e["reason"] for e in self.events()}
 
     def wait_event(self, reason: str, node: str) -> None:
-        """Wait for an event. Raises :class:`TimeoutError` with the day's events and the end of the log of ``node``."""
+        """Wait for an event. On timeout, raise :class:`TimeoutError` with the events and the log tail of ``node``."""
         try:
             until(lambda: reason in self.event_reasons(), 10, f"{reason} to be recorded")
         except TimeoutError as e:
             raise TimeoutError(f"{e}\n{self.diagnostics(node)}") from None
 
     def diagnostics(self, node: str) -> str:
-        """The day's events and the end of the log of a node."""
+        """Return the scenario's events and the tail of the node's log."""
         events = "\n".join(f"{e['time']} {e['reason']}: {e['message']}" for e in self.events())
         return f"{events}\n--- log of {node}\n{self.lab.machines[node].tail(40)}"
 
     def override_and_wait(self) -> None:
+        """Start a quorum override, and wait until the survivor serves the client."""
         self.start_override()
         until(lambda: self.watch.holders(VIP) == [self.survivor], 5, f"{self.survivor} to hold the address")
         self.web.wait_answer(10, since=time.monotonic())
@@ -118,7 +125,7 @@ def shared_cluster() -> Iterator[SharedCluster]:
 
 @pytest.fixture
 def unchecked_scenario(shared_cluster: SharedCluster) -> Scenario:
-    """A day on which two may serve: that is what the test is about."""
+    """Return a scenario without the check for two holders, for a test in which two nodes serve on purpose."""
     return Scenario(shared_cluster)
 
 
@@ -182,7 +189,7 @@ def test_resolve_starts_no_override_while_leader_is_reachable(scenario: Scenario
         scenario.cluster.hasys("resolve", GROUP, "--node", "n9", "--role", "active", "--yes")
     assert refused.value.status == 1
     result = scenario.on_survivor("resolve", GROUP, "--node", scenario.survivor, "--role", "active", "--yes")
-    assert result.returncode == 0, result.stderr  # an operation of the cluster, as always
+    assert result.returncode == 0, result.stderr  # This is an ordinary cluster operation.
     assert "WARNING" not in result.stderr
 
 
@@ -210,7 +217,7 @@ def test_local_status_shows_group_held_by_override(scenario: Scenario) -> None:
 
 @pytest.mark.deep
 def test_former_active_that_returns_first_does_not_take_group_back(scenario: Scenario) -> None:
-    """The store still names it; what serves goes on, under an epoch above the oath's."""
+    """The store still names the former Active, but the survivor keeps serving under an epoch above the override's."""
     scenario.lose_majority()
     scenario.override_and_wait()
     powered_on_at = time.monotonic()
@@ -225,7 +232,7 @@ def test_former_active_that_returns_first_does_not_take_group_back(scenario: Sce
 @pytest.mark.deep
 @pytest.mark.usefixtures("two_may_run")
 def test_majority_wins_immediately_when_override_was_wrong(unchecked_scenario: Scenario) -> None:
-    """The others were alive behind a cut cable. Two served: that is what the warning says."""
+    """The other members were alive behind a partition. Two nodes served, which is the risk that the warning states."""
     partitioned, lost = unchecked_scenario, unchecked_scenario.lost
     partitioned.lab.partition([partitioned.survivor], [lost, "w"])
     pause(LEASE_EXPIRY_SECONDS)
@@ -258,7 +265,10 @@ def test_resolve_as_standby_releases_group_gracefully(scenario: Scenario) -> Non
 
 @pytest.mark.deep
 def test_frozen_node_loses_its_override(scenario: Scenario) -> None:
-    """Its kernel mutes it, and when it wakes it does not go on: nobody knows what happened meanwhile."""
+    """The kernel blocks the address.
+
+    The thawed node does not resume, because it cannot know what happened meanwhile.
+    """
     scenario.lose_majority()
     scenario.override_and_wait()
     node = scenario.lab.machines[scenario.survivor]

@@ -1,4 +1,4 @@
-"""``hasys node run`` as its operator stops it: what its groups see when no other node can take them."""
+"""Test ``hasys node run``, in particular what happens to its groups when it stops and no other node can take them."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ pytestmark = pytest.mark.lab
 
 VIP = "10.77.0.100"
 PROGRAM_MARKER = "program-of-web"
-"""A word by which the program is found among the machine's processes."""
+"""The argument that identifies the program among the machine's processes."""
 EXITS_ON_TERM = "trap 'echo asked > /run/asked; exit 0' TERM; while :; do sleep 0.1; done"
 IGNORES_TERM = "trap '' TERM; while :; do sleep 0.1; done"
 
 
 @pytest.fixture
 def single_node(lab: Lab) -> Cluster:
-    """A cluster of one node: nobody can take its groups over. Its machine does not start it again when it ends."""
+    """Return a cluster of one node, whose groups cannot fail over. The machine does not restart hasys when it exits."""
     cluster = Cluster(lab, nodes=("n1",), witness=None)
     cluster.start()
     cluster.wait_ready()
@@ -37,7 +37,7 @@ def single_node(lab: Lab) -> Cluster:
 
 
 def _start_group(cluster: Cluster, script: str, stop_timeout: str) -> Machine:
-    """The group with an address and a program; returns its machine once both run."""
+    """Start a group with an address and a program, and return its machine once both run."""
     run = {"run": {"command": ["sh", "-c", script, PROGRAM_MARKER], "stopTimeout": stop_timeout}}
     program = application_manifest([], extra=run)
     manifest = group_manifest(nodes={"n1": 100}) + address_manifest(f"{VIP}/24") + program
@@ -102,5 +102,5 @@ def test_agent_restart_by_operator_does_not_affect_resources(single_node: Cluste
 
 
 def _own_processes(status: Status) -> dict[str, Any]:
-    """hasys's own processes on the one node, by role."""
+    """Return the metrics of the hasys processes on the single node, by role."""
     return {process["role"]: process for process in status["nodes"][0].get("figures", {}).get("own", ())}

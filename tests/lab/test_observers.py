@@ -1,4 +1,4 @@
-"""A24: three nodes vote, eight more only run groups (observers); each is a whole ``hasys node run``."""
+"""Test three voters with eight observers, which only run groups. Each is a complete ``hasys node run`` (A24)."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(600), prove
 VOTERS = ("n1", "n2", "n3")
 OBSERVERS = tuple(f"o{i}" for i in range(1, 9))
 TIMEOUT_SECONDS = 120.0
-"""Seconds for eleven nodes to start on two cores."""
+"""The time for eleven nodes to start on two cores."""
 MEASUREMENT_SECONDS = 20.0
-"""Seconds during which the leader's processor time is counted."""
+"""The period over which the leader's CPU time is measured."""
 MAX_LEADER_CPU_PERCENT = 50.0
-"""Percent of one core that the leader of a hundred nodes may use; eleven must do with less."""
+"""The share of one core that the leader of 100 nodes may use. The leader of eleven must use less."""
 ADD_MEMBERS_SCRIPT = """
 import asyncio, sys
 from hasys.api.client import Client, load_context
@@ -38,7 +38,7 @@ async def add():
 
 asyncio.run(add())
 """
-"""A hundred more members, which never start."""
+"""A script that adds 100 more members, which never start."""
 
 
 def address(number: int) -> str:
@@ -46,23 +46,23 @@ def address(number: int) -> str:
 
 
 def group_nodes() -> dict[str, tuple[str, str]]:
-    """Group -> the observer that it prefers, and the one beside it."""
+    """Return each group's preferred observer and its standby, which is the next observer."""
     return {f"g{i}": (first, OBSERVERS[(i + 1) % len(OBSERVERS)]) for i, first in enumerate(OBSERVERS)}
 
 
 def are_running(status: Status, placement: dict[str, str]) -> bool:
-    """Each of these groups runs, with all it has, on the node named."""
+    """Return whether each group runs, with all of its resources, on the given node."""
     return all(runs(status, name, node) for name, node in placement.items())
 
 
 def cpu_seconds(pid: int) -> float:
-    """Processor seconds of a process so far."""
+    """Return the CPU time that the process has used so far."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def leader_cpu_percent(cluster: Cluster) -> float:
-    """Percent of one core that the leader's store uses while nothing happens."""
+    """Return the percentage of one core that the leader's store uses while the cluster is idle."""
     leader = cluster.status()["cluster"]["leader"]
     (store,) = cluster.machine(leader).processes("store")
     before, began = cpu_seconds(store), time.monotonic()

@@ -1,4 +1,7 @@
-"""A cluster that is down records no events. The manager still alerts, and reports the downtime that a client saw."""
+"""Test that the manager alerts on an outage and reports the downtime that a client saw.
+
+The manager must do so without events, because a cluster that is down records none.
+"""
 
 from __future__ import annotations
 
@@ -116,7 +119,7 @@ def test_two_nodes_alert_without_counting_downtime_while_active_keeps_serving() 
         monitored.manager.restart()
         until(lambda: monitored.manager.report(GROUP).unobserved > 0, 30, "the report to show the manager's absence")
 
-        # A store that restarts alone cannot tell which entries of its log are committed, so it knows no group.
+        # A store that restarts alone cannot determine which of its log entries are committed, so it knows no group.
         active = {"n1": "n2", "n2": "n1"}[standby]
         killed = set(monitored.cluster.machine(active).kill("store"))
         until(lambda: set(monitored.cluster.machine(active).processes("store")) - killed, 30, "the store to restart")

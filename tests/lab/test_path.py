@@ -1,4 +1,4 @@
-"""docs/path.md is the way that an apply really takes."""
+"""Test that docs/path.md describes the call path that an apply really takes."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ PASS_THROUGH_FILES = re.findall(r"`(hasys/\S+)`", PAGE_TEXT[PAGE_TEXT.index("han
 ENTRY_POINT_FILES = ("hasys/__main__.py", "hasys/cancelled.py", "hasys/cli/main.py", "hasys/cli/lazy.py", "hasys/cli/run.py",
            "hasys/cli/serving.py", "hasys/api/server/main.py", "hasys/guard/main.py",
            "hasys/guard/loop.py")  # fmt: skip
-"""What a process is made of: on every stack of it, whatever it does."""
+"""The files of a process's entry point and main loop, which are on its stack whatever it does."""
 
 
 def _reached_in_order(calls: Iterable[TracedCall], functions: Iterable[str], since: float) -> float:
-    """When the last of these places was reached, each after the one before."""
+    """Assert that the functions were called in this order after ``since``, and return the time of the last call."""
     for function in functions:
         since = next((call.at for call in calls if call.location == function and call.at >= since), float("nan"))
         assert since == since, f"{function} was not called, or not in this order"
@@ -43,14 +43,14 @@ def _reached_in_order(calls: Iterable[TracedCall], functions: Iterable[str], sin
 
 @pytest.fixture
 def calls(lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[TracedCall]:
-    """Of the places on the page, from an apply to the address on the wire."""
+    """Return the traced calls of the functions on the page, from the apply until the address is announced."""
     for name, value in tracing.tracing_environment(tmp_path, CALL_PATH).items():
         monkeypatch.setenv(name, value)
     cluster = Cluster(lab, nodes=("n1",), witness=None)
-    cluster.start(prefix=("env",))  # processes anew: only those are traced
+    cluster.start(prefix=("env",))  # Only newly executed processes are traced.
     cluster.wait_ready()
     manifest = group_manifest(nodes={"n1": 100}) + address_manifest("10.77.0.100/24")
-    super(Cluster, cluster).hasys("apply", "-f", "-", "--wait", feed=manifest)  # a process anew: only that is traced
+    super(Cluster, cluster).hasys("apply", "-f", "-", "--wait", feed=manifest)  # Only a new process is traced.
     return tracing.read_calls(tmp_path)
 
 

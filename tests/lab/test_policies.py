@@ -1,4 +1,4 @@
-"""When groups move by themselves and when they wait, on three real nodes; each test brings its groups."""
+"""Test on three real nodes when groups move automatically and when they wait. Each test applies its own groups."""
 
 from __future__ import annotations
 
@@ -24,18 +24,21 @@ from tests.unit.cli.pty import Terminal
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 ADDRESSES = ("10.77.0.101", "10.77.0.102", "10.77.0.103")
-"""Those of the first groups of a test: somebody watches who holds them."""
+"""The addresses of a test's first groups. The watcher observes which nodes hold them."""
 REBOOT_COMMAND = "grep -qx n1 /run/hostname && mkdir {disk}/rebooted && exec systemctl reboot --force --force"
-"""Ends the machine, a namespace of processes, as it would a real one; obeyed once, because machines of a lab share the
-boot id by which an agent knows that it has rebooted already."""
+"""A command that ends the machine (a PID namespace) as it would reboot a real one.
+
+The command works only once, because lab machines share the boot ID from which an agent learns that it has already
+rebooted.
+"""
 DOWN, ENTER = "\x1b[B", "\r"
-"""Keys, as a terminal sends them."""
+"""The byte sequences that a terminal sends for these keys."""
 UPTIME_RESOLUTION_SECONDS = 0.01
-"""Seconds: what /proc/uptime rounds down to."""
+"""The unit to which /proc/uptime rounds down."""
 
 
 class PolicyHarness:
-    """A running cluster, the watcher, and the groups of one test."""
+    """A running cluster, its watcher and the groups of one test."""
 
     def __init__(self, cluster: Cluster, watch: Watch) -> None:
         self.cluster, self.watch = cluster, watch
@@ -50,17 +53,17 @@ class PolicyHarness:
         return self.cluster.machine(name)
 
     def apply(self, manifest: str) -> None:
-        """Apply what this test needs; :meth:`reset` deletes it."""
+        """Apply a manifest for this test. :meth:`reset` deletes its objects."""
         self.cluster.apply(manifest)
         self._applied += manifest
 
     def power_off(self, name: str) -> float:
-        """It has no power any more; returns since when."""
+        """Power the node off, and return the time at which it was off."""
         self.lab.power_off(name)
         return time.monotonic()
 
     def assert_no_holder(self, address: str, since: float) -> None:
-        """No node answered for the address since then."""
+        """Assert that no node has answered for the address since the given time."""
         probes = self.watch.asked(address, since)
         assert probes, "the watcher did not watch"
         assert [node for node, requests in probes.items() if any(request.received for request in requests)] == []
@@ -69,7 +72,7 @@ class PolicyHarness:
         return {group["name"]: group["epoch"] for group in self.cluster.status()["groups"]}
 
     def wait_running(self, placement: Mapping[str, str]) -> None:
-        """Wait until each of these groups runs, with all it has, on the node named."""
+        """Wait until each group runs, with all of its resources, on the given node."""
 
         def are_running(status: Status) -> bool:
             return all(runs(status, name, node) for name, node in placement.items())
@@ -77,7 +80,7 @@ class PolicyHarness:
         self.cluster.wait(are_running, 30, f"groups to run: {placement}")
 
     def wait_redundancy(self, expected: Mapping[str, bool]) -> None:
-        """Wait until the status says of each of these groups whether another node could take it."""
+        """Wait until the status shows the expected redundancy of each group."""
 
         def matches(status: Status) -> bool:
             return all(group_of(status, name)["redundant"] == is_redundant for name, is_redundant in expected.items())
@@ -85,10 +88,11 @@ class PolicyHarness:
         self.cluster.wait(matches, 30, f"redundancy: {expected}")
 
     def wait_blocked(self, group: str, *reasons: str) -> None:
-        """Wait until the group waits, for these reasons, and nothing of it is said to run.
+        """Wait until the group is blocked for these reasons and none of its resources is reported as running.
 
-        The phase is a leader's decision and is kept; the states are told by who leads now. A new leader calls a node
-        lost only after it has listened, and until then repeats what the node reported last.
+        The phase is a stored decision of a leader, whereas the resource states come from the current leader. A new
+        leader declares a node lost only after it has listened for a while, and repeats the node's last report until
+        then.
         """
 
         def is_blocked(status: Status) -> bool:
@@ -100,7 +104,7 @@ class PolicyHarness:
         self.cluster.wait(is_blocked, 20, f"{group} to be blocked: {', '.join(reasons)}")
 
     def wait_event(self, reason: str, group: str) -> str:
-        """Wait for an event of this test about this group, or about a node because of it; returns its text."""
+        """Wait for an event of this test whose message mentions the group, and return the message."""
 
         def message() -> str:
             events = json.loads(self.cluster.hasys("events", "--limit", "300", "-o", "json"))
@@ -111,7 +115,7 @@ class PolicyHarness:
         return until(message, 10, f"an event {reason} about {group}", every=0.2)
 
     def reset(self) -> None:
-        """Every node is Ready, and there is no group."""
+        """Make every node Ready again and delete all groups."""
         self.cluster.restore()
         self.cluster.hasys("delete", "-f", "-", feed=self._applied)
         self.cluster.wait(lambda s: not s["groups"], 20, "every group to be gone")
@@ -149,12 +153,12 @@ def harness(shared_cluster: tuple[Cluster, Watch]) -> Iterator[PolicyHarness]:
 
 
 def address_group(name: str, address: str, **failover: Any) -> str:
-    """A group of one address that prefers n1 and may run on n2."""
+    """Return the manifest of a group with one address that prefers n1 and may also run on n2."""
     return group_manifest(name, failover=failover) + address_manifest(f"{address}/24", f"{name}-ip", name)
 
 
 def step_manifest(kind: str, name: str, **spec: Any) -> str:
-    """A resource of the group steps, or its monitor."""
+    """Return the manifest of a resource or monitor of the group ``steps``."""
     metadata = {"name": name, "group": "steps"}
     return "---\n" + json.dumps({"apiVersion": "hasys/v1", "kind": kind, "metadata": metadata, "spec": spec}) + "\n"
 
@@ -164,7 +168,7 @@ def shell(script: str) -> dict[str, list[str]]:
 
 
 def recorded_uptime(machine: Machine, file: str) -> float:
-    """Seconds from the boot of this computer until the file was written."""
+    """Return the host's uptime, in seconds, that was recorded in the file."""
     return float(machine.run("cat", file).split()[0])
 
 
@@ -195,6 +199,7 @@ def test_a13_manual_and_paused_groups_wait_for_operator_while_another_fails_over
 @pytest.mark.deep
 @proves("A9", "A15")
 def test_a15_and_a9_failover_waits_until_all_preconditions_are_met(harness: PolicyHarness) -> None:
+    """The preconditions are a script's numeric result, an unmounted disk and a script's exit status."""
     standby = harness.machine("n2")
     standby.run("sh", "-c", "echo 87 > /run/in-sync; mkdir /run/copy; mount -t tmpfs none /run/copy")
     preconditions: dict[str, dict[str, Any]] = {
@@ -271,7 +276,7 @@ def test_a18_node_reboots_after_application_failover_and_is_usable_again(harness
         "NodeRebooting", "shop"
     )
     harness.wait_running({"shop": "n2"})
-    harness.power_off("n1")  # what is left of it: its network
+    harness.power_off("n1")  # Remove what is left of the machine: its network.
     harness.cluster.restore()
     harness.wait_running({"shop": "n2"})
     harness.cluster.hasys("switchover", "shop", "--to", "n1")
@@ -296,10 +301,10 @@ def test_a24_a1_a30_one_standby_backs_two_actives_and_status_shows_redundancy(
 
     harness.power_off("n1")
     harness.wait_running({name: "n3" if node == "n1" else node for name, node in placement.items()})
-    harness.wait_redundancy(dict.fromkeys(placement, False))  # without another of the three there is no majority
+    harness.wait_redundancy(dict.fromkeys(placement, False))  # The loss of another node would end the majority.
     assert harness.wait_event("RedundancyLost", "g0 runs on n3 alone") == "g0 runs on n3 alone: n1: Lost, no keep-alive"
     harness.cluster.restore()
-    harness.cluster.hasys("drain", "n1")  # it votes, and takes nothing
+    harness.cluster.hasys("drain", "n1")  # A drained node votes but takes no groups.
     harness.wait_redundancy({name: node != "n1" for name, node in placement.items()})
     harness.cluster.hasys("undrain", "n1")
     harness.wait_redundancy(dict.fromkeys(placement, True))
@@ -338,6 +343,7 @@ def test_b7_a22_branches_run_in_parallel_and_stop_in_reverse_before_common_stop(
 def test_b12_a22_b6_b8_b9_steps_start_in_order_and_retry_reruns_only_failed_step(
     harness: PolicyHarness,
 ) -> None:
+    """The group also waits for the node's common start script after a boot."""
     machine = harness.machine("n3")
     harness.apply(
         group_manifest("steps", {"n3": 100}, {"mode": "Manual"})

@@ -1,6 +1,7 @@
-"""What a lost public network moves, and what it does not. Rows of the failure matrix are named where they are tested.
+"""Test which faults of the public network move a group and which do not.
 
-Fixture ``act`` asserts throughout that no two nodes answered for the address.
+Each test names its row of the failure matrix. The fixture ``act`` asserts throughout that no two nodes answered for the
+address.
 """
 
 from __future__ import annotations
@@ -19,18 +20,21 @@ from tests.proofs import proves
 pytestmark = pytest.mark.lab
 
 LINK_DOWN_FAILOVER_SECONDS = 4.0 if USE_ETCD else 1.2
-"""Seconds: below the TTL and all timeouts (a link that goes down is told at once; usual are 0.1 to 0.3 s). With etcd
-the TTL is 5 s, and each of its addresses on the lost network can hold a write up for 1.4 s."""
+"""The bound for a failover after a link goes down, which is below the TTL and all timeouts.
+
+The loss of a link is reported immediately, and 0.1 to 0.3 s are typical. With etcd, the TTL is 5 s, and each etcd
+address on the lost network can delay a write by 1.4 s.
+"""
 SILENT_LOSS_FAILOVER_SECONDS = 4.0
-"""Seconds: five questions without an answer, a second for the others to notice the same, an orderly stop."""
+"""The time for five unanswered probes, one second for the other nodes to notice the same, and a graceful stop."""
 GATEWAY = "10.77.0.254"
 GATEWAY_DETECTION_SECONDS = 1.6
-"""Seconds after which a gateway that does not answer would have been told."""
+"""The time after which an unresponsive gateway would have been reported."""
 
 
 @pytest.fixture
 def calm(env: FailoverEnv) -> None:
-    """New agents remember no bouncing link: what earlier tests did must not slow this one down. Before ``act``."""
+    """Restart the agents, so that link flaps of earlier tests do not delay this one. This must run before ``act``."""
     env.cluster.restore()
     for name in env.cluster.nodes:
         env.machine(name).kill("agent")
@@ -43,8 +47,11 @@ def calm(env: FailoverEnv) -> None:
 
 @pytest.fixture
 def unhurt(env: FailoverEnv) -> None:
-    """A group without a past: away from a lost gateway none goes to a node on which it failed within ten minutes, in an
-    earlier test, say. Before ``act``."""
+    """Recreate the group to clear its failure history. This must run before ``act``.
+
+    After the loss of a gateway, a group does not move to a node on which it failed within the last ten minutes, for
+    example in an earlier test.
+    """
     env.settle()
     env.cluster.hasys("delete", "group", GROUP)
     env.cluster.apply(MANIFEST)
@@ -53,7 +60,7 @@ def unhurt(env: FailoverEnv) -> None:
 
 @pytest.fixture
 def gateway(env: FailoverEnv) -> Iterator[Machine]:
-    """Default gateway of both nodes."""
+    """Yield a machine that is the default gateway of both nodes."""
     machine = env.lab.machines.get("gw") or env.lab.machine("gw", 254)
     nodes = [env.machine(name) for name in env.cluster.nodes]
     for node in nodes:
@@ -66,14 +73,14 @@ def gateway(env: FailoverEnv) -> Iterator[Machine]:
 
 
 def set_public_cables(act: Scenario, *names: str, plugged: bool) -> None:
-    """The public cables of these, all at one time."""
+    """Plug or unplug the public cables of these machines, all at the same time."""
     act.env.lab.switch.carrier([act.env.machine(name).ports[0] for name in names], up=plugged)
 
 
 @proves("L1", "A3", "row-5")
 @pytest.mark.parametrize("leader", ["active", pytest.param("witness", marks=pytest.mark.deep)])
 def test_link_down_on_active_fails_over_without_waiting_for_timeout(scenario: Scenario, leader: str) -> None:
-    """Row 5."""
+    """Cover row 5 of the failure matrix."""
     scenario.env.make_leader({"active": scenario.active, "witness": "w"}[leader])
     fault_time = time.monotonic()
     set_public_cables(scenario, scenario.active, plugged=False)
@@ -84,7 +91,7 @@ def test_link_down_on_active_fails_over_without_waiting_for_timeout(scenario: Sc
 
 @proves("row-5")
 def test_silent_loss_of_public_network_on_active_fails_over(scenario: Scenario) -> None:
-    """Row 5 by silence: no link goes down."""
+    """Cover row 5 with packet loss only: no link goes down."""
     fault_time = time.monotonic()
     scenario.env.machine(scenario.active).drop(networks=[0])
     scenario.env.wait_holder(scenario.standby)
@@ -98,7 +105,7 @@ def test_silent_loss_of_public_network_on_active_fails_over(scenario: Scenario) 
 @proves("L3", "row-4")
 @pytest.mark.usefixtures("calm")
 def test_network_lost_by_all_nodes_causes_no_failover_and_recovers(scenario: Scenario) -> None:
-    """Row 4."""
+    """Cover row 4 of the failure matrix."""
     set_public_cables(scenario, *scenario.env.cluster.members, plugged=False)
     pause(2)
     restored_at = time.monotonic()
@@ -113,7 +120,7 @@ def test_network_lost_by_all_nodes_causes_no_failover_and_recovers(scenario: Sce
 @proves("row-6")
 @pytest.mark.usefixtures("calm")
 def test_standby_without_public_network_is_not_ready_until_it_returns(scenario: Scenario) -> None:
-    """Row 6."""
+    """Cover row 6 of the failure matrix."""
     fault_time = time.monotonic()
     set_public_cables(scenario, scenario.standby, plugged=False)
     status = scenario.env.cluster.wait(lambda s: not group_of(s, GROUP)["redundant"], 10, "no redundancy")
@@ -129,7 +136,7 @@ def test_standby_without_public_network_is_not_ready_until_it_returns(scenario: 
 @proves("row-13")
 @pytest.mark.usefixtures("calm")
 def test_interface_set_down_and_up_manually_moves_group_once(scenario: Scenario) -> None:
-    """Row 13: set up again, the old node speaks for nothing."""
+    """Cover row 13: the former Active answers for no address after its interface is up again."""
     node = scenario.env.machine(scenario.active)
     fault_time = time.monotonic()
     node.run("ip", "link", "set", "eth0", "down")
@@ -160,7 +167,7 @@ def test_flapping_link_moves_group_once(scenario: Scenario) -> None:
 @proves("row-8")
 @pytest.mark.parametrize("victim", ["active", pytest.param("standby", marks=pytest.mark.deep)])
 def test_node_losing_public_network_is_excluded_when_heartbeat_network_is_down(scenario: Scenario, victim: str) -> None:
-    """Rows 7 and 8."""
+    """Cover rows 7 and 8 of the failure matrix."""
     for name in scenario.env.cluster.members:
         scenario.env.machine(name).cable(plugged=False, networks=[1])
     fault_time = time.monotonic()
@@ -176,7 +183,7 @@ def test_node_losing_public_network_is_excluded_when_heartbeat_network_is_down(s
 @proves("A8", "row-34")
 @pytest.mark.usefixtures("calm", "unhurt")
 def test_gateway_lost_only_for_active_moves_group(scenario: Scenario, gateway: Machine) -> None:
-    """Row 34. The link serves on while the group moves."""
+    """Cover row 34. The link keeps serving while the group moves."""
     pause(GATEWAY_DETECTION_SECONDS)
     fault_time = time.monotonic()
     scenario.env.lab.partition([scenario.active], [gateway.name], networks=[0])
@@ -190,7 +197,7 @@ def test_gateway_lost_only_for_active_moves_group(scenario: Scenario, gateway: M
 @pytest.mark.deep
 @proves("L3", "row-34")
 def test_gateway_lost_for_all_nodes_causes_no_failover(scenario: Scenario, gateway: Machine) -> None:
-    """Row 34."""
+    """Cover row 34 of the failure matrix."""
     pause(GATEWAY_DETECTION_SECONDS)
     fault_time = time.monotonic()
     gateway.cable(plugged=False)
@@ -204,7 +211,7 @@ def test_gateway_lost_for_all_nodes_causes_no_failover(scenario: Scenario, gatew
 @proves("row-37", "T47")
 @pytest.mark.parametrize("address", [f"{VIP}/24", f"{VIP6}/64"], ids=["ipv4", "ipv6"])
 def test_address_taken_by_foreign_machine_is_reported_without_failover(scenario: Scenario, address: str) -> None:
-    """Row 37."""
+    """Cover row 37 of the failure matrix."""
     foreign = scenario.env.lab.machines.get("foreign") or scenario.env.lab.machine("foreign", 99)
     foreign.run("ip", "addr", "add", address, "dev", "eth0", "nodad")
     try:
@@ -225,7 +232,7 @@ def test_leader_with_blocked_lease_port_steps_down_before_lease_expires(scenario
     try:
         leader.run("nft", f"add rule inet closed in udp dport {LEASE_PORT} drop")
         scenario.env.cluster.wait(lambda status: status["cluster"]["leader"] not in ("", "w"), 5, "another leader")
-        pause(1.2)  # longer than a lease
+        pause(1.2)  # Longer than a lease.
         scenario.assert_unmoved(fault_time)
         assert f"UDP port {LEASE_PORT}" in scenario.wait_for_event("PacketsLost", "w")
     finally:

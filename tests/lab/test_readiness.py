@@ -1,4 +1,4 @@
-"""A30: what a standby lacks to run a group is told before it is needed there."""
+"""Test that anything a Standby lacks to run a group is reported before a failover needs it (A30)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(120)]
 PROGRAM_PATH = "/run/serve"
-"""Each machine has its own /run."""
+"""The program's path. Each machine has its own /run."""
 
 
 def install_program(cluster: Cluster, name: str) -> None:

@@ -1,4 +1,4 @@
-"""``hasys renew`` on every machine at once, as after an upgrade of all of them."""
+"""Test running ``hasys renew`` on every machine at once, as after an upgrade of all machines."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 @pytest.fixture(scope="module")
 def env() -> Iterator[FailoverEnv]:
-    """Machines that systemd runs. Leases are long: a guard is replaced here however busy this computer is."""
+    """Yield a cluster on machines that run systemd.
+
+    Its leases are long, so that a guard can be replaced in time however busy the host is.
+    """
     with lab_or_skip() as lab:
         cluster = Cluster(lab, profile="wan")
         booted.start(cluster)
@@ -30,7 +33,7 @@ def env() -> Iterator[FailoverEnv]:
 
 
 def hasys_pids(cluster: Cluster) -> dict[tuple[str, str], set[int]]:
-    """Of hasys itself, by member and role."""
+    """Return the PIDs of the hasys processes, by member and role."""
     roles = [(name, role) for name in cluster.nodes for role in ("guard", "agent")]
     roles += [(name, "store") for name in cluster.members]
     return {(name, role): {*cluster.machine(name).processes(role)} for name, role in roles}

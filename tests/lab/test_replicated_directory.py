@@ -1,4 +1,4 @@
-"""A replicated directory on a whole cluster, with a program that writes into it all the time."""
+"""Test a replicated directory on a complete cluster, with a program that writes to it continuously."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def other_node(stage: DirectoryWorkload, node: str) -> str:
 
 
 def assert_replicas_consistent(stage: DirectoryWorkload, *, since: int) -> None:
-    """The client is served, nothing that it was told is missing anywhere, and all copies are the same."""
+    """Assert that the client is served, no replica lacks an acknowledged write, and all replicas are identical."""
     until(lambda: len(stage.acknowledged()) > since + 20, 20, "the client to be answered")
     active = stage.wait_in_sync()
     standby = other_node(stage, active)

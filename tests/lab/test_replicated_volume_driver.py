@@ -1,4 +1,4 @@
-"""B2: ReplicatedVolume on a real kernel and a real file system; DRBD is a stand-in, whose device is a loop device."""
+"""Test ReplicatedVolume on a real kernel and file system, with a fake DRBD whose device is a loop device (B2)."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ pytestmark = [
 
 
 class VolumeHarness(DiskHarness):
-    """The same disk, replicated."""
+    """The shared disk harness, with the disk replicated by a fake DRBD."""
 
     def __init__(self, directory: Path, version: int) -> None:
         super().__init__(directory)
@@ -48,7 +48,10 @@ class VolumeHarness(DiskHarness):
         return SharedDiskDriver(disk_driver.context, spec, disk_driver._paths, MountManager(), replica)
 
     def start_device_reader(self, *devices: str) -> int:
-        """A process that has these open, and nothing on the file system. The first is enough for DRBD."""
+        """Start a process that has these devices open but no file on the file system, and return its PID.
+
+        The first device is enough for DRBD to count as held.
+        """
         handles = [os.open(device, os.O_RDONLY) for device in devices]
         self.users.append(subprocess.Popen(["sleep", "600"], pass_fds=handles))
         for handle in handles:
@@ -77,7 +80,7 @@ async def test_b2_volume_is_promoted_before_mount_and_demoted_after_unmount(harn
         tasks.cancel_scope.cancel()
     assert (harness.is_mounted, harness.drbd.role) == (True, "Primary")
     assert await harness.driver().adopt()
-    await driver.stop(force=False)  # a mounted one does not step back: the stand-in looks
+    await driver.stop(force=False)  # The fake refuses to demote a mounted device.
     assert (harness.is_mounted, harness.drbd.role) == (False, "Secondary")
     assert harness.drbd.calls == ["primary r0", "secondary r0"]
 
@@ -134,7 +137,7 @@ async def test_b2_failed_demotion_blocks_stop_and_is_reported(harness: VolumeHar
 
 
 async def test_b2_process_holding_raw_device_is_named_and_killed_on_forced_stop(harness: VolumeHarness) -> None:
-    """A backup of the raw device."""
+    """A backup of the raw device is a typical example."""
     async with harness.running(harness.driver(kill_after=timedelta(hours=1))) as driver:
         assert driver.condition.state is State.RUNNING
     pid = harness.start_device_reader(harness.device)

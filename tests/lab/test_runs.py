@@ -1,4 +1,4 @@
-"""B11: ``hasys run`` in the agent, with real processes."""
+"""Test how the agent executes ``hasys run``, with real processes (B11)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ pytestmark = [
 
 
 class ExecutorHarness:
-    """An agent of n1, and a store that takes its reports."""
+    """The command executor of the agent on n1, and a fake store that receives its reports."""
 
     def __init__(self, directory: Path) -> None:
         self.cgroup = Cgroup(node_cgroup_path(f"test-{os.getpid()}"))
@@ -58,7 +58,7 @@ class ExecutorHarness:
         raise AssertionError(f"nobody asked for a drill of {groups}")
 
     async def run(self, *operations: pb.Operation, results: int = 1) -> list[pb.RunResult]:
-        """What a new agent reports when it sees these operations."""
+        """Return the results that a new agent reports when it sees these operations."""
         agent = CommandExecutor(
             "n1", self.cgroup, self.records, self.outputs, self.report, self, self.compare, self.drill
         )
@@ -71,7 +71,7 @@ class ExecutorHarness:
         with anyio.fail_after(20):
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(agent.run, watch_operations())
-                while len(self.results) < results:  # noqa: ASYNC110  # a report is a call, not an event
+                while len(self.results) < results:  # noqa: ASYNC110  # A report sets no event.
                     await anyio.sleep(0.01)
                 tasks.cancel_scope.cancel()
         reported, self.results = self.results, []
@@ -136,7 +136,7 @@ async def test_only_started_commands_for_this_node_run_and_each_runs_once(
         run_operation(*append_command),
         run_operation(*append_command),
     )
-    (repeated,) = await harness.run(run_operation(*append_command))  # an agent that restarted before the end was stored
+    (repeated,) = await harness.run(run_operation(*append_command))  # The agent restarted before the result was stored.
     assert "how it ended is not known" in repeated.outcome
     assert (tmp_path / "ran").read_text() == "x\n"
 
@@ -165,10 +165,10 @@ async def test_process_restart_is_reported_and_agent_restart_by_next_agent(harne
     assert (guard.outcome, guard.exited, guard.exit_code) == ("pid 1 ended, pid 2 took over", True, 0)
     (store,) = await harness.run(restart_operation("store"))
     assert (store.outcome, store.exited) == ("no store runs here", False)
-    harness.records.write(RECORD_GROUP, "restart-agent", {"command": [], "pid": 1})  # by the agent that is gone
+    harness.records.write(RECORD_GROUP, "restart-agent", {"command": [], "pid": 1})  # Written by the previous agent.
     (agent,) = await harness.run(restart_operation("agent"))
     assert (agent.outcome, agent.exited, agent.exit_code) == ("pid 1 ended, pid 2 took over", True, 0)
     harness.records.delete(RECORD_GROUP, "restart-guard")
-    harness.records.write(RECORD_GROUP, "restart-guard", {"command": [], "pid": 1})  # and the guard is still the same
+    harness.records.write(RECORD_GROUP, "restart-guard", {"command": [], "pid": 1})  # The guard's PID is unchanged.
     (guard,) = await harness.run(restart_operation("guard"))
     assert (guard.outcome, guard.exited) == ("the agent ended while it ran: how it ended is not known", False)

@@ -1,4 +1,4 @@
-"""A ruleset that an administrator saves while the guard runs can be loaded again, and loading it grants nothing."""
+"""Test that a ruleset saved while the guard runs can be loaded again, and that loading it grants nothing."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ WITH_AND_WITHOUT_FLUSH = pytest.mark.parametrize("prefix", ["flush ruleset\n", "
 
 
 class Host:
-    """A network namespace in which the test plays successive guards."""
+    """A network namespace in which the test acts as successive guards."""
 
     def __init__(self) -> None:
         self.namespace = Namespace()
@@ -132,7 +132,7 @@ def test_first_guard_after_boot_with_saved_ruleset_blocks_addresses_then_serves(
         rig.leader.grant({})
         rig.node.run(f"rm -r {tmp_path / 'run'}; nft -f {saved}")
         guard = rig.start_guard()
-        rig.add_addresses()  # as the host's own network configuration might
+        rig.add_addresses()  # The host's own network configuration might do this.
         assert not any(can_reach(rig.peer, address, 8080) for address in (VIP4, VIP6))
         rig.serve(guard, epoch=2)
         assert all(can_reach(rig.peer, address, 8080, timeout=5) for address in (VIP4, VIP6))

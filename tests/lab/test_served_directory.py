@@ -1,4 +1,4 @@
-"""The file system of replicated directories on the real kernel, with a second copy that must always be the same."""
+"""Test the file system of replicated directories on a real kernel, with a second replica that must stay identical."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Serve = Callable[..., MirroredDirectory]
 
 @pytest.fixture
 def serve(tmp_path: Path) -> Iterator[Serve]:
-    """``serve(*options)``: see :func:`tests.lab.mirror.main`."""
+    """Yield a function that mounts the file system with the options of :func:`tests.lab.mirror.main`."""
     if not os.path.exists("/dev/fuse"):
         pytest.skip("no /dev/fuse")
     started = []
@@ -37,7 +37,7 @@ def serve(tmp_path: Path) -> Iterator[Serve]:
 
 
 def run_file_operations(root: Path) -> None:
-    """A bit of everything that programs do with files."""
+    """Perform a sample of every kind of file operation that programs use."""
     (root / "a").write_bytes(b"first")
     (root / "deep/er").mkdir(parents=True)
     os.symlink("../a", root / "deep/link")
@@ -70,9 +70,9 @@ def run_file_operations(root: Path) -> None:
         os.setxattr(root / name, "security.capability", capability)
         assert os.getxattr(root / name, "security.capability") == capability
     with open(root / "changed", "ab") as file:
-        file.write(b" ")  # who writes to a program takes its rights
+        file.write(b" ")  # Writing to a program clears its capabilities.
     assert "security.capability" not in os.listxattr(root / "changed")
-    old_umask = os.umask(0o077)  # counts for nothing where a list is inherited
+    old_umask = os.umask(0o077)  # The umask is ignored where a default ACL is inherited.
     (shared / "listed").touch(0o666)
     (root / "private").touch(0o666)
     os.umask(old_umask)
@@ -104,7 +104,7 @@ def test_both_replicas_match_plain_file_system(serve: Serve, tmp_path: Path) -> 
 
 
 def _without_times_and_ids(snapshot: dict[bytes, tuple[object, ...]]) -> dict[bytes, tuple[object, ...]]:
-    """Without times and ids."""
+    """Return the snapshot without timestamps and file IDs."""
 
     def strip_id(value: object) -> object:
         return {k: v for k, v in value.items() if k != "trusted.hasys.id"} if isinstance(value, dict) else value
@@ -144,7 +144,7 @@ def test_readers_see_writes_to_new_file_immediately(serve: Serve) -> None:
     for number in range(5):
         os.write(writer, b"%d" % number * 3000)
         assert os.pread(reader, 3000, number * 3000) == b"%d" % number * 3000
-    os.pwrite(writer, b"x", 0)  # appended all the same
+    os.pwrite(writer, b"x", 0)  # O_APPEND overrides the offset.
     assert os.pread(reader, 9, 14_995) == b"44444x"
     os.close(writer)
     os.close(reader)
@@ -235,7 +235,7 @@ def test_replica_metadata_is_hidden(serve: Serve) -> None:
         os.stat(served.primary / ".hasys/aside")
     with pytest.raises(PermissionError):
         (served.primary / ".hasys").mkdir()
-    os.setxattr(served.primary / "a", "trusted.hasys.id", b"1")  # as who restores a backup of another copy
+    os.setxattr(served.primary / "a", "trusted.hasys.id", b"1")  # Restoring a backup of another replica does this.
     assert os.listxattr(served.primary / "a") == []
 
 

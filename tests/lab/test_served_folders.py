@@ -1,4 +1,4 @@
-"""A folder of Samba and a file of settings are where their group is, and clients find them (D8, D9)."""
+"""Test that a Samba share and a configuration file follow their group, and that clients reach the share (D8, D9)."""
 
 import shutil
 from pathlib import Path
@@ -34,7 +34,7 @@ spec: {{path: /srv/plans, protocol: SMB, clients: [10.77.0.0/24], options: [gues
 
 
 def start_samba(machine: Machine, directory: Path) -> None:
-    """A server as a distribution runs it, with the one line that hasys asks for."""
+    """Start Samba as a distribution runs it, plus the one ``include`` line that hasys requires."""
     state_dir = directory / machine.name
     state_dir.mkdir()
     settings = state_dir / "smb.conf"

@@ -1,4 +1,4 @@
-"""B3: a shared disk with a web server on it: mounted on the Active alone, whatever happens to it."""
+"""Test that a shared disk with a web server on it is mounted only on the Active, through any fault (B3)."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ http {{ access_log {folder}/access.log; client_body_temp_path {folder}/body;
 
 @dataclass
 class DiskCluster:
-    """A running cluster whose group has a disk."""
+    """A running cluster whose group has a shared disk."""
 
     cluster: Cluster
     disk: TwoKernelDisk
@@ -76,7 +76,10 @@ umount "$2"
 
 
 def _populate(disk: TwoKernelDisk, mount_point: Path) -> None:
-    """What the web server needs, on the disk itself; mounted where no machine that begins now copies the mount."""
+    """Write the web server's files to the disk.
+
+    The disk is mounted in a private namespace, so that a machine that starts meanwhile does not inherit the mount.
+    """
     mount_point.mkdir()
     conf = NGINX_CONFIG.format(folder=mount_point, port=PORT)
     run(

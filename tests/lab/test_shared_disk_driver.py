@@ -1,4 +1,4 @@
-"""SharedDisk on a real kernel: a loop device, real users of the mount, the guard's way to unmount."""
+"""Test SharedDisk on a real kernel: a loop device, real processes that use the mount, and the guard's unmount."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ pytestmark = [
 
 
 class DiskHarness:
-    """A disk, a place to mount it, and drivers for it."""
+    """A disk, its mount point and a factory of drivers for it."""
 
     def __init__(self, directory: Path) -> None:
         self.loop = Loop(directory / "disk.img")
@@ -68,7 +68,7 @@ class DiskHarness:
         await self.permit.wait()
 
     def format(self, fs: str) -> None:
-        """Another file system, on a disk that is large enough for it."""
+        """Enlarge the disk and create a file system of another type on it."""
         os.truncate(self.loop.image, 400 << 20)
         sh("losetup", "--set-capacity", self.device)
         sh("wipefs", "--all", self.device)
@@ -88,16 +88,16 @@ class DiskHarness:
             tasks.cancel_scope.cancel()
 
     def start_user(self) -> subprocess.Popen[bytes]:
-        """A process outside of every cgroup of hasys that has a file open on the mount."""
+        """Start a process outside of all hasys cgroups that has a file open on the mount."""
         with Path(self.mount_point, "held").open("wb") as held:
-            self.users.append(subprocess.Popen(["sleep", "600"], stdout=held))  # returns when that is what it runs
+            self.users.append(subprocess.Popen(["sleep", "600"], stdout=held))  # Popen returns after the exec.
         return self.users[-1]
 
     def mount_options(self) -> str:
         return next(line for line in Path("/proc/self/mounts").read_text().splitlines() if self.mount_point in line)
 
     def start_bystander(self) -> subprocess.Popen[bytes]:
-        """A process whose directory is next to the mount."""
+        """Start a process whose working directory is next to the mount point."""
         self.users.append(subprocess.Popen(["sleep", "600"], cwd=Path(self.mount_point).parent))
         return self.users[-1]
 
@@ -118,7 +118,7 @@ class DiskHarness:
 
 async def until(condition: Callable[[], bool]) -> None:
     with anyio.fail_after(10):
-        while not condition():  # noqa: ASYNC110  # the kernel tells nobody
+        while not condition():  # noqa: ASYNC110  # The kernel sends no notification.
             await anyio.sleep(0.005)
 
 
@@ -169,7 +169,7 @@ async def test_new_agent_adopts_existing_mount(harness: DiskHarness) -> None:
 
 async def test_process_using_mount_is_named_and_killed_only_after_grace_period(harness: DiskHarness) -> None:
     driver = harness.driver()
-    driver._kill_after = 600.0  # longer than the first attempt takes on any machine
+    driver._kill_after = 600.0  # Longer than the first attempt takes on any machine.
     async with harness.running(driver):
         pass
     user, bystander = harness.start_user(), harness.start_bystander()
@@ -224,15 +224,17 @@ async def test_file_system_that_became_read_only_fails_resource(harness: DiskHar
         sh("mount", "-o", "remount,ro", harness.mount_point)
         await until(lambda: driver.condition.state is State.FAILED)
         assert "became read-only" in driver.condition.message
-    async with harness.running(driver):  # tried again where it is: checked and mounted anew
+    async with harness.running(driver):  # A local retry checks and mounts it again.
         await until(lambda: driver.condition.state is State.RUNNING)
 
 
 async def test_original_disk_is_released_after_its_link_points_to_another_device(
     harness: DiskHarness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A path to the storage was lost and returned, or a copy of the disk was shown to this machine: the link below
-    /dev/disk leads to sdc now, and sdb is still mounted."""
+    """A storage path was lost and came back, or a clone of the disk was presented to this machine.
+
+    The link under /dev/disk now points to sdc, while sdb is still mounted.
+    """
     monkeypatch.setattr(shared_disk, "POLL_SECONDS", 0.01)
     first, harness.device = harness.device, str(tmp_path / "by-id")
     sh("ln", "-s", first, harness.device)
@@ -253,7 +255,7 @@ async def test_original_disk_is_released_after_its_link_points_to_another_device
 
 
 async def test_disk_enlarged_on_another_node_is_not_treated_as_damaged(harness: DiskHarness) -> None:
-    """This kernel still has the size of its boot."""
+    """This kernel still has the size that it read at boot."""
     os.truncate(harness.loop.image, 96 << 20)
     sh("mkfs.ext4", "-q", "-F", str(harness.loop.image))
     sh("blockdev", "--flushbufs", harness.device)
@@ -302,9 +304,7 @@ async def test_shut_down_xfs_fails_although_mount_table_looks_normal(
         await until(lambda: driver.condition.state is State.FAILED)
         assert "became read-only" in driver.condition.message
     await driver.stop(force=False)
-    async with harness.running(
-        harness.driver(fs_type="xfs", check="Full")
-    ) as driver:  # its journal was not replayed yet
+    async with harness.running(harness.driver(fs_type="xfs", check="Full")) as driver:  # Its log is not yet replayed.
         assert driver.condition.state is State.RUNNING
 
 
@@ -327,11 +327,14 @@ mount $1 $2; for i in $(seq 50); do echo $i >$2/f$i; done; sync
 dd if=$3 of=/dev/null bs=1M
 rm $2/f*; mkdir $2/d; for i in $(seq 200); do echo $i >$2/d/$i; done; umount $2
 """
-"""By another node, with this one's look at the raw disk in the middle: the journal that it saw is old by then."""
+"""A script that writes to the disk as another node, with a read of the raw disk by this node in between.
+
+The journal that this node has read is stale by the end.
+"""
 
 
 async def test_stale_page_cache_of_raw_disk_is_not_used_on_mount(harness: DiskHarness, tmp_path: Path) -> None:
-    """Another node writes to it meanwhile: here a second loop device on the same image, with a cache of its own."""
+    """The other node is simulated by a second loop device on the same image, which has its own page cache."""
     other_device = sh("losetup", "--find", "--show", str(harness.loop.image))
     try:
         (tmp_path / "other").mkdir()
@@ -373,7 +376,7 @@ async def test_guard_unmounts_busy_disk_without_blocking(harness: DiskHarness) -
         pass
     user = harness.start_user()
     entry = MountEntry(harness.device, harness.mount_point, "disk")
-    machine = LinuxMachine(cast(RouteNetlink, None))  # no address is looked at
+    machine = LinuxMachine(cast(RouteNetlink, None))  # No address is involved.
     assert machine.is_disk_in_use(entry)
     assert not machine.release_disk(entry).done
     await until(lambda: machine.release_disk(entry).done)

@@ -1,4 +1,6 @@
-"""B3: two servers and one disk, whatever a user did to it: the next one begins when the last one's kernel is done."""
+"""Test that a node mounts a shared disk only after the other node's kernel has released it, however it was used
+(B3).
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,7 @@ pytestmark = [pytest.mark.lab, proves("B3")]
 
 @dataclass
 class DiskCluster:
-    """A group that is nothing but a disk."""
+    """A cluster whose group consists of only a disk."""
 
     cluster: Cluster
     disk: TwoKernelDisk

@@ -1,4 +1,4 @@
-"""A25: what happens to people with a second data centre, and other products get wrong."""
+"""Test situations that users with a second data center run into and that other products handle badly (A25)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(420), prove
 
 
 def write_node_name(cluster: Cluster, node: str, file: str) -> None:
-    """As soon as the directory is served there."""
+    """Write the node's name to the file as soon as the node serves the directory."""
     argv = cluster.machine(node).command("sh", "-c", f"grep -q ' {PATH} fuse' /proc/mounts && echo {node} >{file}")
     until(lambda: not subprocess.run(argv, check=False).returncode, 60, f"{node} to write")
 

@@ -1,4 +1,4 @@
-"""A PostgreSQL database moves to the recovery site and home again while a client writes, and loses no commit."""
+"""Test that PostgreSQL moves to the recovery site and back while a client writes, without losing a commit."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def assert_all_rows_are_served(rows: database.Writer) -> None:
 def test_postgresql_survives_site_switchovers_and_recovery_reports_its_data_loss(lab: Lab) -> None:
     cluster = Cluster(lab, observers=("dr1",), options=("--site", "dr1=busan"), profile="wan")
     cluster.start()
-    lab.record.data.chmod(0o711)  # the database's user must reach its data directory
+    lab.record.data.chmod(0o711)  # The database user must reach its data directory.
     for name in cluster.nodes:
         database.install(cluster.machine(name), starts=name == "n1")
     cluster.wait_ready(90)

@@ -1,4 +1,4 @@
-"""A25: the first site loses power, another one takes over on one command, and the first one returns."""
+"""Test that a remote site takes over on one command after the primary site loses power, and its return (A25)."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ MANIFEST = (
 
 
 def start_two_sites(lab: Lab) -> Cluster:
-    """The group runs on n1."""
+    """Start a cluster with two sites, and wait until the group runs on n1."""
     cluster = Cluster(lab, observers=("dr1",), options=("--site", "dr1=busan"))
     cluster.start()
     cluster.wait_ready()
@@ -47,20 +47,20 @@ def start_two_sites(lab: Lab) -> Cluster:
 
 
 def lose_primary_site(lab: Lab, name_server: NameServer | None = None) -> tuple[Cluster, Watch]:
-    """Two sites, and the first one has no power."""
+    """Start a cluster with two sites, and power the primary site off."""
     cluster = start_two_sites(lab)
     watch = lab.watch([VIP, REMOTE_VIP], cluster.nodes)
     until(lambda: watch.holders(VIP) == ["n1"], 10, "n1 to hold the address")
     if name_server is not None:
         cluster.apply(dns_name_manifest(name_server))
         until(lambda: name_server.query(NAME) == [VIP], 30, "the name to lead to n1")
-    for member in reversed(PRIMARY_SITE_MEMBERS):  # the Active last: nobody takes over between two plugs
+    for member in reversed(PRIMARY_SITE_MEMBERS):  # The Active goes last, so that no other node takes over in between.
         lab.power_off(member)
     return cluster, watch
 
 
 def all_follow_dr1(status: Status) -> bool:
-    """All members follow dr1, and the group runs there."""
+    """Return whether all members follow dr1 and the group runs there."""
     is_leader, ready = status["cluster"]["leader"] == "dr1", all(node["state"] == "Ready" for node in status["nodes"])
     return is_leader and ready and runs(status, GROUP, "dr1")
 
@@ -70,7 +70,7 @@ def node_states(status: Status, *names: str) -> set[str]:
 
 
 def recover_site(cluster: Cluster, *args: str, at: str = "dr1") -> str:
-    """What it says."""
+    """Run ``hasys site recover``, and return its error output, or an empty string if it succeeded."""
     config = str(cluster.folder / at / "node.yaml")
     result = cluster.on_node(at, "site", "recover", "--config", config, "--yes", *args)
     return result.stderr if result.returncode else ""
@@ -85,7 +85,7 @@ def dns_name_manifest(server: NameServer) -> str:
 def test_a25_remote_site_takes_over_and_returning_primary_site_follows_it(
     lab: Lab,
 ) -> None:
-    """A name of the DNS leads clients to whoever serves."""
+    """A DNS name directs the clients to the node that serves."""
     netns_prefix = ("ip", "netns", "exec", lab.client.netns)
     with NameServer(lab.record.data / "dns", lab.client.address(), netns_prefix) as name_server:
         _fail_over_and_back(lab, name_server)
@@ -156,7 +156,7 @@ def test_a25_rebooted_primary_site_waits_for_confirmation_while_link_is_cut(lab:
 def test_a25_two_serving_sites_continue_until_operator_makes_one_yield(
     lab: Lab, yielding_site: str, active: str, leaders: tuple[str, ...], voters: int
 ) -> None:
-    """It is named: whoever answers first must not be the one that ends."""
+    """The command names the site that yields, so the result does not depend on which site answers first."""
     cluster = start_two_sites(lab)
     lab.partition(PRIMARY_SITE_MEMBERS, ("dr1",))
     assert recover_site(cluster, "--others-are-off") == ""
@@ -174,7 +174,7 @@ def test_a25_two_serving_sites_continue_until_operator_makes_one_yield(
 
 
 def move_site(cluster: Cluster, site: str, active: str, leader: str = "") -> None:
-    """Typed by an operator anywhere: everything runs there."""
+    """Run ``hasys site move`` from the client machine, and assert that the group runs on ``active``."""
     output = cluster.hasys("site", "move", site, "--yes", timeout=120.0)
     assert "everything has moved" in output
     status = cluster.wait(lambda s: runs(s, GROUP, active), 10, f"the group to run on {active}")
@@ -209,7 +209,7 @@ def _resource_states(status: Status) -> list[str]:
 
 
 def test_a25_site_switchover_is_rolled_back_when_group_does_not_stop_in_time(lab: Lab) -> None:
-    """Its program does not heed the signal to end."""
+    """The group's program ignores SIGTERM."""
     cluster = start_two_sites(lab)
     ignores_term = {"run": {"command": ["sh", "-c", "trap '' TERM; while :; do sleep 1; done"], "stopTimeout": "10s"}}
     cluster.apply(application_manifest((), "deaf", extra=ignores_term))
@@ -221,7 +221,7 @@ def test_a25_site_switchover_is_rolled_back_when_group_does_not_stop_in_time(lab
 
 
 def test_a25_primary_site_is_recovered_when_target_is_lost_during_switchover(lab: Lab) -> None:
-    """It returns while the line is cut, and has to ask before it serves."""
+    """The target site returns while the link is cut, and needs a confirmation before it may serve."""
     cluster = start_two_sites(lab)
     watch = lab.watch([VIP, REMOTE_VIP], cluster.nodes)
     until(lambda: watch.holders(VIP) == ["n1"], 10, "n1 to hold the address")

@@ -1,4 +1,4 @@
-"""The stand-in of the guard, as the agent's tests use it."""
+"""Test the fake guard that the agent's tests use."""
 
 from __future__ import annotations
 

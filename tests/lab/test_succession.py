@@ -1,4 +1,7 @@
-"""What changes hands by ``apply --prune``: within its group nobody notices, between groups it is never at two nodes."""
+"""Test an address and a disk that pass to new resources through ``apply --prune``.
+
+Within one group, the change causes no outage. Between groups, two nodes never hold them at the same time.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""hasys as its operators run it: installed by ``hasys install --start``, each process a service of the real systemd."""
+"""Test hasys as operators run it: installed by ``hasys install --start``, with each process a real systemd service."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ pytestmark = pytest.mark.lab
 
 UNIT = "demo-test.service"
 UNIT_FILE = "[Service]\nExecStart=/bin/sh -c 'test ! -e /run/unit-broken && exec sleep 47182'\nRestart=always\n"
-"""A service of the operator's own. By itself it would start again wherever it ended."""
+"""An operator's own service. Without hasys, systemd would restart it on any node on which it exits."""
 UNIT_OVERRIDE = "[Service]\nRestart=always\nSlice=other.slice\n"
-"""What its operator has added by ``systemctl edit``."""
+"""The override that the operator has added with ``systemctl edit``."""
 FAKE_DBUS_UNIT = f"[Service]\nExecStart=/bin/sleep 47184\nExecStopPost=/bin/sh -c 'ip -o addr | grep -c {VIP}/ >>%s'\n"
-"""A stand-in for D-Bus: it notes whether the group's address is still there when it has to go."""
+"""A fake D-Bus service, which records whether the group's address is still present when the service stops."""
 REPLACE_GUARD_SCRIPT = (
     "import sys; from hasys.cli import renew; renew.replace_process(renew.load(sys.argv[1]), 'guard')"
 )
@@ -44,7 +44,7 @@ def systemctl(act: Scenario, node: str, *args: str) -> str:
 
 
 def restart_count(act: Scenario, role: str) -> int:
-    """How often the Active's systemd has started that process again."""
+    """Return how often systemd on the Active has restarted the process."""
     return int(systemctl(act, act.active, "show", "--property=NRestarts", "--value", f"hasys-demo-{act.active}-{role}"))
 
 
@@ -54,7 +54,7 @@ def unit_state(act: Scenario, node: str) -> str:
 
 @pytest.fixture(scope="module")
 def env() -> Iterator[FailoverEnv]:
-    """The stage of the failover tests, on machines that systemd runs, with a service of systemd in its group."""
+    """Yield the environment of the failover tests on machines that run systemd, with a systemd unit in the group."""
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         booted.start(cluster)
@@ -101,7 +101,7 @@ def test_guard_that_cannot_start_is_retried_at_most_five_times_per_second(scenar
 @pytest.mark.deep
 @proves("S1b")
 def test_replaced_guard_that_starts_late_leaves_no_program_on_two_nodes(scenario: Scenario) -> None:
-    """As 'hasys renew' replaces it; that nothing runs twice is looked at around every test."""
+    """The guard is replaced as ``hasys renew`` does it. An autouse fixture checks that nothing runs on two nodes."""
     machine, unit = scenario.env.machine(scenario.active), f"hasys-demo-{scenario.active}-guard"
     before = scenario.env.cluster.group(GROUP)["epoch"]
     drop_in = machine.disk / f"systemd/system/{unit}.service.d/late.conf"
@@ -134,7 +134,7 @@ def test_a30_unit_enabled_on_standby_removes_redundancy_until_disabled(scenario:
     systemctl(scenario, scenario.standby, "add-wants", "multi-user.target", UNIT)
     cluster.apply(
         UNIT_MANIFEST.replace("checkInterval: 100ms", "checkInterval: 200ms")
-    )  # after a change it looks at once
+    )  # A change triggers an immediate check.
     cluster.wait(
         lambda s: group_of(s, GROUP)["alone"] == f"{scenario.standby}: web-unit: {reason}", 10, "the unit to be told"
     )
@@ -153,7 +153,7 @@ def test_restarting_service_on_standby_causes_no_failover(scenario: Scenario) ->
     scenario.assert_unmoved(fault_time)
 
 
-@pytest.mark.long  # The next agent has five seconds to load, which is too little beside two other labs.
+@pytest.mark.long  # The next agent has 5 s to load, which is too little beside two other labs.
 def test_hung_agent_is_replaced_before_guard_times_out(scenario: Scenario) -> None:
     before, fault_time = restart_count(scenario, "agent"), time.monotonic()
     scenario.env.machine(scenario.active).freeze("agent")
@@ -203,7 +203,7 @@ def test_unit_that_no_longer_starts_fails_its_group_over(scenario: Scenario) -> 
     scenario.env.cluster.wait_running(GROUP, active=scenario.standby)
     until(lambda: unit_state(scenario, scenario.active) != "active", 10, f"{UNIT} to be down on the old node")
     broken.unlink()
-    scenario.env.cluster.hasys("retry", GROUP)  # else that node counts as one where the group fails, for ten minutes
+    scenario.env.cluster.hasys("retry", GROUP)  # Otherwise, the failure counts against the node for ten minutes.
 
 
 @pytest.mark.deep
@@ -212,7 +212,7 @@ def test_stopping_node_service_hands_groups_over_first(scenario: Scenario) -> No
     systemctl(scenario, scenario.active, "stop", f"hasys-demo-{scenario.active}")
     assert machine.processes("http.server") == []
     scenario.env.wait_holder(scenario.standby)
-    for role in ("store", "guard", "agent"):  # after the node's own service, which is all that systemctl waits for
+    for role in ("store", "guard", "agent"):  # systemctl waits only for the node's service; these stop later.
         until(lambda role=role: machine.processes(role) == [], 10, f"{role} to end")  # type: ignore[misc]
     scenario.env.assert_outage_at_most(fault_time, MAX_OUTAGE_SECONDS)
     scenario.wait_for_event("MoveStarted", scenario.standby)
@@ -247,7 +247,7 @@ def test_node_rejoins_on_next_boot_after_power_loss(scenario: Scenario) -> None:
 
 @pytest.mark.deep
 def test_interactive_init_ends_with_running_service(lab: Lab, tmp_path: Path) -> None:
-    """On the machine's own terminal, as whoever installs the first node answers them."""
+    """Answer the prompts on the machine's own terminal, as a user who installs the first node does."""
     machine = lab.machine("n1", 1, booted.boot(str(lab.record.data)), pid1=True)
     booted.wait_booted(machine)
     directory = machine.disk / "shop"
@@ -274,7 +274,7 @@ def test_interactive_init_ends_with_running_service(lab: Lab, tmp_path: Path) ->
 
 @proves("C10")
 def test_c10_each_service_fault_has_its_own_action(scenario: Scenario) -> None:
-    """Of a unit beside the group, which systemd itself keeps alive or not."""
+    """The monitored unit is not part of the group, and only systemd decides whether it is restarted."""
     unit = ExternalUnit(scenario)
     unit.install("Restart=on-failure\nRestartSec=600s")
     unit.systemctl("start")
@@ -301,13 +301,13 @@ def test_c10_each_service_fault_has_its_own_action(scenario: Scenario) -> None:
 
 
 class ExternalUnit:
-    """A unit beside.service on the Active, and a monitor of it."""
+    """The unit ``beside.service`` on the Active, which is outside of the group, and its monitor."""
 
     def __init__(self, act: Scenario) -> None:
         self._act = act
 
     def install(self, settings: str) -> None:
-        """Install it anew with these settings."""
+        """Install the unit, or reinstall it, with these settings."""
         unit_dir = self._act.env.machine(self._act.active).disk / "systemd/system"
         (unit_dir / "beside.service").write_text(f"[Service]\nExecStart=/bin/sleep 47183\n{settings}\n")
         systemctl(self._act, self._act.active, "daemon-reload")
@@ -321,7 +321,7 @@ class ExternalUnit:
         self._act.env.cluster.apply(f"{meta}spec: {json.dumps(spec)}\n")
 
     def wait_state(self, state: str, text: str = "") -> None:
-        """Wait until the status shows the monitor so."""
+        """Wait until the status shows the monitor in this state, with ``text`` in its message."""
 
         def matches(status: Status) -> bool:
             monitors = [m for m in group_of(status, GROUP)["monitors"] if m["name"] == "beside"]

@@ -1,4 +1,4 @@
-"""A failover on real nodes as it is told afterwards: its timeline, and the metrics of a node that is left."""
+"""Test how a failover on real nodes is reported afterwards: its timeline and the metrics of a surviving node."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ HTTP_GET_SCRIPT = "import sys, urllib.request; print(urllib.request.urlopen(sys.
 
 
 def scrape_metrics(cluster: Cluster, node: str) -> dict[tuple[str, ...], float]:
-    """The page of a node as the client machine reads it."""
+    """Fetch the node's metrics from the client machine, and return the samples by name and label values."""
     page = cluster.lab.client.run(
         sys.executable, "-c", HTTP_GET_SCRIPT, f"http://{cluster.machine(node).address()}:7414/metrics"
     )
@@ -31,7 +31,7 @@ def scrape_metrics(cluster: Cluster, node: str) -> dict[tuple[str, ...], float]:
 
 
 def timeline_of(cluster: Cluster, group: str, kind: str) -> dict[str, Any]:
-    """The timeline of the one change of that kind."""
+    """Return the timeline of the group's only change of this kind."""
     rows = json.loads(cluster.hasys("history", group, "-o", "json"))
     (timeline,) = [row["timeline"] for row in rows if row.get("timeline", {}).get("what") == kind]
     assert isinstance(timeline, dict)
@@ -59,7 +59,7 @@ def test_i6_failover_has_timeline_and_is_counted_by_surviving_node(lab: Lab) -> 
     times = {mark["reason"]: nanoseconds(parse_duration(mark["end"])) for mark in timeline["marks"]}
     leader_times = [times[reason] for reason in ("FailoverStarted", "GroupGranted", "GroupRunning")]
     assert leader_times == sorted(leader_times), timeline
-    for reported in ("GroupPermitted", "ResourceStarted"):  # never dated before it was, nor after it was heard
+    for reported in ("GroupPermitted", "ResourceStarted"):  # Never dated before it happened or after it was received.
         assert times["GroupGranted"] <= times[reported] <= times["GroupRunning"], timeline
     assert timeline["marks"][0]["reason"] == "Detected"
     assert (timeline["from"], timeline["to"], timeline["served"]) == (active, standby, True)

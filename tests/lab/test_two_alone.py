@@ -1,6 +1,8 @@
-"""Two nodes without a third voter, policy alone-allowed, on real kernels: the rows of docs/two-nodes.md.
+"""Test two nodes without a third voter under the policy ``alone-allowed``, on real kernels.
 
-Both may serve while the link is cut, so only the rows in which it is whole watch for two holders."""
+The tests cover the rows of docs/two-nodes.md. Both nodes may serve while the link is cut, so only the rows with an
+intact link check for two holders.
+"""
 
 from __future__ import annotations
 
@@ -99,7 +101,7 @@ def test_simultaneous_boot_runs_group_on_last_active(pair: TwoNodeEnv) -> None:
 @proves("alone-5")
 @pytest.mark.long
 def test_standby_that_can_reach_no_client_does_not_take_over(pair: TwoNodeEnv) -> None:
-    """Its own cable is out: what it does not hear proves nothing about the peer."""
+    """The Standby's own cable is unplugged, so the lack of messages proves nothing about its peer."""
     began = time.monotonic()
     server_pids = pair.server_pids("n1")
     pair.lab.machines["n2"].cable(plugged=False)

@@ -1,4 +1,7 @@
-"""A replicated directory on two nodes of which each may go on without the other: a disk decides, or both write."""
+"""Test a replicated directory on two nodes that may each continue without the other.
+
+Either an arbiter disk decides which node continues, or both nodes write.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from tests.proofs import proves
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(400)]
 
 TAKEOVER_SECONDS = 20.0
-"""Seconds within which the other node serves: ten TTLs of 0.5 s, a start, and the client's patience."""
+"""The time within which the other node serves: ten TTLs of 0.5 s, the start of the group and the client's timeout."""
 
 
 def wait_for_writes(stage: DirectoryWorkload, timeout: float = 15) -> None:
@@ -25,7 +28,7 @@ def wait_for_writes(stage: DirectoryWorkload, timeout: float = 15) -> None:
 
 
 def quarantined_files(stage: DirectoryWorkload, node: str, name: str) -> list[Path]:
-    """Files of that name that were set aside there."""
+    """Return the files with this name in the node's quarantine."""
     return [*stage.replica_path(node).glob(f".hasys/kept-*/{name}")]
 
 

@@ -1,7 +1,9 @@
-"""Two nodes without a third voter, policy arbiter, on real kernels: the rows of docs/two-nodes.md.
+"""Test two nodes without a third voter under the policy ``arbiter``, on real kernels.
 
-The shared disk is an image with a loop device for each machine, which does without when that machine lost it: both
-devices work on the same pages of the image, past a page cache of their own."""
+The tests cover the rows of docs/two-nodes.md. The shared disk is an image with one loop device per machine, so that
+each machine can lose the disk separately. Both devices work on the same pages of the image and bypass their own page
+caches.
+"""
 
 from __future__ import annotations
 
@@ -27,28 +29,27 @@ from tests.proofs import proves
 pytestmark = [pytest.mark.lab, proves("S1a", "A26")]
 
 LOCK_EXPIRY_SECONDS = 5.0
-"""Seconds after which a lock that nobody renews is over (five TTLs of 0.5 s), the fence and a late round included."""
-_LOOP_GET_STATUS64, _LOOP_SET_STATUS64 = 0x4C05, 0x4C04  # LOOP_GET_STATUS64, LOOP_SET_STATUS64: loop(4)
-_LOOP_INFO_BYTES, _LO_OFFSET_POSITION = 232, 24  # struct loop_info64: its size, and where lo_offset lies
+"""The time after which an unrenewed lock has expired (five TTLs of 0.5 s), including the fence and a late round."""
+_LOOP_GET_STATUS64, _LOOP_SET_STATUS64 = 0x4C05, 0x4C04  # See loop(4).
+_LOOP_INFO_BYTES, _LO_OFFSET_POSITION = 232, 24  # The layout of struct loop_info64.
 IMAGE_BYTES = 1 << 20
-"""Bytes."""
 
 
 class ArbiterDisk:
-    """What both machines open, each by a device of its own."""
+    """A disk image that both machines open, each through its own loop device."""
 
     def __init__(self, image: Path) -> None:
         image.write_bytes(bytes(IMAGE_BYTES))
         self.device = {name: _attach_loop_device(image) for name in ("n1", "n2")}
 
     def configure_nodes(self, cluster: Cluster) -> None:
-        """Each node's settings name its own device."""
+        """Make the configuration of each node name that node's own device."""
         for name, device in self.device.items():
             settings = cluster.folder / name / "node.yaml"
             settings.write_text(settings.read_text("utf-8").replace(self.device["n1"], device), "utf-8")
 
     def disconnect(self, *names: str) -> None:
-        """From now on every read and write of theirs fails."""
+        """Make every further read and write of these nodes fail."""
         for name in names:
             self._set_offset(name, IMAGE_BYTES)
 
@@ -61,7 +62,7 @@ class ArbiterDisk:
             subprocess.run(["losetup", "--detach", device], check=True)
 
     def _set_offset(self, name: str, offset: int) -> None:
-        """At the end of the image nothing is left of the device."""
+        """Set the offset of the node's loop device. An offset at the end of the image leaves a device of size zero."""
         fd = os.open(self.device[name], os.O_RDWR | os.O_CLOEXEC)
         try:
             status = bytearray(_LOOP_INFO_BYTES)
@@ -79,7 +80,7 @@ def _attach_loop_device(image: Path) -> str:
 
 @contextmanager
 def shared_disk(image: Path) -> Iterator[ArbiterDisk]:
-    """A block device of zeros."""
+    """Yield a shared block device that is filled with zeros."""
     disk = ArbiterDisk(image)
     try:
         yield disk
@@ -146,7 +147,7 @@ def test_only_last_active_starts_alone_after_cold_start(pair: TwoNodeEnv) -> Non
 @proves("arbiter-5")
 @pytest.mark.long
 def test_replaced_node_does_not_start_alone_but_its_successor_does(pair: TwoNodeEnv) -> None:
-    """Where the policy safe warns, the disk knows."""
+    """The policy ``safe`` can only warn in this case, whereas the disk records which node was Active last."""
     pair.power_off("n1")
     pair.wait_holder(["n2"], SOLO_START_SECONDS)
     pause(2)
@@ -180,7 +181,7 @@ def test_simultaneous_boot_runs_group_on_last_active(pair: TwoNodeEnv) -> None:
 
 
 def _wait_arbiter_error(two: TwoNodeEnv, nodes: set[str]) -> None:
-    """Until status says of these nodes, and no others, that the disk decides nothing."""
+    """Wait until the status reports an unusable arbiter disk for exactly these nodes."""
 
     def is_reported(status: Status) -> bool:
         return {n["name"] for n in status["nodes"] if "arbiter: " in n["message"]} == nodes

@@ -1,4 +1,4 @@
-"""A replicated directory on two nodes without a witness: who wrote last goes on alone, the other one waits for it."""
+"""Test a replicated directory on two nodes without a witness: the last primary continues, and its peer waits for it."""
 
 from __future__ import annotations
 
@@ -28,8 +28,9 @@ def wait_for_writes(stage: DirectoryWorkload, timeout: float = 15) -> None:
 
 
 def assert_replicas_complete(stage: DirectoryWorkload) -> str:
+    """Assert that the group accepts writes and that both replicas have them all, and return the Active."""
     stage.cluster.wait_running("shop", timeout=40)
-    wait_for_writes(stage)  # who was left behind by then has to catch up
+    wait_for_writes(stage)  # A replica that has fallen behind must catch up.
     active = stage.wait_in_sync()
     for node in stage.cluster.nodes:
         until(lambda n=node: not stage.missing(n), 10, f"{node} to have everything")  # type: ignore[misc]

@@ -1,6 +1,8 @@
-"""Two nodes without a third voter, policy safe, on real kernels: the rows of docs/two-nodes.md.
+"""Test two nodes without a third voter under the policy ``safe``, on real kernels.
 
-The last test lets two nodes serve, and leaves clients that learnt the wrong one: nothing may come after it."""
+The tests cover the rows of docs/two-nodes.md. The last test lets two nodes serve and leaves clients that have learned
+the wrong one, so no test may come after it.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,7 @@ def pair(shared_pair: TwoNodeEnv) -> Iterator[TwoNodeEnv]:
 @proves("safe-2")
 @pytest.mark.parametrize("profile", ["default", pytest.param("fast", marks=pytest.mark.deep)])
 def test_active_keeps_serving_without_standby_while_its_processes_restart(lab: Lab, profile: str) -> None:
-    """The lease of profile fast leaves a new guard no time to spare on a busy machine."""
+    """The lease of the ``fast`` profile leaves a new guard no time to spare on a busy machine."""
     own_pair = TwoNodeEnv(lab, profile=profile)
     began = own_pair.settle()
     server_pids = own_pair.server_pids("n1")
@@ -46,7 +48,7 @@ def test_active_keeps_serving_without_standby_while_its_processes_restart(lab: L
         killed_pids = set(node.kill(role))
         until(lambda r=role, g=killed_pids: set(node.processes(r)) - g, 10, f"{role} to be started again")  # type: ignore[misc]
         pause(LEASE_EXPIRY_SECONDS)
-        own_pair.wait_holder(["n1"], 5)  # a new guard needs time to begin on a busy machine
+        own_pair.wait_holder(["n1"], 5)  # A new guard needs time to start on a busy machine.
     assert own_pair.server_pids("n1") == server_pids
     assert own_pair.web.outage(fault_time).felt < 1.5, "more than a guard's restart"
     own_pair.watch.assert_never_two(began)
@@ -82,7 +84,7 @@ def test_lost_active_is_taken_over_only_when_forced_and_returns_as_standby(pair:
     result = pair.cluster.on_node("n2", "failover", GROUP, "--force", "--to", "n2", "--yes", "--reason", "n1 burnt")
     assert result.returncode == 0, result.stderr
     pair.wait_holder(["n2"], 5)
-    pair.web.wait_answer(5)  # the program behind the address starts after it
+    pair.web.wait_answer(5)  # The program starts after the address.
     powered_on_at = time.monotonic()
     pair.lab.power_on("n1")
     pair.cluster.wait_running(GROUP, active="n2")
@@ -123,7 +125,7 @@ def test_switchover_works_and_lone_active_resumes_after_freeze(pair: TwoNodeEnv)
 @proves("safe-6")
 @pytest.mark.usefixtures("two_may_run")
 def test_token_holder_wins_immediately_when_forced_failover_was_wrong(shared_pair: TwoNodeEnv) -> None:
-    """Two served: that is what the warning says."""
+    """Two nodes served, which is the risk that the warning states."""
     shared_pair.settle()
     server_pids = shared_pair.server_pids("n1")
     shared_pair.lab.partition(["n1"], ["n2"])

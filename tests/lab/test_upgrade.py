@@ -1,6 +1,6 @@
-"""A rolling upgrade from an earlier commit, on real kernels, while clients probe the groups (``make upgrade``).
+"""Test a rolling upgrade from an earlier commit on real kernels while clients probe the groups (``make upgrade``).
 
-These tests measure availability. test_upgrade_data.py checks the data.
+These tests measure availability. tests/lab/test_upgrade_data.py checks the data.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1500)]
 
 OTHER_VIP = "10.77.0.101"
 MAX_SWITCHOVER_SECONDS = 0.5
-"""Seconds that a client may miss a group that is handed over."""
+"""The longest outage that a client may see while a group is handed over."""
 NODE_ROLES = ("store", "guard", "agent")
 
 MANIFEST = (
@@ -38,7 +38,7 @@ MANIFEST = (
 
 
 class UpgradeHarness:
-    """Two nodes and a witness of the old version, two groups (``web`` on n1, ``other`` on n2), and who asks them."""
+    """Two nodes and a witness of the old version, with probes of two groups: ``web`` on n1 and ``other`` on n2."""
 
     def __init__(self, lab: Lab, old: Path) -> None:
         self.lab = lab
@@ -57,18 +57,18 @@ class UpgradeHarness:
         self.began = time.monotonic()
         self._written = 0
 
-    # ------------------------------------------------------------ steps of an upgrade
+    # ------------------------------------------------------------ Steps of an upgrade
 
     def replace(self, name: str) -> None:
-        """Stop a member in order, as ``systemctl restart`` does, and start the new version."""
+        """Stop a member gracefully, as ``systemctl restart`` does, and start the new version."""
         self.cluster.upgrade(name)
         self.settle()
         assert self.version(name, "store") == "new"
 
     def replace_in_place(self, name: str, *roles: str) -> None:
-        """Replace processes of a member one by one, while what they started goes on."""
+        """Replace the processes of a member one by one while its resources keep running."""
         self.cluster.install(name)
-        self.cluster.restart(name, "node", signal.SIGKILL)  # the next one adopts its processes
+        self.cluster.restart(name, "node", signal.SIGKILL)  # The next supervisor adopts its processes.
         for role in roles:
             assert self.version(name, role) == "old"
             self.cluster.restart(name, role)
@@ -76,7 +76,7 @@ class UpgradeHarness:
             self.settle()
 
     def switchover(self, group: str, to: str) -> None:
-        """A planned move, which a client hardly feels."""
+        """Switch the group over, and assert that the client sees only a brief outage."""
         assert self.cluster.group(group)["active"] != to, f"{group} moved by itself\n{self.cluster.diagnostics()}"
         requested_at = time.monotonic()
         self.cluster.hasys("switchover", group, "--to", to)
@@ -85,7 +85,7 @@ class UpgradeHarness:
         self.assert_outage_at_most(group, requested_at, MAX_SWITCHOVER_SECONDS)
 
     def make_leader(self, member: str) -> None:
-        """Kill the leader's store until ``member`` leads."""
+        """Kill the leader's store until ``member`` is the leader."""
         for _ in range(10):
             if (leader := str(self.cluster.status()["cluster"]["leader"])) == member:
                 return
@@ -98,7 +98,7 @@ class UpgradeHarness:
         self.cluster.wait(lambda s: s["cluster"]["leader"] not in ("", old), STEP_TIMEOUT_SECONDS, "another leader")
 
     def power_cycle(self, name: str) -> None:
-        """Pull a node's plug; what it ran is taken over. It boots again with the code that it had."""
+        """Power a node off, wait until its groups have failed over, and boot it again with the same version."""
         began = time.monotonic()
         moved = [group for group in self.probes if group_of(self.cluster.status(), group)["active"] == name]
         self.lab.power_off(name)
@@ -108,11 +108,13 @@ class UpgradeHarness:
         self.settle()
 
     def settle(self) -> None:
-        """Wait until every group could fail over and every voter has rejoined: the next step may kill a store."""
+        """Wait until every group could fail over and every voter has rejoined, because the next step may kill a
+        store.
+        """
         for group in self.probes:
             self.cluster.wait_settled(group, timeout=STEP_TIMEOUT_SECONDS)
 
-    # ------------------------------------------------------------ what must hold
+    # ------------------------------------------------------------ Assertions
 
     def assert_active(self, group: str, node: str) -> None:
         assert group_of(self.cluster.status(), group)["active"] == node
@@ -124,12 +126,12 @@ class UpgradeHarness:
         assert outage_seconds <= seconds
 
     def assert_stayed(self, group: str, node: str, since: float) -> None:
-        """No question about the group's address was lost, and nobody but the node answered one."""
+        """Assert that no probe of the group's address was lost, and that only ``node`` answered."""
         address = VIP if group == "web" else OTHER_VIP
         self.assert_active(group, node)
         assert self.lab.addresses.events(address, since) == [], "no kernel saw the address come or go"
         self.probes[group].wait_answer(10)
-        outage = self.probes[group].outage(since, time.monotonic() - 1)  # what is under way is not lost
+        outage = self.probes[group].outage(since, time.monotonic() - 1)  # Ignore probes that are still in flight.
         assert outage.asked
         assert outage.lost == 0, f"{group}: {outage.lost} of {outage.asked} questions were lost"
         assert outage.felt <= NEGLIGIBLE_OUTAGE_SECONDS
@@ -137,7 +139,7 @@ class UpgradeHarness:
         assert not others
 
     def write_and_read(self) -> None:
-        """What every member's server shows of every object is what was written, whoever leads."""
+        """Write an object, and assert that every member returns what was written, whichever member is the leader."""
         self._written += 1
         name = f"settle-{self._written}"
         self.cluster.apply(
@@ -151,7 +153,7 @@ class UpgradeHarness:
             assert {g["metadata"]["name"] for g in self._read("groups", member)} == {"web", "other"}
 
     def _read(self, kind: str, member: str) -> list[dict[str, dict[str, str]]]:
-        """As the server of that member answers."""
+        """Return the objects of this kind as the member's own server reports them."""
         settings = self.cluster.folder / "client" / f"only-{member}.yaml"
         if not settings.exists():
             context = yaml.safe_load(self.cluster.client_settings.read_text("utf-8"))
@@ -190,7 +192,7 @@ def test_row_26_rolling_upgrade_works_with_mixed_versions_in_both_directions(upg
     upgrade.assert_active("other", "n1")
     upgrade.assert_outage_at_most("other", began, MAX_SWITCHOVER_SECONDS)
 
-    for leader in ("n1", "n2"):  # an old one with new followers, then a new one with an old follower
+    for leader in ("n1", "n2"):  # First an old leader with new followers, then a new leader with an old follower.
         began = time.monotonic()
         upgrade.make_leader(leader)
         upgrade.write_and_read()
@@ -199,12 +201,12 @@ def test_row_26_rolling_upgrade_works_with_mixed_versions_in_both_directions(upg
         upgrade.assert_stayed("web", "n1", began)
         assert upgrade.version(leader, "store") == ("old" if leader == "n1" else "new")
 
-    upgrade.power_cycle("n1")  # a new node takes over from an old one
+    upgrade.power_cycle("n1")  # A new node takes over from an old one.
     upgrade.assert_active("web", "n2")
     upgrade.assert_active("other", "n2")
     upgrade.switchover("web", "n1")
     upgrade.make_leader("n1")
-    upgrade.power_cycle("n2")  # and an old one from a new one
+    upgrade.power_cycle("n2")  # An old node takes over from a new one.
     upgrade.assert_active("other", "n1")
 
     for group in ("web", "other"):
@@ -218,7 +220,7 @@ def test_row_26_rolling_upgrade_works_with_mixed_versions_in_both_directions(upg
 
 @proves("A28", "row-26")
 def test_in_place_upgrade_loses_no_probe(upgrade: UpgradeHarness) -> None:
-    """Also the Active's: what runs is adopted. The order does not matter."""
+    """This includes the Active, whose running resources are adopted. The order of the processes does not matter."""
     began, server = time.monotonic(), upgrade.lab.machines["n1"].processes("http.server")
     upgrade.replace("w")
     upgrade.replace_in_place("n1", *NODE_ROLES)

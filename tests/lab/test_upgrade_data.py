@@ -1,4 +1,4 @@
-"""An upgrade keeps the data of a PostgreSQL, of a replicated directory and of the web manager.
+"""Test that an upgrade keeps the data of PostgreSQL, of a replicated directory and of the web manager.
 
 The old version creates everything. Clients write throughout, and every acknowledged write must be readable after each
 step.
@@ -35,7 +35,7 @@ ACCESS_MANIFEST = (
     "apiVersion: hasys/v1\nkind: Access\nmetadata: {name: kim}\nspec: {person: kim, role: Administrator}\n"
 )
 
-# Both clients print each number that was acknowledged. They are slow, to leave the processors to tests that run beside.
+# Both clients print each acknowledged number. They are slow, to leave CPU time for tests that run in parallel.
 DIRECTORY_CLIENT = f"""
 import itertools, socket, time
 for number in itertools.count(1):
@@ -57,7 +57,7 @@ class Workload:
     def __init__(self, cluster: UpgradableCluster) -> None:
         self.cluster, self._lab = cluster, cluster.lab
         data, first = self._lab.record.data, cluster.machine("n1")
-        data.chmod(0o711)  # the postgres user must reach its directory
+        data.chmod(0o711)  # The postgres user must reach its directory.
         copied.mount_node_disks(cluster)
         for name in cluster.nodes:
             database.install(cluster.machine(name))
@@ -121,7 +121,7 @@ class Workload:
 
 
 class Manager:
-    """The web manager on the client machine, called through its HTTP API as the page calls it."""
+    """The web manager on the client machine, called through its HTTP API as the web UI calls it."""
 
     def __init__(self, cluster: UpgradableCluster) -> None:
         self._machine, data = cluster.lab.client, cluster.lab.record.data
@@ -218,7 +218,7 @@ def test_rolling_upgrade_keeps_database_directory_and_manager_data(cluster: Upgr
         cluster.upgrade(name)
         workload.settle()
     assert "LevelRaised" not in cluster.event_reasons()
-    workload.switchover("n2")  # from the old version to the new one, and the old one follows
+    workload.switchover("n2")  # From the old version to the new one; the old one becomes the replica.
     cluster.upgrade("n1")
     workload.settle()
     cluster.wait_upgraded()
@@ -249,7 +249,7 @@ def test_upgrade_in_place_adopts_the_running_database_and_directory_worker(clust
     for name in cluster.nodes:
         workload.settle()
         cluster.install(name)
-        cluster.restart(name, "node", signal.SIGKILL)  # the next supervisor adopts its processes
+        cluster.restart(name, "node", signal.SIGKILL)  # The next supervisor adopts its processes.
         for role in ("store", "guard", "agent"):
             cluster.restart(name, role)
             workload.settle()

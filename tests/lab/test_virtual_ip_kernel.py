@@ -1,4 +1,4 @@
-"""B1: VirtualIP on a real kernel: a network namespace of our own with one cable, eth0, whose far end listens."""
+"""Test VirtualIP on a real kernel, in a private network namespace with a listener at the far end of eth0 (B1)."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ pytestmark = [
 
 ETH_P_ALL = 0x0003
 REPAIR_SECONDS = 1.0
-"""Seconds within which drift must be repaired."""
+"""The time within which drift must be repaired."""
 
 
 @pytest.fixture
 def cable() -> Iterator[socket.socket]:
-    """A packet socket at the far end of eth0's cable."""
+    """Yield a packet socket at the far end of eth0's cable."""
     all_protocols = socket.htons(ETH_P_ALL)
     with (
         private_network(),
@@ -46,7 +46,7 @@ def cable() -> Iterator[socket.socket]:
 
 
 class VipHarness:
-    """A virtual IP with real addresses under it; remembers what it was told."""
+    """A virtual IP driver on real addresses, which records the driver's events."""
 
     def __init__(self, addresses: AddressTable, address: str) -> None:
         self.events: list[str] = []
@@ -72,7 +72,9 @@ class VipHarness:
                 await self.changed.wait()
 
     async def wait_assigned(self, assignment: AssignedAddress, *, present: bool = True) -> None:
-        """Within the limit, the kernel's table says so."""
+        """Wait up to ``REPAIR_SECONDS`` until the kernel has the address or, with ``present=False``, no longer has
+        it.
+        """
         with anyio.fail_after(REPAIR_SECONDS):
             while (assignment in self.addresses.assignments(assignment.address)) is not present:
                 await self.addresses.wait_for_change(self.addresses.revision)
@@ -92,7 +94,7 @@ async def running(address: str) -> AsyncIterator[VipHarness]:
 
 
 async def receive_frame(peer_socket: socket.socket, pattern: bytes) -> bytes:
-    """The next frame with these bytes in it."""
+    """Return the next frame that contains ``pattern``."""
     with anyio.fail_after(3):
         while True:
             await anyio.wait_readable(peer_socket)
@@ -200,7 +202,7 @@ async def test_missing_interface_is_named(cable: socket.socket) -> None:
 
 
 def source_address(to: str) -> str:
-    """As whom this machine would speak to ``to``."""
+    """Return the source address that this machine would use to reach ``to``."""
     fields = ip("route", "get", to).split()
     return fields[fields.index("src") + 1]
 
@@ -277,7 +279,7 @@ async def test_route_through_vip_network_is_restored_with_address(
             ip("link", "set", "eth0", "down")
             ip("link", "set", "eth0", "up")
         with anyio.fail_after(REPAIR_SECONDS):
-            while not routes(beyond) or ip("route", "get", target) != before:  # noqa: ASYNC110  # nobody tells
+            while not routes(beyond) or ip("route", "get", target) != before:  # noqa: ASYNC110  # No notification.
                 await anyio.sleep(0.01)
         assert vip.driver.condition.state is State.RUNNING
 
@@ -287,7 +289,7 @@ async def test_route_through_vip_network_is_restored_with_address(
 def test_deleted_route_is_restored_only_when_address_was_deleted_with_it(
     cable: socket.socket, virtual: str, gateway: str, beyond: str, delay: float
 ) -> None:
-    """A network service that starts anew clears away routes and addresses that it did not make."""
+    """A network service that restarts removes the routes and addresses that it did not create."""
     now = 0.0
     address, _, prefix = virtual.partition("/")
     with closing(RouteNetlink()) as kernel, closing(RouteTracker(lambda: now)) as tracker:
@@ -320,18 +322,18 @@ async def test_route_is_not_restored_after_address_was_removed_on_purpose(cable:
 async def test_idle_connection_is_reset_when_address_is_removed(
     cable: socket.socket, virtual: str, listen_address: str
 ) -> None:
-    """Others of the same server go on."""
+    """Other connections of the same server are not affected."""
     address, family = virtual.partition("/")[0], socket.AF_INET6 if listen_address else socket.AF_INET
     async with running(virtual) as vip:
         with socket.create_server((listen_address, 8080), family=family, dualstack_ipv6=bool(listen_address)) as server:
             with anyio.fail_after(1):
-                while not ip("route", "get", address).startswith("local"):  # noqa: ASYNC110  # nobody tells
+                while not ip("route", "get", address).startswith("local"):  # noqa: ASYNC110  # No notification.
                     await anyio.sleep(0.001)
             loopback_client = socket.create_connection(("127.0.0.1", 8080), timeout=1)
             idle_client = socket.create_connection((address, 8080), timeout=1)
             with loopback_client, server.accept()[0] as loopback_peer, idle_client, server.accept()[0]:
                 await vip.driver.stop(force=False)
-                with pytest.raises(ConnectionError):  # reset, or aborted: both ends are here
+                with pytest.raises(ConnectionError):  # Reset or aborted, since both ends are local.
                     idle_client.recv(1)
                 loopback_client.send(b"x")
                 assert loopback_peer.recv(1) == b"x"

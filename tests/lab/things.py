@@ -1,11 +1,12 @@
-"""What must be on one node at a time: the disks and programs that a manifest names, and how the kernel shows them.
+"""The disks and programs of a manifest that must be on one node at a time, and how to detect them in the kernel.
 
-A program is known by its environment, which all that it starts inherits, wherever it may have moved; one that writes
-over it (nginx does, for its title) by its command line. Neither asks for a control group: what left its own counts too.
+A program is identified by its environment, which all its descendants inherit. A program that overwrites its
+environment, as nginx does for its title, is identified by its command line. Neither method relies on cgroups, so a
+process that has left its cgroup still counts.
 
-A file system is known by what the kernel shows of it as long as it has it in use, in whatever mount namespace and also
-after ``umount -l``: a folder of ext4 or XFS, and that of its journal, which goes last. Nothing is opened: a device that
-is open with ``O_EXCL`` cannot be mounted in that moment.
+A file system is identified by the directories that the kernel shows while it is in use, in any mount namespace and even
+after ``umount -l``. These are the directory of ext4 or XFS and that of the journal, which disappears last. The device
+is never opened, because it cannot be mounted while it is open with ``O_EXCL``.
 """
 
 from __future__ import annotations
@@ -23,15 +24,15 @@ import yaml
 from hasys.lab.booted import UNIT
 
 _IN_USE_PATHS = ("/sys/fs/ext4/{}", "/sys/fs/xfs/{}", "/proc/fs/jbd2/{}-8")
-"""By the kernel's name of a device; 8 is the inode of an ext4's own journal."""
+"""Path templates for the kernel name of a device. 8 is the inode number of the internal journal of ext4."""
 
 SETTLE_SECONDS = 2.0
-"""Seconds after which a process that is no program of a group will not become one: it has got its environment."""
+"""The age after which a process has its final environment, and can no longer become a program of a group."""
 
 
 @dataclass(frozen=True, slots=True)
 class Disk:
-    """A shared disk of a group, by its path on the nodes."""
+    """A shared disk of a group, identified by its device path on the nodes."""
 
     device: str
 
@@ -45,17 +46,17 @@ class Program:
 
     name: str
     env_entries: frozenset[bytes]
-    """``NAME=value`` of its environment."""
+    """The ``NAME=value`` entries that identify the environment of the program."""
     command: bytes = b""
-    """Its command line with single spaces; empty: it is known by its environment alone."""
+    """The command line, joined with single spaces. If it is empty, only the environment identifies the program."""
 
     def __str__(self) -> str:
         return f"program {self.name}"
 
     def matches(self, environment: bytes, arguments: bytes) -> bool:
-        """By the texts in which the kernel shows them: each part ends with a zero."""
+        """Return whether a process belongs to this program. Both arguments are NUL-separated, as in /proc."""
         entries = set(environment.split(b"\0"))
-        if b"HASYS_DRILL=1" in entries:  # behind walls, on a clone of the data
+        if b"HASYS_DRILL=1" in entries:  # A drill runs in a sandbox, on a clone of the data.
             return False
         if self.env_entries <= entries:
             return True
@@ -66,7 +67,7 @@ ExclusiveResource = Disk | Program
 
 
 def exclusive_resources_of(manifest: str) -> Iterator[ExclusiveResource]:
-    """What a manifest puts on one node at a time."""
+    """Yield the disks and programs of a manifest that must be on one node at a time."""
     for document in filter(None, yaml.safe_load_all(manifest)):
         kind, spec, meta = document.get("kind"), document.get("spec") or {}, document.get("metadata") or {}
         name = f"{meta.get('group')}/{meta.get('name')}"
@@ -81,8 +82,10 @@ def exclusive_resources_of(manifest: str) -> Iterator[ExclusiveResource]:
 
 
 def file_system_markers(device: str) -> Collection[int]:
-    """Numbers of the folders in which this kernel shows the file system on a device: others at each mount. None when it
-    was made to stop writing: it lasts, and harms nobody."""
+    """Return the inode numbers of the kernel directories for the file system on a device. Each mount has new ones.
+
+    The result is empty if the file system has been shut down, because it can then no longer write.
+    """
     name = os.path.basename(device)
     if "shutdown" in _read(Path("/proc/fs/ext4", name, "options")).decode().split():
         return ()
@@ -95,30 +98,30 @@ def file_system_markers(device: str) -> Collection[int]:
 
 @dataclass
 class ProcessTracker:
-    """The processes of one machine from one boot to the next, by the numbers that its own namespace gives them."""
+    """The processes of one machine during one boot, identified by their PIDs in the machine's namespace."""
 
     init: int
-    """Its PID 1, as the host numbers it."""
+    """The host PID of the machine's init process."""
     _first_seen: dict[str, float] = field(default_factory=dict)
-    """When each was first seen."""
+    """The time at which each process was first seen."""
     _programs: dict[str, Program] = field(default_factory=dict)
-    """Once a program of a group, always one: it may write over its environment."""
+    """The program of each matched process. A match is permanent, because a process may overwrite its environment."""
 
     def running(self, programs: Sequence[Program]) -> dict[ExclusiveResource, Collection[Hashable]]:
-        """Which processes of these programs run now. Of all others only what is new is read."""
+        """Return the running processes of these programs. Unrelated processes are read only while they are new."""
         now = time.monotonic()
         processes = defaultdict[ExclusiveResource, set[Hashable]](set)
         proc_dir = Path(f"/proc/{self.init}/root/proc")
         try:
             self._first_seen = {pid: self._first_seen.get(pid, now) for pid in os.listdir(proc_dir) if pid.isdecimal()}
-        except OSError:  # its power went
+        except OSError:  # The machine has lost power.
             return {}
         self._programs = {pid: program for pid, program in self._programs.items() if pid in self._first_seen}
         for pid, first_seen in self._first_seen.items():
             if pid not in self._programs and now - first_seen > SETTLE_SECONDS:
                 continue
             arguments = _read(proc_dir / pid / "cmdline")
-            if not arguments:  # it has ended
+            if not arguments:  # The process has exited.
                 continue
             if pid not in self._programs:
                 environment = _read(proc_dir / pid / "environ")
@@ -126,7 +129,7 @@ class ProcessTracker:
                 if program is None:
                     continue
                 self._programs[pid] = program
-            processes[self._programs[pid]].add((self.init, pid))  # the next boot counts from 1 again
+            processes[self._programs[pid]].add((self.init, pid))  # PIDs restart from 1 at the next boot.
         return dict(processes)
 
 

@@ -1,4 +1,4 @@
-"""Which functions of hasys the processes of a lab call, when, and from where."""
+"""Trace which hasys functions the processes of a lab call, when, and from where."""
 
 from __future__ import annotations
 
@@ -22,17 +22,19 @@ record({folder!r}, {wanted!r})
 
 
 class TracedCall(NamedTuple):
-    """Places are spelled ``hasys/cli/apply.py:_apply``."""
+    """One call of a traced function. A location has the form ``hasys/cli/apply.py:_apply``."""
 
     at: float
-    """Monotonic clock of the computer."""
+    """The monotonic time of the host."""
     location: str
     callers: tuple[str, ...]
-    """The nearest first."""
+    """The locations of the callers, innermost first."""
 
 
 def tracing_environment(directory: Path, locations: Sequence[str]) -> dict[str, str]:
-    """Environment under which every Python writes its calls of the ``locations`` places below ``directory``."""
+    """Return environment variables that make every Python process log its calls of ``locations`` below
+    ``directory``.
+    """
     (directory / "calls").mkdir()
     script = _SITECUSTOMIZE.format(root=str(ROOT), folder=str(directory / "calls"), wanted=tuple(locations))
     (directory / "sitecustomize.py").write_text(script, "utf-8")
@@ -40,9 +42,10 @@ def tracing_environment(directory: Path, locations: Sequence[str]) -> dict[str, 
 
 
 def record(directory: str, locations: Sequence[str]) -> None:
-    """In the traced process: from now on, in every thread."""
+    """Start tracing in every thread of this process. The generated sitecustomize.py imports this function by name."""
     traced, cache = frozenset(locations), dict[CodeType, str]()
-    out = open(f"{directory}/{os.getpid()}", "a", buffering=1, encoding="utf-8")  # noqa: SIM115  to the process's end
+    # It stays open until the process exits.
+    out = open(f"{directory}/{os.getpid()}", "a", buffering=1, encoding="utf-8")  # noqa: SIM115
 
     def on_profile_event(frame: FrameType, event: str, argument: object) -> None:
         if event != "call":
@@ -59,7 +62,7 @@ def record(directory: str, locations: Sequence[str]) -> None:
 
 
 def read_calls(directory: Path) -> list[TracedCall]:
-    """What was written, by time."""
+    """Return the logged calls of all processes, in chronological order."""
     lines = [
         line.split("\t") for file in (directory / "calls").iterdir() for line in file.read_text("utf-8").splitlines()
     ]
@@ -74,7 +77,10 @@ def _callers(frame: FrameType) -> Iterator[CodeType]:
 
 
 def _location(code: CodeType) -> str:
-    """Empty for what is not hasys's own. A function inside another one counts as that one."""
+    """Return the location of a code object, or an empty string outside hasys.
+
+    A nested function has the location of the function that encloses it.
+    """
     path = code.co_filename
     if not path.startswith(f"{ROOT}/hasys/"):
         return ""

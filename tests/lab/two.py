@@ -1,4 +1,4 @@
-"""The stage of two nodes without a third voter, whatever the policy."""
+"""The test environment for two nodes without a third voter, and the assertions that several policies share."""
 
 from __future__ import annotations
 
@@ -15,18 +15,20 @@ from tests.lab.watched import Cluster, Lab
 
 MANIFEST = group_manifest(GROUP) + address_manifest(f"{VIP}/24") + application_manifest(WEB_SERVER)
 LEASE_EXPIRY_SECONDS = 1.5
-"""Seconds after which whatever held by time would have ended (TTL 0.5 s, and the fence)."""
+"""The time after which any lease would have ended: a TTL of 0.5 s, plus the fence."""
 SOLO_START_SECONDS = 15.0
-"""Seconds within which a node that boots alone serves what it had last: it listens for ten TTLs first, here 5 s."""
+"""The time within which a node that boots alone must serve its last groups. It first listens for ten TTLs (5 s)."""
 
 
 class TwoNodeEnv:
-    """Two nodes; ``web`` runs on n1."""
+    """A cluster of two nodes in which the group ``web`` runs on n1."""
 
     def __init__(
         self, lab: Lab, *options: str, before_start: Callable[[Cluster], None] = lambda _: None, profile: str = "fast"
     ) -> None:
-        """``options`` of ``hasys init``; ``before_start``: what an operator does between that and the first start."""
+        """Start the cluster. ``options`` are passed to ``hasys init``, and ``before_start`` is called after that
+        command.
+        """
         self.lab = lab
         self.cluster = Cluster(lab, witness=None, profile=profile, options=options)
         before_start(self.cluster)
@@ -39,7 +41,10 @@ class TwoNodeEnv:
         self.web.wait_answer(10)
 
     def settle(self) -> float:
-        """Both see each other, ``web`` runs on n1 and could go to n2; what is to be remembered lies on disks."""
+        """Wait until both nodes are connected, ``web`` runs on n1 and could move to n2, and their state is on disk.
+
+        Return the monotonic time at which the cluster had settled.
+        """
         if self.cluster.settle(GROUP, redundant=False) != "n1":
             self.cluster.hasys("switchover", GROUP, "--to", "n1")
             self.cluster.wait_running(GROUP, active="n1")
@@ -48,7 +53,7 @@ class TwoNodeEnv:
         return time.monotonic()
 
     def checked(self) -> Iterator[TwoNodeEnv]:
-        """For a fixture: settled; when the test is over, never were there two holders of the address."""
+        """Yield the settled environment for a fixture. Afterwards, assert that the address never had two holders."""
         began = self.settle()
         yield self
         self.watch.assert_never_two(began)
@@ -67,11 +72,14 @@ class TwoNodeEnv:
         self.cluster.wait(lambda s: group_of(s, GROUP)["nodes"][name] == "Standby", 20, f"{name} to be Standby")
 
     def group_status_on(self, name: str) -> Mapping[str, Any]:
-        """The group as ``hasys status`` shows it on a node without a majority."""
+        """Return the group as ``hasys status`` shows it on a node without a majority."""
         return group_of(json.loads(self.cluster.on_node(name, "status", "-o", "json").stdout), GROUP)
 
     def assert_failover_and_return_as_standby(self, reason: str) -> None:
-        """``reason``: what status says on the node that has it then."""
+        """Power off the Active, and assert that n2 takes over and that n1 returns as Standby.
+
+        ``reason`` is the text that the status on n2 must contain after the takeover.
+        """
         self.cluster.wait_redundant(GROUP)
         self.power_off("n1")
         self.wait_holder(["n2"], SOLO_START_SECONDS)
@@ -85,7 +93,7 @@ class TwoNodeEnv:
         self.cluster.wait_redundant(GROUP)
 
     def assert_only_last_active_starts_alone(self) -> None:
-        """Both lose their power, n1 last; each returns alone."""
+        """Power off both nodes, n1 last, and boot each alone. Assert that only n1 starts the group."""
         self.power_off("n2")
         self.power_off("n1")
         self.lab.power_on("n2")
@@ -101,7 +109,7 @@ class TwoNodeEnv:
         assert self.server_pids("n1") == pids
 
     def assert_last_active_wins_cold_start(self) -> None:
-        """Both lose their power, and return at once."""
+        """Power off both nodes and boot them together. Assert that the group starts on the last Active."""
         for name in ("n1", "n2"):
             self.power_off(name)
         for name in ("n2", "n1"):

@@ -1,4 +1,4 @@
-"""What a machine of the lab runs of hasys, without the start of a Python: see :mod:`tests.warm`."""
+"""Run hasys commands on lab machines without the startup time of Python. See :mod:`tests.warm`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.warm import MachineTarget, shared_fork_server
 
 @dataclass(frozen=True, slots=True)
 class CommandResult:
-    """What came of a command."""
+    """The exit status and the output of a command."""
 
     status: int
     out: str
@@ -29,7 +29,10 @@ class CommandResult:
 def run_hasys(
     machine: Machine | None, argv: Sequence[str], feed: str | None = None, timeout: float = 30.0
 ) -> CommandResult:
-    """Run ``hasys`` with these words, on a machine or beside them. Raises :class:`TimeoutError`."""
+    """Run ``hasys`` with these arguments on a machine, or on the host if ``machine`` is None.
+
+    Raises :class:`TimeoutError`, or :class:`LabError` if the command was killed.
+    """
     status_fd, child_fd = os.pipe()
     with (
         open(status_fd, "rb") as status_pipe,
@@ -52,7 +55,7 @@ def run_hasys(
 
 
 def start_at_boot(machine: Machine, argv: Sequence[str]) -> None:
-    """``hasys`` with these words belongs to the machine from now on; what it writes is the machine's log."""
+    """Start ``hasys`` with these arguments as the boot process of a machine. Its output goes to the machine's log."""
     with open(os.devnull) as devnull, machine.log.open("ab") as log:
         shared_fork_server().fork(
             argv, [devnull.fileno(), log.fileno(), log.fileno()], _machine_context(machine, boots=True)
@@ -61,20 +64,20 @@ def start_at_boot(machine: Machine, argv: Sequence[str]) -> None:
 
 @dataclass(frozen=True, slots=True)
 class StreamingCommand:
-    """A command that goes on."""
+    """A command that is still running, with the pipe that carries its output."""
 
     stdout: IO[bytes]
 
 
 class WarmSpawner:
-    """Stands for a machine where only hasys is started."""
+    """A substitute for a machine that can start only hasys commands, which it forks from the warm process."""
 
     def __init__(self, machine: Machine) -> None:
         self.kill_all = machine.kill_all
         self._machine = machine
 
     def spawn(self, *argv: str, output: int = subprocess.DEVNULL) -> StreamingCommand:
-        """A hasys command whose output is read from a pipe."""
+        """Start a hasys command whose output is read from a pipe."""
         assert output == subprocess.PIPE
         read_fd, child_fd = os.pipe()
         with open(os.devnull, "r+") as devnull, open(child_fd, "wb") as out:

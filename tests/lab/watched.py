@@ -1,4 +1,4 @@
-"""The lab as tests use it: who has which address, disk and program is followed all the time, and judged afterwards."""
+"""The lab and cluster classes for tests. They track the holders of each address, disk and program for later checks."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ class Lab(lab.Lab):
         self.holders = HolderMonitor(self.machines)
         self.on_close(self.holders.close)
         self._boot_arguments: dict[str, Sequence[str]] = {}
-        """By machine: hasys's words that start with it."""
+        """The arguments of the hasys command that each machine runs at boot."""
 
     def line(self, machine: str, way: Way) -> Line:
-        """A long line leads to that machine from now on; it need not exist yet."""
+        """Put a machine behind a WAN link. The machine need not exist yet."""
         return self.switch.lay(machine, way, self.machines[OBSERVER].mac())
 
     def machine(self, name: str, host: int, boot: Sequence[str] = (), *, pid1: bool = False) -> Machine:
@@ -48,7 +48,7 @@ class Lab(lab.Lab):
 
 
 class Cluster(cluster.Cluster):
-    """From the first manifest on it is seen when two nodes have what one may have."""
+    """A cluster that tracks the disks and programs of every applied manifest, to detect two simultaneous holders."""
 
     lab: Lab
 
@@ -58,7 +58,7 @@ class Cluster(cluster.Cluster):
         self.lab.on_close(lambda: TELLERS.remove(self.diagnostics))
 
     def diagnostics(self) -> str:
-        """What an operator would look at first: status, the last events, the end of every machine's log."""
+        """Return the status, the latest events and the end of each machine's log."""
         logs = [f"--- log of {name}\n{self.machine(name).tail(5)}" for name in self.members]
         return "\n".join([self._format_output("status"), self._format_output("events", "--limit", "15"), *logs])
 
@@ -70,14 +70,14 @@ class Cluster(cluster.Cluster):
         return f"--- hasys {' '.join(argv)}\n{output.rstrip()}"
 
     def wait(self, condition: Callable[[Status], object], timeout: float, what: str) -> Status:
-        """As ever; who waits in vain is told :meth:`diagnostics`."""
+        """Wait for a status that meets the condition. A :class:`TimeoutError` includes :meth:`diagnostics`."""
         try:
             return self.feed.wait(condition, timeout, what)
         except TimeoutError as e:
             raise TimeoutError(f"{e}\n{self.diagnostics()}") from None
 
     def hasys(self, *argv: str, feed: str | None = None, timeout: float = 30.0) -> str:
-        """As a user on the client machine would type it. Raises :class:`CommandFailed`."""
+        """Run a hasys command on the client machine, as a user would. Raises :class:`CommandFailed`."""
         try:
             result = run_hasys(self.lab.client, ("--context", str(self.client_settings), *argv), feed, timeout)
         except TimeoutError as e:
@@ -88,7 +88,7 @@ class Cluster(cluster.Cluster):
 
     @property
     def feed(self) -> StatusFeed:
-        """The status as it changes."""
+        """A live feed of the cluster status."""
         if self._feed is None:
             self._feed = StatusFeed(
                 WarmSpawner(self.lab.client), self.command("status", "-w", "-o", "json", "--repeat")
@@ -106,7 +106,7 @@ class Cluster(cluster.Cluster):
         return super().apply(manifest)
 
     def _undo_faults(self) -> None:
-        """Also what a test that failed half-way left behind: frozen processes, interfaces that it set down."""
+        """Undo all faults, including the frozen processes and downed interfaces that a failed test has left behind."""
         for machine in map(self.machine, self.members):
             if machine.on:
                 machine.thaw(machine.processes())
@@ -115,7 +115,7 @@ class Cluster(cluster.Cluster):
 
 
 def _restore_interfaces(machine: Machine) -> None:
-    """Every interface that somebody set down, with the IPv6 address that it lost by that."""
+    """Bring up every interface that is down, and restore the IPv6 address that it lost."""
     for network in range(machine.spec.networks):
         name = f"eth{network}"
         if not int((machine.root / "sys/class/net" / name / "flags").read_text(), 16) & IFF_UP:

@@ -1,4 +1,4 @@
-"""Run every test that a row of docs/matrix.md rests on: ``python -m tests.matrix [pytest's options]``."""
+"""Run every test that proves a row of docs/matrix.md: ``python -m tests.matrix [pytest options]``."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.matrix.table import matrix_rows
 
 
 def select_tests() -> list[str]:
-    """What to hand to pytest, each test once. Those in guests are left out: make vm-test."""
+    """Return the pytest arguments that select each test once. Tests in VMs are left to ``make vm-test``."""
     proofs = (proof for row in matrix_rows() for proof in row.tests if not proof.file.startswith("tests/vm/"))
     return list(dict.fromkeys(proof.node_id() for proof in proofs))
 

@@ -1,6 +1,7 @@
-"""A wall clock for each machine: a library loaded before libc's, whose real time is off by what /run/clock says.
+"""Give each machine its own wall clock, with a preloaded library that adds the offset in /run/clock.
 
-Only the wall clock: monotonic time is the kernel's. In guests one would set the clock itself."""
+Only the wall clock is affected; monotonic time remains the kernel's. In a VM, a test could set the clock directly.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +47,7 @@ time_t time(time_t *out) {
 
 
 def build_clock_library(directory: Path) -> Path | None:
-    """The library; None where there is no compiler."""
+    """Compile the library and return its path, or ``None`` if there is no C compiler."""
     compiler = shutil.which("cc")
     if compiler is None:
         return None

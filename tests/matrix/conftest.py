@@ -1,4 +1,4 @@
-"""The stage of the lab's failover tests, one for all rows."""
+"""Re-export the fixtures of the lab's failover tests, which all rows of the matrix share."""
 
 from __future__ import annotations
 

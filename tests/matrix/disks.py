@@ -1,4 +1,4 @@
-"""Disks of a lab's members that fill up, hang, or forget at a power loss what was not synced."""
+"""Disks for lab members that fill up, hang, or lose unsynced data at a power loss."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from tests.chaos.powercuts import LossyDisks
 from tests.lab.watched import Cluster
 
 SMALL_DISK_BYTES = 4 * 1024 * 1024
-"""Bytes of a disk that fills up."""
+"""The size of a disk that a test fills up."""
 
 
 def data_dir(cluster: Cluster, member: str) -> Path:
-    """Where a member keeps its log."""
+    """Return the directory in which a member stores its log."""
     return cluster.folder / member / "data"
 
 
 @contextmanager
 def small_disk(cluster: Cluster, member: str) -> Iterator[Path]:
-    """A member's data on a small file system of its own. Made before the member is switched on."""
+    """Mount a small file system at a member's data directory. Enter this before the member is powered on."""
     directory = data_dir(cluster, member)
     directory.mkdir(mode=0o700)
     run("mount", "-t", "tmpfs", "-o", f"size={SMALL_DISK_BYTES},mode=700", "tmpfs", str(directory))
@@ -34,7 +34,7 @@ def small_disk(cluster: Cluster, member: str) -> Iterator[Path]:
 
 
 class FlakyDisks(LossyDisks):
-    """A disk for each member, all served by one process. Made before the members are switched on."""
+    """One disk for each member, all served by one process. Create them before the members are powered on."""
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__(cluster.folder)
@@ -42,7 +42,7 @@ class FlakyDisks(LossyDisks):
             data_dir(cluster, member).symlink_to(disk)
 
     def hang(self) -> None:
-        """Nothing is answered until :meth:`resume`: neither success nor an error."""
+        """Block all disk operations, without success or error, until :meth:`resume` is called."""
         os.kill(self._process.pid, signal.SIGSTOP)
 
     def resume(self) -> None:

@@ -1,4 +1,4 @@
-"""The tables of docs/matrix.md and docs/features.md, read back, with the tests that are marked with their ids."""
+"""Parse the tables in docs/matrix.md and docs/features.md, and find the tests that are marked with each row's ID."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ _EXAMPLE = re.compile(r"\]\(\.\./examples/([\w.-]+)\)")
 
 @dataclass(frozen=True)
 class Row:
-    """One line of a table: a fault, or a feature that a user gets."""
+    """One table row, which describes a fault or a feature."""
 
     id: str
-    """As the marks on the tests have it: row-4, arbiter-3, A14."""
+    """The ID as it appears in test marks, such as ``row-4``, ``arbiter-3`` or ``A14``."""
     tests: tuple[Proof, ...]
     state: str
     example: str = ""
-    """File below examples/; empty: none."""
+    """The name of a file in examples/, or empty if the row has no example."""
 
 
 def matrix_rows() -> list[Row]:
-    """Of the matrix, in the page's order."""
+    """Return the rows of the failover matrix in page order."""
     proven = proofs()
     return [
         Row(id := f"row-{cells[0]}" if cells[0].isdecimal() else cells[0], tuple(proven.get(id, ())), cells[-1])
@@ -35,7 +35,7 @@ def matrix_rows() -> list[Row]:
 
 
 def feature_rows() -> list[Row]:
-    """In the page's order."""
+    """Return the rows of the feature table in page order."""
     proven = proofs()
     return [
         Row(cells[0], tuple(proven.get(cells[0], ())), cells[-1], "".join(_EXAMPLE.findall(cells[2])))

@@ -1,4 +1,4 @@
-"""Row 24 of the failover matrix: the wall clock decides nothing."""
+"""Row 24 of the failover matrix: no decision depends on the wall clock."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def set_clock_offsets(cluster: Cluster, offsets: dict[str, int]) -> None:
 
 
 def read_wall_clock(cluster: Cluster, library: Path, name: str) -> float:
-    """The machine's wall clock as its processes read it."""
+    """Return the machine's wall clock time as its processes see it."""
     program = ("env", f"LD_PRELOAD={library}", "date", "+%s")
     return float(cluster.machine(name).run(*program))
 
@@ -61,6 +61,6 @@ def test_row_24_wall_clock_jumps_of_hours_cause_no_failover(cluster: Cluster, tm
     outage = probe.outage(fault_time)
     assert outage.felt <= 0.1
     watch.assert_never_two(fault_time)
-    cluster.hasys("switchover", GROUP)  # with a stamp of now, and everything works
+    cluster.hasys("switchover", GROUP)  # Commands work again, with current timestamps.
     status = cluster.status()
     assert abs(datetime.fromisoformat(status["cluster"]["time"]).timestamp() - time.time()) < 30

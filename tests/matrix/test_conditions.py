@@ -1,4 +1,7 @@
-"""Rows of the failover matrix about load, disks, strangers and timings. S1 is asserted by ``act``, or at the end."""
+"""Rows of the failover matrix about load, disks, foreign traffic and timing changes.
+
+Invariant S1 (never two holders) is asserted by the ``act`` fixture or at the end of the test.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ from tests.proofs import proves
 pytestmark = pytest.mark.lab
 
 BLOCK_BYTES = 4096
-"""Bytes that a file system gives to a file at once."""
+"""The allocation unit of the file system."""
 
 # ---------------------------------------------------------------- row 23
 CPU_LOAD_SCRIPT = "while True: pass"
@@ -43,7 +46,7 @@ while True:
 @proves("row-23")
 @pytest.mark.long
 def test_row_23_a_saturated_active_keeps_its_role(scenario: Scenario) -> None:
-    """Eight busy processes per core, memory in use, and a disk that is busy with fsync, for half a minute."""
+    """The load is eight busy processes per core, memory pressure and continuous fsync calls, for 30 seconds."""
     machine = scenario.env.machine(scenario.active)
     scratch = machine.record.data / "scratch"
     loads = [
@@ -69,12 +72,12 @@ def test_row_23_a_saturated_active_keeps_its_role(scenario: Scenario) -> None:
 # ---------------------------------------------------------------- rows 25, 29, 33: disks
 @pytest.fixture
 def cluster(lab: Lab) -> Cluster:
-    """Nodes and witness that are not switched on yet."""
+    """Return a cluster whose nodes and witness are not powered on yet."""
     return Cluster(lab)
 
 
 def start_cluster(cluster: Cluster) -> Watch:
-    """Switch everything on and wait for a settled group."""
+    """Power on all members, wait until the group is redundant, and return a watch on its address."""
     cluster.start()
     cluster.wait_ready()
     cluster.apply(MANIFEST)
@@ -91,7 +94,7 @@ def flaky_disks(cluster: Cluster) -> Iterator[FlakyDisks]:
 
 
 def last_acknowledged(output: Path) -> int:
-    """The newest number that the writer was told to be safe; 0: none yet."""
+    """Return the last sequence number that was acknowledged to the writer, or 0 if there is none."""
     lines = output.read_text().split("\n")
     return int(lines[-2]) if len(lines) > 1 else 0
 
@@ -119,7 +122,8 @@ def test_row_25_power_loss_of_all_members_during_writes_loses_no_acknowledged_wr
         cluster.wait_redundant(GROUP)
         resource = json.loads(cluster.hasys("get", "delay", "ledger", "-g", "g", "-o", "json"))
         assert int(resource["metadata"]["labels"]["seq"]) >= before
-        until(lambda: last_acknowledged(output) > before + 20, 30, "new writes")  # noqa: B023  awaited in the same round
+        # The lambda is called within this iteration.
+        until(lambda: last_acknowledged(output) > before + 20, 30, "new writes")  # noqa: B023
     assert writer.poll() is None
     watch.assert_never_two(start)
     assert len(watch.holders(VIP)) == 1
@@ -128,11 +132,11 @@ def test_row_25_power_loss_of_all_members_during_writes_loses_no_acknowledged_wr
 @proves("row-33")
 @pytest.mark.long
 def test_row_33_leader_with_a_hung_disk_steps_down_without_a_failover(cluster: Cluster) -> None:
-    """The journal is the only thing on that disk: the leader's fsync neither ends nor fails."""
+    """Only the journal is on that disk. The leader's fsync neither completes nor fails."""
     leader = "w"
     disks = FlakyDisks(cluster)
     try:
-        for name in cluster.nodes:  # only the leader's disk is one that hangs
+        for name in cluster.nodes:  # Only the leader's disk is to hang.
             (cluster.folder / name / "data").unlink()
         watch = start_cluster(cluster)
         start = time.monotonic()
@@ -141,7 +145,7 @@ def test_row_33_leader_with_a_hung_disk_steps_down_without_a_failover(cluster: C
         epoch = cluster.group(GROUP)["epoch"]
         disks.hang()
         fault_time = time.monotonic()
-        cluster.hasys("drain", "n1" if active == "n2" else "n2")  # a write: the leader notices its disk
+        cluster.hasys("drain", "n1" if active == "n2" else "n2")  # A write makes the leader notice its disk.
         cluster.wait(lambda s: s["cluster"]["leader"] not in ("", leader), 15, "another leader")
         pause(2)
         assert cluster.group(GROUP)["epoch"] == epoch
@@ -154,27 +158,27 @@ def test_row_33_leader_with_a_hung_disk_steps_down_without_a_failover(cluster: C
 
 
 def fill_disk(file: Path) -> None:
-    """Until there is no space left."""
+    """Write to a file until the disk is full."""
     with file.open("wb", buffering=0) as ballast, suppress(OSError):
         while ballast.write(bytes(BLOCK_BYTES)):
             pass
 
 
 def labeled_group(text: str) -> str:
-    """The group with a label, which changes nothing of what runs."""
+    """Return the group's manifest with a label, which does not affect anything that runs."""
     return group_manifest(GROUP).replace(f"{{name: {GROUP}}}", f"{{name: {GROUP}, labels: {{text: {text}}}}}")
 
 
 @proves("row-29")
 @pytest.mark.long
 def test_row_29_node_with_a_full_disk_hands_over_gracefully_and_reports_the_cause(cluster: Cluster) -> None:
-    """Its store ends; its guard hears the other stores, so that what it serves stops in order."""
+    """The node's store exits. Its guard still reaches the other stores, so its groups stop gracefully."""
     with small_disk(cluster, "n1") as directory:
         watch = start_cluster(cluster)
         start = time.monotonic()
         epoch = cluster.group(GROUP)["epoch"]
         fill_disk(directory / "ballast")
-        cluster.apply(labeled_group("x" * 3 * BLOCK_BYTES))  # more than what is left in the last block of the log
+        cluster.apply(labeled_group("x" * 3 * BLOCK_BYTES))  # Exceeds the space left in the log's last block.
         full = cluster.wait(
             lambda s: "No space left on device" in _node_status(s, "n1")["message"], 20, "n1 to say why"
         )
@@ -281,7 +285,7 @@ def test_row_40_live_timing_change_during_a_leader_change_causes_no_failover(sce
     finally:
         cluster.apply(timing_profile(before["profile"]))
         cluster.wait(lambda s: s["cluster"]["profile"] == before["profile"], 20, "the profile from before")
-    pause(6)  # grants of the longer TTL end before the next test strikes
+    pause(6)  # Let grants with the longer TTL expire before the next test injects a fault.
     scenario.assert_unmoved(fault_time)
 
 
@@ -293,7 +297,7 @@ def test_row_17_active_fences_itself_without_quorum_and_serves_when_it_returns(
 ) -> None:
     scenario.env.lab.power_off("w")
     scenario.env.lab.power_off(scenario.standby)
-    fault_time = time.monotonic()  # until here there was a majority
+    fault_time = time.monotonic()  # The cluster had a majority until now.
     scenario.env.wait_holder(None, timeout=LEASE_EXPIRY_SECONDS)
     pause(LEASE_EXPIRY_SECONDS)
     assert scenario.env.watch.last_answer(VIP, scenario.active, fault_time + LEASE_EXPIRY_SECONDS) is None
@@ -307,6 +311,7 @@ def test_row_17_active_fences_itself_without_quorum_and_serves_when_it_returns(
 @proves("row-36")
 @pytest.mark.long
 def test_row_36_voter_restarted_while_the_leading_active_is_cut_off_grants_no_sooner(scenario: Scenario) -> None:
+    """A voter that restarts at that moment must not grant the group before the Active's lease has expired."""
     scenario.env.make_leader(scenario.active)
     witness = scenario.env.machine("w")
     scenario.env.machine(scenario.active).drop()
@@ -320,10 +325,11 @@ def test_row_36_voter_restarted_while_the_leading_active_is_cut_off_grants_no_so
 @proves("row-39")
 @pytest.mark.long
 def test_row_39_wiped_voter_does_not_count_toward_quorum_and_no_write_is_lost(scenario: Scenario) -> None:
+    """Another voter is down when the wiped one returns. The last acknowledged write must survive."""
     cluster, lab = scenario.env.cluster, scenario.env.lab
     data = [cluster.folder / scenario.standby / "data", lab.record.data / f"etcd-{scenario.standby}"]
     lab.power_off(scenario.standby)
-    cluster.hasys("pause", GROUP, "--reason", "the last word before")  # acknowledged by the Active and the witness
+    cluster.hasys("pause", GROUP, "--reason", "the last word before")  # Acknowledged by the Active and the witness.
     lab.power_off("w")
     scenario.env.wait_holder(None, timeout=LEASE_EXPIRY_SECONDS + 1)
     run("rm", "-rf", *map(str, data))

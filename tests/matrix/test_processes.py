@@ -1,4 +1,7 @@
-"""Rows of the failover matrix about processes: what dies, freezes or fails for good. S1 is asserted by ``act``."""
+"""Rows of the failover matrix about processes that die, freeze or fail permanently.
+
+Invariant S1 (never two holders) is asserted by the ``act`` fixture.
+"""
 
 from __future__ import annotations
 
@@ -17,19 +20,19 @@ from tests.proofs import proves
 pytestmark = pytest.mark.lab
 
 GRACE_SECONDS = 10.0
-"""Seconds that a guard keeps what runs without an agent."""
+"""The time for which a guard keeps groups running without an agent."""
 WEB_SERVER = "http.server"
 
 
 def kill_permanently(machine: Machine, *roles: str) -> None:
-    """SIGKILL these roles, the supervisor first, so that nothing starts them again."""
+    """Send SIGKILL to the given roles, after their supervisor, so that nothing restarts them."""
     (machine.root / "run/halt").touch()
     for role in ("node", *roles):
         machine.kill(role)
 
 
 def reboot_active(act: Scenario) -> None:
-    """As after a repair: the node boots anew."""
+    """Reboot the Active node, as an operator would after a repair."""
     act.env.lab.power_off(act.active)
     act.env.lab.power_on(act.active)
 
@@ -69,6 +72,7 @@ def test_row_20_group_fails_over_after_the_grace_time_when_the_agent_freezes(sce
 @pytest.mark.deep
 @proves("A23", "row-12")
 def test_row_12_application_failing_everywhere_is_retried_and_the_cause_is_reported(scenario: Scenario) -> None:
+    """The retry takes place on the node where the application has failed least."""
     machines = [scenario.env.machine(name) for name in scenario.env.cluster.nodes]
     for machine in machines:
         machine.run("touch", "/run/broken")
@@ -81,11 +85,10 @@ def test_row_12_application_failing_everywhere_is_retried_and_the_cause_is_repor
     finally:
         for machine in machines:
             machine.run("rm", "-f", "/run/broken")
-    recovered = scenario.env.cluster.wait_running(GROUP)  # the next retry succeeds
+    recovered = scenario.env.cluster.wait_running(GROUP)  # The next retry succeeds.
     scenario.wait_for_event("Retrying", "the back-off time passed")
-    scenario.env.cluster.hasys(
-        "switchover", GROUP, "--to", scenario.env.other(recovered)
-    )  # forgets a failure, for later tests
+    # Clear a failure for later tests.
+    scenario.env.cluster.hasys("switchover", GROUP, "--to", scenario.env.other(recovered))
 
 
 @proves("row-19")
@@ -135,7 +138,7 @@ def test_row_18_loss_of_a_leading_standby_causes_no_failover(scenario: Scenario)
 @proves("row-35")
 @pytest.mark.parametrize("first", ["guard", "network"])
 def test_row_35_kernel_blocks_the_address_when_guard_and_network_are_lost(scenario: Scenario, first: str) -> None:
-    """No guard comes back: only the kernel's timeout can mute the address."""
+    """The guard is not restarted, so only the kernel's timeout can block the address."""
     machine = scenario.env.machine(scenario.active)
     fault_time = time.monotonic()
     if first == "network":
@@ -153,7 +156,7 @@ def test_row_35_kernel_blocks_the_address_when_guard_and_network_are_lost(scenar
 
 
 def stuck_group(first: str, second: str) -> str:
-    """A group whose program ignores SIGTERM for a minute, though the group is given two seconds to stop."""
+    """Return the manifest of a group with a stop timeout of 2 s whose program ignores SIGTERM for a minute."""
     nodes = f"[{{name: {first}, priority: 100}}, {{name: {second}, priority: 50}}]"
     program = ["sh", "-c", "trap '' TERM; while :; do sleep 0.1; done", "stubborn"]
     return (
@@ -209,7 +212,7 @@ def test_row_31_graceful_shutdown_is_reported_and_is_as_fast_as_a_switchover(sce
 @proves("A28", "row-26")
 @pytest.mark.long
 def test_row_26_rolling_restart_of_all_members_moves_a_group_once_per_node(scenario: Scenario) -> None:
-    """As a rolling upgrade does it: in order, each member only when all is well again."""
+    """As in a rolling upgrade, each member restarts gracefully, and only when the cluster is healthy again."""
     fault_time = time.monotonic()
     for name in ("w", scenario.standby, scenario.active):
         scenario.env.lab.shutdown(name, "witness" if name == "w" else "node")

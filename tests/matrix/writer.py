@@ -1,5 +1,8 @@
-"""A client that writes without end: ``python -m tests.matrix.writer CONTEXT NODE...`` prints each number once the write
-of it was acknowledged. The number is the label of one resource."""
+"""A client that writes to the store until it is killed: ``python -m tests.matrix.writer CONTEXT NODE...``.
+
+Each write sets a label of one resource to the next sequence number. The client prints the number once the write is
+acknowledged.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +16,11 @@ from tests.chaos.writers import make_delay, make_group
 
 RESOURCE_NAME = "ledger"
 WRITE_TIMEOUT_SECONDS = 3.0
-"""Seconds after which a write is given up; it may have happened."""
+"""A write that times out may still have been applied."""
 
 
 async def write_forever(context: Path, nodes: list[str]) -> None:
-    """Until killed."""
+    """Write increasing sequence numbers until the process is killed."""
     async with Client(load_context(context)) as client:
         await client.apply([make_group(nodes=nodes)])
         seq = 0
@@ -26,7 +29,7 @@ async def write_forever(context: Path, nodes: list[str]) -> None:
             try:
                 await client.apply([make_delay(RESOURCE_NAME, seq)], timeout=WRITE_TIMEOUT_SECONDS)
             except HasysError:
-                continue  # whether it happened is open
+                continue  # The outcome of this write is unknown.
             print(seq, flush=True)
 
 

@@ -1,4 +1,4 @@
-"""Services as people really have them, which agents of other products restart for nothing or never get going."""
+"""Test real-world service configurations that the agents of other products restart needlessly or fail to start."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ from tests.lab.watched import Cluster
 
 pytestmark = pytest.mark.timeout(600)
 DETECTION_SECONDS = 18.0
-"""Seconds in which a monitor has had its three bad looks."""
+"""The time in which a monitor would have failed three checks."""
 HOLD_CONNECTIONS_SCRIPT = """
 import socket, sys, time
 held = [socket.create_connection((sys.argv[1], int(sys.argv[2]))) for _ in range(30)]
 time.sleep(float(sys.argv[3]))
 """
-"""Takes every connection that a service allows."""
+"""Occupies every connection that a service allows."""
 
 
 @contextmanager
 def protected_service(name: str, settings: str, **overrides: object) -> Iterator[Play]:
-    """As the module's own test has it, with these settings, of which whoever installs it says nothing."""
+    """Install a module as its own test does, with extra service settings that the installer is not informed of."""
     module = builtin_modules()[name]
     module_test = parse_tests(module)[0]
     if missing := missing_packages(module_test.packages):

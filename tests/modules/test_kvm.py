@@ -1,4 +1,4 @@
-"""A guest is libvirt's, no program that hasys started: it goes on without libvirt, and a fence ends it all the same."""
+"""Test a KVM guest, which libvirt starts instead of hasys: it outlives libvirt, but a fence still stops it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.lab.watched import Cluster
 
 GUEST_PROCESS = "qemu-system-x86_64"
 OBSERVATION_SECONDS = 15.0
-"""Seconds in which hasys looks at it several times."""
+"""The time in which hasys checks the guest several times."""
 
 
 @pytest.mark.timeout(900)

@@ -1,5 +1,8 @@
-"""Every module with the real program, as its own test says (``hasys module check``), and with the lab's judgement of
-who runs what: never two at once. ``make modules`` installs the programs and takes its time."""
+"""Run the test of every built-in module (``hasys module check``) with the real program.
+
+The lab also verifies that no resource ever runs on two nodes at once. ``make modules`` installs the programs and runs
+these tests, which takes a long time.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,7 @@ def test_module_installs_with_one_command_and_loses_no_data(module: Module, modu
         print(runner.install("--yes"))
         print(f"protected after {time.monotonic() - start:.1f} s", flush=True)
         resources = [] if "mode: Farm" in manifest.read_text() else list(exclusive_resources_of(manifest.read_text()))
-        lab.holders.track(resources)  # before, it ran on both
+        lab.holders.track(resources)  # Before the installation, the service ran on both nodes.
         runner.begin()
         outcomes = []
         for fault in FAULTS * FAULT_REPEATS:

@@ -1,5 +1,8 @@
-"""Debian's PostgreSQL, as a service of the real systemd: running on two fresh servers, protected by one command, then
-powered off, killed and moved while a client writes a row each 5 ms. ``make modules`` takes its time."""
+"""Test the PostgreSQL module with Debian's PostgreSQL under a real systemd.
+
+The database runs on two fresh servers and is protected with one command. It is then powered off, killed and moved while
+a client writes a row every 5 ms. ``make modules`` runs these tests, which takes a long time.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ pytestmark = [pytest.mark.timeout(3600), pytest.mark.skipif(not version(), reaso
 
 SYSTEMD_DIR = Path("/usr/lib/systemd")
 GENERATOR = "system-generators/postgresql-generator"
-"""Debian's, which has each boot start what start.conf says."""
+"""Debian's systemd generator, which starts at each boot the clusters that start.conf enables."""
 UNITS = ("system/postgresql.service", "system/postgresql@.service")
 AS_POSTGRES = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "psql", "-XAtqc")
 CERTIFICATE_SCRIPT = """
@@ -38,13 +41,13 @@ chmod 600 key
 for one in "ssl on" "ssl_cert_file $PWD/certificate" "ssl_key_file $PWD/key"; do pg_conftool "$0" main set $one; done
 systemctl restart "postgresql@$0-main"
 """
-"""Debian's package ssl-cert makes one for each server when it is installed."""
+"""Creates a certificate for each server, as Debian's ssl-cert package does on installation."""
 PASSWORD = "chosen-long-ago"
 FAULTS = ("power", "kill", "switchover")
 
 
 def install_postgresql(machine: Machine) -> None:
-    """What ``apt install postgresql`` leaves: a database that runs, and is started at each boot."""
+    """Reproduce the result of ``apt install postgresql``: a running database that starts at each boot."""
     unit_dir = machine.disk / "systemd"
     for file in (*UNITS, GENERATOR):
         (unit_dir / file).parent.mkdir(exist_ok=True)
@@ -59,7 +62,7 @@ def install_postgresql(machine: Machine) -> None:
 
 
 def move_to_shared_disk(cluster: Cluster) -> Iterator[str]:
-    """What somebody does who moves his data to a storage that both servers reach; yields the answers of the module."""
+    """Move the data to a shared disk as an administrator would, and yield the module parameters for it."""
     data_dir, unit = f"/var/lib/postgresql/{version()}/main", f"postgresql@{version()}-main"
     machines = [cluster.machine(name) for name in cluster.nodes]
     disk = TwoKernelDisk(cluster.lab.record.data / "storage", machines, megabytes=512)
@@ -75,11 +78,14 @@ def move_to_shared_disk(cluster: Cluster) -> Iterator[str]:
 def protected_database(
     settings: Callable[[Cluster], Iterable[str]] = lambda cluster: (),
 ) -> Iterator[tuple[Cluster, Writer]]:
-    """A database that is in use on n1, an empty one on n2, and the one command; ``settings`` are its answers."""
+    """Protect a database that is in use on n1, with an empty one on n2, by a single command.
+
+    ``settings`` returns additional module parameters.
+    """
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         booted.start(cluster)
-        lab.record.data.chmod(0o711)  # the database's user must get there
+        lab.record.data.chmod(0o711)  # The database user must be able to traverse it.
         for name in cluster.nodes:
             install_postgresql(cluster.machine(name))
         first = cluster.machine("n1")
@@ -96,7 +102,7 @@ def protected_database(
         print(first.run(*command, "--yes", timeout=300))
         print(f"protected after {time.monotonic() - start:.1f} s", flush=True)
         resources = list(exclusive_resources_of(manifest.read_text()))
-        lab.holders.track(resources)  # before, it ran on both
+        lab.holders.track(resources)  # Before the installation, the database ran on both nodes.
         watch = lab.watch([VIP], cluster.nodes)
         passwords = lab.record.data / "passwords"
         passwords.write_text(f"*:*:*:postgres:{PASSWORD}\n")
@@ -122,7 +128,7 @@ def inject_fault(cluster: Cluster, fault: str, active: str) -> None:
 
 
 def run_faults(cluster: Cluster, writer: Writer, faults: Sequence[str] = FAULTS) -> None:
-    """Each fault in turn: every row that the client was told to be safe is there."""
+    """Inject each fault in turn, and assert that every acknowledged row survives."""
     outages = defaultdict[str, list[float]](list)
     for number, fault in zip(range(FAULT_REPEATS), itertools.cycle(faults), strict=False):
         active = cluster.wait_redundant("db", PROGRESS)
@@ -146,12 +152,12 @@ def test_running_postgresql_is_protected_by_one_command_and_loses_no_commit() ->
 
 
 def test_postgresql_in_a_replicated_directory_loses_no_commit() -> None:
-    """By choice: the files are kept the same, and the other server starts PostgreSQL on them."""
+    """With this option, hasys replicates the files, and the other server starts PostgreSQL on them."""
     with protected_database(lambda cluster: ["data=directory"]) as (cluster, writer):
         run_faults(cluster, writer)
 
 
 def test_postgresql_on_a_shared_disk_loses_no_commit() -> None:
-    """By choice: the other server mounts the disk, and starts PostgreSQL on it."""
+    """With this option, the other server mounts the disk and starts PostgreSQL on it."""
     with protected_database(move_to_shared_disk) as (cluster, writer):
         run_faults(cluster, writer)

@@ -1,4 +1,4 @@
-"""Two servers with hasys and a service of Debian, and nothing more: three lines, each typed once, protect it."""
+"""Test that three commands protect a Debian service on two servers that have only hasys and that service."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.lab.test_join import JOIN_COMMAND_PATTERN, hasys
 
 ADDRESS = "10.77.0.100"
 MAX_SECONDS = 300
-"""Seconds for the three commands."""
+"""The time allowed for all three commands."""
 
 
 @pytest.mark.timeout(1200)
@@ -29,7 +29,7 @@ def test_three_commands_protect_a_service_on_two_servers_within_five_minutes(nam
     if missing := missing_packages(module_test.packages):
         pytest.skip(f"needs {' '.join(missing)}: make modules")
     with lab_or_skip() as lab:
-        lab.record.data.chmod(0o711)  # the service's user must get there
+        lab.record.data.chmod(0o711)  # The service user must be able to traverse it.
         n1, n2 = (bare(lab, node, host, whole=True) for host, node in enumerate(("n1", "n2"), start=1))
         for machine in (n1, n2):
             for directory in (item.default for item in module.parameters if item.type == "directory"):

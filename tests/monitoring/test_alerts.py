@@ -1,4 +1,4 @@
-"""The alerts for Prometheus, judged by its own tool: ``make monitoring`` installs that."""
+"""Test the Prometheus alerting rules with ``promtool``, which ``make monitoring`` installs."""
 
 from __future__ import annotations
 

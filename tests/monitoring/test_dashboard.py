@@ -1,4 +1,4 @@
-"""The queries of the Grafana dashboard and the alerts, asked of a real Prometheus that reads the real exporter."""
+"""Run the queries of the Grafana dashboard and the alerts on a real Prometheus that scrapes the real exporter."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ GRAFANA_VARIABLES = {"$group": ".*", "$__rate_interval": "1m", "$__interval": "1
 
 @pytest.fixture(scope="module")
 def exporter_port() -> Iterator[int]:
-    """The port of a node's page."""
+    """Serve the metrics of one node, and yield the port."""
     reader, render = create_prometheus_reader()
     exporter = Exporter("demo", "n1", "1", [reader], None)
     populate(exporter)
@@ -53,7 +53,7 @@ def exporter_port() -> Iterator[int]:
 
 @pytest.fixture(scope="module")
 def prometheus(exporter_port: int, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The address of a Prometheus that has read that page."""
+    """Yield the address of a Prometheus that has scraped the exporter."""
     home = tmp_path_factory.mktemp("prometheus")
     scrape = {"job_name": "hasys", "static_configs": [{"targets": [f"127.0.0.1:{exporter_port}"]}]}
     config = {"scrape_configs": [scrape], "global": {"scrape_interval": "1s"}, "rule_files": [str(ALERTS)]}
@@ -76,7 +76,7 @@ def _run_query(address: str, query: str) -> list[Any]:
             result: list[Any] = json.load(response)["data"]["result"]
             return result
     except urllib.error.HTTPError as e:
-        if e.code == 503:  # it is starting
+        if e.code == 503:  # Prometheus is still starting.
             return []
         raise AssertionError(f"{query}: {json.load(e)['error']}") from None
     except OSError:

@@ -1,4 +1,7 @@
-"""Three servers for all tests of a file: each test begins with a primary, its partner, and a third that follows."""
+"""Fixtures that share three PostgreSQL servers among the tests of this package.
+
+Each test starts with a primary, its synchronous standby and a third, asynchronous standby.
+"""
 
 from __future__ import annotations
 
@@ -24,5 +27,6 @@ async def shared_env(anyio_backend: str) -> AsyncIterator[Environment]:
 
 @pytest.fixture
 async def env(shared_env: Environment) -> Environment:
+    """Return the shared environment, reset to a primary with two standbys and an empty table."""
     await shared_env.settle()
     return shared_env

@@ -24,6 +24,7 @@ def clear_quarantine(*nodes: Node) -> None:
 
 
 def only_entry(node: Node) -> QuarantineEntry:
+    """Return the node's only quarantine entry, and assert that it is complete."""
     (entry,) = node.quarantine.entries()
     assert entry.complete
     return entry
@@ -44,7 +45,7 @@ async def query_data_dir(data: Path, statement: str) -> str:
         with anyio.fail_after(60):
             while (await anyio.run_process([*psql, "select"], cwd="/", check=False)).returncode:
                 assert (data / "postmaster.pid").exists(), log.read_text()
-                await anyio.sleep(0.05)  # the server still replays its WAL
+                await anyio.sleep(0.05)  # The server is still replaying its WAL.
         return (await anyio.run_process([*psql, statement], cwd="/")).stdout.decode().strip()
     finally:
         await anyio.run_process([*pg_ctl, "-m", "immediate", "stop"], cwd="/", check=False)

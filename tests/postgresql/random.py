@@ -1,9 +1,9 @@
-"""Random faults on three real servers, with clients that write and remember what was confirmed.
+"""Inject random faults into three real servers while clients write and record which commits were acknowledged.
 
     python -m tests.postgresql.random --minutes 10 --seed 1 [--break RULE]
 
-Ends with the figures, or with 1 and the commits that were confirmed and are missing. A RULE of the design is broken on
-purpose: that must be caught.
+The run ends with a summary, or with exit status 1 and the acknowledged commits that are missing. ``--break`` violates
+one rule of the design on purpose, and the run must detect that.
 """
 
 from __future__ import annotations
@@ -29,36 +29,38 @@ from hasys.postgresql.port import ReplicaState
 from tests.postgresql.stage import PORT, Environment, FakeStore, Node, create_environment
 
 CLIENT_COUNT = 6
-"""Every second one stays with its server for as long as that answers."""
+"""Every second client stays connected to its server for as long as that server responds."""
 CHECKSUM_QUERY = "select md5(string_agg(c || ':' || s, ',' order by c, s)) from w"
 CLIENT_ERRORS = (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
 RECOVERY_SECONDS = 60.0
-"""Seconds in which whoever was away must follow again."""
+"""The time within which a node that was down must be streaming again."""
 FAULT_KINDS = (
     *("power", "power", "isolated", "isolated", "pause", "partner", "switch"),
     *("all", "again", "agent", "deaf", "unheard"),
 )
-"""Faults, each a method of :class:`FaultRun`."""
+"""The faults to choose from. Each name, with a leading underscore, is a method of :class:`FaultRun`."""
 
 
 class CommitsLost(Exception):
-    """Commits that were confirmed are missing."""
+    """Acknowledged commits are missing."""
 
 
 @dataclass
 class RunMetrics:
+    """The counts and timings that a run collects."""
+
     acknowledged: dict[tuple[int, int], str] = field(default_factory=dict)
-    """Client and number of each row, and the node that said so."""
+    """Maps the client and sequence number of each acknowledged row to the node that acknowledged it."""
     faults: Counter[str] = field(default_factory=Counter)
     outages: list[float] = field(default_factory=list)
     late: int = 0
-    """Confirmed by a primary that the group had left already."""
+    """The number of commits that a former primary acknowledged after the group had moved away."""
     warned: int = 0
     unknown: int = 0
 
 
 class FaultRun:
-    """See the module."""
+    """One run of random faults, with its clients and metrics."""
 
     def __init__(self, env: Environment, seed: int, kinds: Sequence[str]) -> None:
         self.env, self.rng, self.kinds = env, random.Random(seed), kinds
@@ -66,13 +68,13 @@ class FaultRun:
         self.primary: Node = env.nodes[0]
         self.fault_at: float | None = None
         self.targets_checkpointer = False
-        """Every join meets a busy checkpointer."""
+        """Whether the checkpointer is stalled so often that every new synchronous standby encounters a stall."""
 
     def log(self, *parts: object) -> None:
         print(f"{anyio.current_time() - self.env.started_at:7.2f}", *parts, flush=True)
 
     async def run_client(self, number: int) -> None:
-        """Write rows, one after the other."""
+        """Insert rows one after another, reconnecting after each error."""
         row, warnings = 0, []
         while True:
             node = self.primary
@@ -106,7 +108,7 @@ class FaultRun:
             self.fault_at = None
 
     async def check_commits(self, node: Node) -> None:
-        """Nothing is missing there. Raises :class:`CommitsLost`."""
+        """Raise :class:`CommitsLost` if the node lacks an acknowledged commit."""
         expected = dict(self.metrics.acknowledged)
         present = {(row["c"], row["s"]) for row in await node.query("select c, s from w")}
         if missing := sorted(set(expected) - present):
@@ -114,7 +116,7 @@ class FaultRun:
             raise CommitsLost(f"{node.name} lacks {len(missing)} of {len(expected)} confirmed commits: {examples}")
 
     async def promote(self, node: Node) -> None:
-        """The group goes there; returns when it confirms."""
+        """Move the group to a node, wait until it accepts commits, and check that it has every acknowledged one."""
         await node.start_primary()
         self.primary = node
         await self.env.wait_until(
@@ -125,7 +127,7 @@ class FaultRun:
         await self.check_commits(node)
 
     async def inject_fault(self) -> None:
-        """One thing of many, and a takeover if it calls for one."""
+        """Inject one random fault, and fail over if the fault requires it."""
         # Without this wait, a slow machine restarts the primary again and again before any standby has rejoined.
         if self.targets_checkpointer or self.rng.random() < 0.6:
             await self.env.wait_for_sync_standby(self.primary)
@@ -139,13 +141,16 @@ class FaultRun:
         await getattr(self, f"_{kind}")(primary, sync_standby)
 
     async def _power(self, primary: Node, sync_standby: Node) -> None:
+        """Cut the power of the primary and fail over."""
         self.fault_at = anyio.current_time()
         await primary.power_off()
         await self.promote(sync_standby)
         await primary.start_standby()
 
     async def _unheard(self, primary: Node, sync_standby: Node) -> None:
-        """The partner is promoted and dies before the store hears of it; then either may lead."""
+        """Let the synchronous standby die after its promotion but before the store records it, then promote either
+        node.
+        """
         self.fault_at = anyio.current_time()
         await primary.power_off()
         await self.env.promote_and_crash(sync_standby)
@@ -154,12 +159,13 @@ class FaultRun:
         await second.start_standby()
 
     async def _again(self, primary: Node, sync_standby: Node | None) -> None:
+        """Cut the power of the primary and restart it as the primary."""
         self.fault_at = anyio.current_time()
         await primary.power_off()
         await self.promote(primary)
 
     async def _isolated(self, primary: Node, sync_standby: Node) -> None:
-        """The old one lives on with its clients; sometimes it still reaches the store."""
+        """Fail over while the old primary keeps running with its clients. Sometimes it can still reach the store."""
         self.fault_at = anyio.current_time()
         primary.partitioned = self.rng.random() < 0.7
         await self.promote(sync_standby)
@@ -169,21 +175,25 @@ class FaultRun:
         await primary.start_standby()
 
     async def _pause(self, primary: Node, sync_standby: Node) -> None:
+        """Freeze the synchronous standby for a while."""
         with sync_standby.paused():
             await anyio.sleep(self.rng.uniform(0.2, 2.5))
 
     async def _partner(self, primary: Node, sync_standby: Node) -> None:
+        """Cut the power of the synchronous standby for a while."""
         await sync_standby.power_off()
         await anyio.sleep(self.rng.uniform(0.1, 2))
         await sync_standby.start_standby()
 
     async def _switch(self, primary: Node, sync_standby: Node) -> None:
+        """Perform a graceful switchover."""
         self.fault_at = anyio.current_time()
         await primary.stop()
         await self.promote(sync_standby)
         await primary.start_standby()
 
     async def _all(self, primary: Node, sync_standby: Node | None) -> None:
+        """Cut the power of all nodes, then promote any node that is eligible."""
         self.fault_at = anyio.current_time()
         for node in self.env.nodes:
             await node.power_off()
@@ -195,15 +205,17 @@ class FaultRun:
                 await node.start_standby()
 
     async def _agent(self, primary: Node, sync_standby: Node | None) -> None:
+        """Restart the agent of the primary."""
         await primary.restart_agent()
 
     async def _deaf(self, primary: Node, sync_standby: Node | None) -> None:
+        """Lose the store's responses to the primary's next changes, and freeze the synchronous standby."""
         primary.responses_to_drop = self.rng.choice([1, 2])
         if sync_standby is not None:
             await self._pause(primary, sync_standby)
 
     async def stall_checkpointer(self) -> None:
-        """Now and then the checkpointer has no time."""
+        """Freeze the primary's checkpointer at random intervals."""
         while True:
             await anyio.sleep(self.rng.uniform(0.0, 0.3 if self.targets_checkpointer else 2))
             node = self.primary
@@ -233,7 +245,7 @@ class FaultRun:
         await self.check_convergence()
 
     async def check_convergence(self) -> None:
-        """Who was away follows again, and all have the same rows."""
+        """Wait until all standbys are streaming again and have the same rows as the primary."""
         others = [node for node in self.env.nodes if node is not self.primary]
         streaming = (ReplicaState.IN_SYNC, ReplicaState.FOLLOWING)
         await self.env.wait_until(
@@ -243,7 +255,8 @@ class FaultRun:
         expected = await self.primary.query_value(CHECKSUM_QUERY)
         with anyio.fail_after(RECOVERY_SECONDS):
             for node in others:
-                while await node.query_value(CHECKSUM_QUERY) != expected:  # noqa: ASYNC110  # it replays
+                # The standby is still replaying WAL.
+                while await node.query_value(CHECKSUM_QUERY) != expected:  # noqa: ASYNC110
                     await anyio.sleep(0.1)
 
     def summary(self) -> str:
@@ -259,7 +272,7 @@ class FaultRun:
 
 
 def _break_store_first() -> None:
-    """A drop begins in PostgreSQL."""
+    """Make the primary drop its synchronous standby in PostgreSQL before the store has recorded the drop."""
     original = SyncReplication._update_record
 
     async def update_record(self: SyncReplication, change: Pair) -> bool:
@@ -271,7 +284,7 @@ def _break_store_first() -> None:
 
 
 def _break_seen_waiting() -> None:
-    """A join does not wait until a commit was seen waiting."""
+    """Make the primary add a synchronous standby without first observing that a commit waits."""
 
     async def block_commits(self: SyncStandbyNames, within: float) -> bool:
         return True
@@ -280,12 +293,12 @@ def _break_seen_waiting() -> None:
 
 
 def _break_timeline() -> None:
-    """A copy that starts to lead goes on with the line that its control file names."""
+    """Make a promoted replica continue from the timeline in its own control file."""
     PrimaryRole._base_timeline = lambda self, record: "current"  # type: ignore[method-assign, assignment]
 
 
 def _break_epoch() -> None:
-    """The store lets a primary change the record whose group has moved."""
+    """Make the store accept a drop from a primary whose group has moved."""
     original = FakeStore.apply
 
     def apply(self: FakeStore, change: Change, node: str, epoch: int, generation: int) -> ReplicaRecord:
@@ -305,7 +318,10 @@ RULE_VIOLATIONS: dict[str, tuple[Callable[[], None], tuple[str, ...]]] = {
     "line": (_break_timeline, ("switch", "all")),
     "epoch": (_break_epoch, ("isolated",)),
 }
-"""How each is broken, and the faults that show it: enough of them come in any long run, but not soon."""
+"""For each rule, the function that violates it and the faults that expose the violation.
+
+Any long run would include enough of those faults, but not quickly.
+"""
 
 
 async def main(options: argparse.Namespace) -> int:

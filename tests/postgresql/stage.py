@@ -1,7 +1,8 @@
-"""Copies of one database on real servers of this machine, in one process; the store's record is in memory.
+"""A test environment with replicas of one database on real local servers, managed from one process.
 
-Each node has Debian's layout below its own folder, an address of 127.0.0.0/8, a cgroup, and a copy that follows or
-leads as the store says. A node that loses its power loses its processes; its files stay.
+The store's replica record is kept in memory. Each node has Debian's layout in its own directory, an address in
+127.0.0.0/8, a cgroup, and a replica that runs as primary or standby according to the store. A simulated power loss
+kills a node's processes and leaves its files as they are.
 """
 
 from __future__ import annotations
@@ -44,12 +45,12 @@ BIN_DIR = Path(
     os.environ.get("HASYS_POSTGRESQL")
     or max(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: int(path.parent.name), default="/none")
 )
-"""Of one version of PostgreSQL: the newest that Debian has installed, or any other by HASYS_POSTGRESQL."""
+"""The programs of the PostgreSQL under test: the newest Debian installation, unless ``HASYS_POSTGRESQL`` is set."""
 PORT = 55440
 SUBNET = f"127.{os.getpid() // 250 % 250 + 1}.{os.getpid() % 250}"
-"""Of this process: several may have servers at a time."""
+"""Derived from the process ID, because several test processes can run servers at the same time."""
 _HOST_OFFSETS = itertools.count(0, 10)
-"""The first address of each stage."""
+"""Yields the first host number of each environment."""
 PASSWORD = "made-of-words-for-the-test"
 BASE_SETTINGS = """
 shared_buffers = 16MB
@@ -62,21 +63,21 @@ archive_command = '/bin/true'
 log_line_prefix = '%m [%p] %q%a '
 """
 SKIP_REASON = "" if os.geteuid() == 0 and (BIN_DIR / "postgres").exists() else "needs root and PostgreSQL: make setup"
-"""Why no stage can be made here."""
+"""The reason why no environment can be created on this machine, or empty if one can."""
 
 
 class FakeStore:
-    """The record, and who runs the group."""
+    """An in-memory store that holds the replica record and the group's current assignment."""
 
     def __init__(self) -> None:
         self.record = ReplicaRecord()
         self.node, self.epoch = "", 0
         self.history: list[ReplicaRecord] = []
         self.rejects_promotions = False
-        """It does not hear that a copy was promoted."""
+        """Whether the store is unavailable for recording that a replica was promoted."""
 
     def assign(self, node: str) -> int:
-        """Raises ``Refused`` as the store's placement would."""
+        """Assign the group to a node and return the new epoch. Raise ``Refused`` where placement would."""
         if not self.record.can_serve(node):
             raise Refused(f"the copy on {node} may be older than that on {self.record.primary}")
         self.node, self.epoch = node, self.epoch + 1
@@ -93,7 +94,7 @@ class FakeStore:
 
 
 class StoreView:
-    """What one run of the group sees of the store."""
+    """The store as one node sees it during one epoch of the group."""
 
     def __init__(self, store: FakeStore, node: Node, epoch: int) -> None:
         self._store, self._node, self.epoch = store, node, epoch
@@ -119,7 +120,7 @@ class StoreView:
 
 
 class Node:
-    """One machine."""
+    """One machine, with a PostgreSQL server and the replica that manages it."""
 
     def __init__(self, env: Environment, number: int) -> None:
         self.env, self.name, self.host = env, f"n{number}", f"{SUBNET}.{env.host_offset + number}"
@@ -127,21 +128,24 @@ class Node:
         self.cgroup = Cgroup(env.cgroup.path / self.name)
         self.quarantine = Quarantine(self.directory / "quarantine")
         self.partitioned = False
-        """From the store."""
+        """Whether the node is cut off from the store."""
         self.responses_to_drop = 0
-        """So many changes reach the store, and their answers are lost."""
+        """The number of upcoming changes that reach the store but whose response is lost."""
         self.events: list[tuple[str, str]] = []
         self.exits: list[ServiceExit | HasysError] = []
         self.states: list[ReplicaState] = []
-        """Each that it was in, in order."""
+        """Every state that the replica has been in, in order."""
         self.on_state: Callable[[ReplicaState], None] = lambda state: None
-        """Called when it is in another state, before anything else happens there."""
+        """Called on each state change, before the replica does anything else."""
         self._scope = anyio.CancelScope()
         self._idle = anyio.Event()
         self._idle.set()
 
     def create_debian_layout(self, template: str) -> None:
-        """Debian's layout, with one of :func:`_template_cluster`; empty: with an empty directory for the data."""
+        """Create Debian's layout with a cluster from :func:`_template_cluster`.
+
+        If ``template`` is empty, the data directory is left empty.
+        """
         etc, self.data = self.directory / f"etc/{major_version()}/main", self.directory / "data/main"
         (etc / "conf.d").mkdir(parents=True)
         self.data.parent.mkdir()
@@ -160,7 +164,7 @@ class Node:
         subprocess.run(["chown", "-R", "postgres:postgres", self.directory], check=True)
 
     def create_plain_layout(self) -> None:
-        """As ``initdb`` leaves it, with its settings among the data."""
+        """Create a data directory as ``initdb`` leaves it, with the configuration files inside."""
         self.data = self.directory / "data"
         (self.directory / "socket").mkdir(parents=True)
         subprocess.run(
@@ -172,13 +176,14 @@ class Node:
         subprocess.run(["chown", "-R", "postgres:postgres", self.directory], check=True)
 
     def discover_cluster(self) -> None:
+        """Locate the node's PostgreSQL cluster on disk and create a replica for it."""
         debian = (self.directory / "etc").exists()
         name = f"{major_version()}/main" if debian else str(self.data)
         self.cluster: PostgresCluster = find_cluster(name, etc=self.directory / "etc", logs=Path("/none"))
         self.reset_replica()
 
     def reset_replica(self) -> None:
-        """An agent starts here."""
+        """Create a new replica object, as a newly started agent does."""
         if hasattr(self, "copy"):
             self.copy._context.server.disconnect()
         run_dir = self.directory / "run/node"
@@ -212,11 +217,11 @@ class Node:
 
     @property
     def has_role(self) -> bool:
-        """Does it lead or follow?"""
+        """Whether the replica is running as a primary or a standby."""
         return not self._idle.is_set()
 
     def disconnect(self) -> None:
-        """What was seen of it so far."""
+        """Discard the events, exits and states that were recorded so far, and remove the state callback."""
         self.events, self.exits, self.states = [], [], [self.state]
         self.on_state = lambda state: None
 
@@ -225,19 +230,19 @@ class Node:
         return self.copy.status.state
 
     def managed_settings(self) -> str:
-        """The settings that hold now."""
+        """Return the settings that hasys currently imposes on the server."""
         return "".join(file.read_text() for file in self.directory.glob("run/*-postgresql/*.conf"))
 
     def log_tail(self) -> str:
-        """What its server printed since its start."""
+        """Return what the server has logged since it started."""
         return self.copy._context.server.log_tail()
 
     async def rows(self) -> list[int]:
-        """Of the table of :meth:`Environment.settle`."""
+        """Return the rows of the table that :meth:`Environment.settle` creates."""
         return [row["n"] for row in await self.query("select n from r order by n")]
 
     def peers(self) -> Sequence[Peer]:
-        """Each has two addresses, and does not answer at the first."""
+        """Return the other nodes. Each has two addresses, of which the first is unreachable."""
         return [Peer(node.name, f"{SUBNET}.250,{node.host}") for node in self.env.nodes if node is not self]
 
     def primary_peer(self) -> Peer | None:
@@ -245,21 +250,21 @@ class Node:
         return next((peer for peer in self.peers() if peer.name == name), None)
 
     async def start_standby(self) -> None:
-        """Be a standby from now on."""
+        """Run the replica as a standby from now on."""
         await self.detach()
         self._store_view = StoreView(self.env.store, self, 0)
         self._launch(lambda: self.copy.run_standby(self._store_view, self.primary_peer))
 
     async def start_primary(self, *, allow_alone: bool = True) -> None:
-        """The group is given to this node. Raises ``Refused``."""
+        """Assign the group to this node and run the replica as the primary. Raise ``Refused`` if it is not eligible."""
         epoch = self.env.store.assign(self.name)
         await self.detach()
         self._store_view = StoreView(self.env.store, self, epoch)
         self._launch(lambda: self._run_primary(allow_alone))
-        await anyio.lowlevel.checkpoint()  # it has begun
+        await anyio.lowlevel.checkpoint()  # Let the task start.
 
     async def restart_agent(self, *, allow_alone: bool = True) -> None:
-        """The agent is restarted while its copy leads."""
+        """Simulate an agent restart while the replica is the primary."""
         await self.detach()
         self.reset_replica()
         self._store_view = StoreView(self.env.store, self, self._store_view.epoch)
@@ -291,7 +296,7 @@ class Node:
         self.env.tasks.start_soon(run, self._scope, self._idle)
 
     async def detach(self) -> None:
-        """The agent lets go of the copy, whose server goes on."""
+        """Stop managing the replica and leave its server running."""
         self._scope.cancel()
         await self._idle.wait()
 
@@ -300,7 +305,7 @@ class Node:
         await self.copy.stop(force=force)
 
     async def power_off(self) -> None:
-        """Everything that runs is gone at once; the files are as they were."""
+        """Kill all of the node's processes at once, and leave its files as they are."""
         self._scope.cancel()
         self.cgroup.kill()
         await self._idle.wait()
@@ -308,13 +313,13 @@ class Node:
         self.reset_replica()
 
     def start_unmanaged(self) -> subprocess.Popen[bytes]:
-        """As a person does, or the distribution."""
+        """Start the server without hasys, as an administrator or the distribution does."""
         argv = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "--", BIN_DIR / "postgres"]
         argv += ["-D", self.data, "-c", f"config_file={self.cluster.config}"]
         return subprocess.Popen(argv, cwd="/")
 
     def send_signal(self, number: int, name: str = "") -> int:
-        """To all of its server's processes, or those whose title has the name."""
+        """Signal the server processes whose title contains ``name``, or all of them, and return their number."""
         pids = [pid for pid in self.cgroup.pids() if name in _process_title(pid)]
         for pid in pids:
             with _ignore_exited():
@@ -330,7 +335,7 @@ class Node:
             self.send_signal(signal.SIGCONT, name)
 
     async def query(self, statement: str, *values: object, timeout: float = 10) -> list[Any]:
-        """As a client of this machine."""
+        """Run a statement as a local client, and return the rows."""
         session = Session(self.cluster, synchronous=True)
         try:
             await session.query("set search_path to public")
@@ -340,7 +345,7 @@ class Node:
 
     @asynccontextmanager
     async def sync_session(self, database: str = "postgres") -> AsyncIterator[Any]:
-        """Of a user's program on this machine."""
+        """Yield a connection such as a local application would use."""
         connection = await asyncpg.connect(
             host=str(self.cluster.socket_dir), port=PORT, user="postgres", database=database
         )
@@ -354,11 +359,11 @@ class Node:
 
 
 class BackgroundWrite:
-    """A client's commit of one row; it may have to wait."""
+    """A client's commit that runs in the background, because it may have to wait."""
 
     def __init__(self, node: Node, row: int, statement: str = "insert into r values ($1)") -> None:
         self.confirmed: bool | None = None
-        """None: there is no answer yet."""
+        """Whether the commit was acknowledged, or ``None`` while there is no response yet."""
         node.env.tasks.start_soon(self._run, node, statement, row)
 
     async def _run(self, node: Node, statement: str, row: int) -> None:
@@ -370,7 +375,7 @@ class BackgroundWrite:
 
 
 class Environment:
-    """Three nodes."""
+    """The nodes of a test, three by default, and their store."""
 
     def __init__(self, directory: Path, tasks: TaskGroup, *, verbose: bool = False) -> None:
         self.directory, self.tasks, self.verbose = directory, tasks, verbose
@@ -380,16 +385,18 @@ class Environment:
         self.nodes: list[Node] = []
 
     async def wait_until(self, condition: Callable[[], bool], timeout: float = 60.0, description: str = "") -> None:
-        """Raises ``TimeoutError`` that says how everybody is."""
+        """Wait until the condition holds. On timeout, raise ``TimeoutError`` with the status of every node."""
         with anyio.move_on_after(timeout):
-            while not condition():  # noqa: ASYNC110  # a standing is no event
+            while not condition():  # noqa: ASYNC110  # There is no event to wait for.
                 await anyio.sleep(0.01)
             return
         statuses = "\n".join(f"{node.name}: {node.copy.status} {node.events[-3:]}" for node in self.nodes)
         raise TimeoutError(f"{description or 'not so'} within {timeout:g} s; {self.store.record}\n{statuses}")
 
     async def wait_for_sync_standby(self, node: Node, *candidates: Node) -> None:
-        """It is the primary and has a partner, one of these."""
+        """Wait until ``node`` is the primary and has a synchronous standby, from among ``candidates`` if any are
+        given.
+        """
         names = [candidate.name for candidate in candidates or self.nodes]
         await self.wait_until(
             lambda: (
@@ -410,11 +417,14 @@ class Environment:
 
     @property
     def async_standby(self) -> Node:
-        """Follows, and is not the partner."""
+        """The node that is neither the primary nor the synchronous standby."""
         return next(node for node in self.nodes if node not in (self.primary, self.sync_standby))
 
     async def settle(self) -> None:
-        """One leads and confirms, one is its partner, all others follow; an empty table is there."""
+        """Establish a working primary with one synchronous standby and all other nodes streaming.
+
+        Also create the empty table ``r``.
+        """
         try:
             await self.wait_until(self._is_settled, 10 if all(node.has_role for node in self.nodes) else 0)
         except TimeoutError:
@@ -435,7 +445,11 @@ class Environment:
             node.disconnect()
 
     async def _wait_for_table(self, node: Node) -> None:
-        """What a copy says of itself may be of before the primary crashed: perhaps it is about to be made anew."""
+        """Wait until the table can be queried on a node.
+
+        A replica's status alone is not enough: it may predate a crash of the primary, and the replica may be about to
+        be rebuilt.
+        """
         with anyio.fail_after(60):
             while True:
                 with suppress(QueryFailed):
@@ -444,24 +458,22 @@ class Environment:
                 await anyio.sleep(0.01)
 
     async def promote(self, node: Node) -> None:
-        """The group goes there, or comes back; returns when it confirms."""
+        """Move the group to a node, or restart it there, and wait until the node accepts commits."""
         await node.start_primary()
         await self.wait_until(lambda: node.state is ReplicaState.PRIMARY, description=f"{node.name} leads")
 
     async def promote_and_crash(self, node: Node) -> int:
-        """It is promoted and dies before the store hears of it. Returns the line that it wrote."""
+        """Promote a node and cut its power before the store records the promotion. Return its new timeline."""
         self.store.rejects_promotions = True
         await node.start_primary()
-        while (
-            _control_timeline(node) <= self.store.record.line
-        ):  # its control file names the new one after a checkpoint
+        while _control_timeline(node) <= self.store.record.line:  # The control file shows it only after a checkpoint.
             await node.query("checkpoint")
         await node.power_off()
         self.store.rejects_promotions = False
         return _control_timeline(node)
 
     async def run_primary_alone(self) -> None:
-        """The primary is the only copy that runs, and the only one that counts."""
+        """Power off all standbys, and leave the primary as the only replica that is eligible to serve."""
         for node in self.nodes:
             if node is not self.primary:
                 await node.power_off()
@@ -485,7 +497,7 @@ class Environment:
 
 
 def _create_temp_dir(prefix: str) -> Path:
-    """In memory, as power cuts are played by kills; the server's user gets there."""
+    """Create a directory that the server's user can access. It is in memory, because power losses are only kills."""
     directory = Path(tempfile.mkdtemp(prefix=prefix, dir="/dev/shm"))
     directory.chmod(0o755)
     shutil.chown(directory, "postgres", "postgres")
@@ -494,20 +506,20 @@ def _create_temp_dir(prefix: str) -> Path:
 
 @cache
 def major_version() -> int:
-    """Of :data:`BIN_DIR`."""
+    """Return the major version of the PostgreSQL in :data:`BIN_DIR`."""
     output = subprocess.run([BIN_DIR / "postgres", "--version"], capture_output=True, text=True, check=True).stdout
     return int(output.split()[2].split(".")[0])
 
 
 @cache
 def _template_cluster(template: str) -> Path:
-    """An empty cluster; each ``template`` has a system id of its own. Kept for as long as this process."""
+    """Return an empty cluster that is cached until the process exits. Each ``template`` has its own system ID."""
     directory = _create_temp_dir("hasys-initdb-")
     atexit.register(shutil.rmtree, directory, ignore_errors=True)
     data_dir = directory / template
     argv = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "--"]
     argv += [str(BIN_DIR / "initdb"), "-N", "-D", str(data_dir), "-U", "postgres", "-A", "trust"]
-    argv += ["--wal-segsize=1"]  # of a new line a whole file is written
+    argv += ["--wal-segsize=1"]  # Each new timeline writes a full segment.
     environment = {"PATH": "/usr/bin:/bin", "LC_ALL": "C.UTF-8"}
     subprocess.run(argv, check=True, stdout=subprocess.DEVNULL, cwd="/", env=environment)
     return data_dir
@@ -517,8 +529,11 @@ def _template_cluster(template: str) -> Path:
 async def create_environment(
     count: int = 3, *, verbose: bool = False, packaged: bool = False, plain: bool = False
 ) -> AsyncIterator[Environment]:
-    """``count`` nodes; nobody leads or follows yet. The first has a cluster; the others too if ``packaged``, as each
-    package makes one; or ``plain``: without Debian's layout."""
+    """Yield an environment of ``count`` nodes, none of which runs yet.
+
+    The first node has a cluster. With ``packaged``, so do the others, as after a package installation. With ``plain``,
+    every node has a plain data directory instead of Debian's layout.
+    """
     directory = _create_temp_dir("hasys-postgresql-")
     installation.BIN_DIR_PATTERNS = (str(BIN_DIR),)
     try:
@@ -544,12 +559,12 @@ async def create_environment(
 
 
 def format_status(status: ReplicaStatus) -> str:
-    """In a line of a run that talks."""
+    """Format a replica's status for the output of a verbose run."""
     return f"{status.state} line {status.line} {status.partner and 'with ' + status.partner} {status.message}"
 
 
 def _remove_shared_memory(pid_file: Path) -> None:
-    """A server that was killed leaves its shared memory to the next on the same data."""
+    """Remove the shared memory that a killed server leaves behind for the next server on the same data directory."""
     if pid_file.exists() and len(lines := pid_file.read_text().splitlines()) > 6 and lines[6].split():
         subprocess.run(["ipcrm", "-m", lines[6].split()[1]], check=False, stderr=subprocess.DEVNULL)
 

@@ -1,4 +1,4 @@
-"""hasys takes over an existing cluster without losing its data or stopping a server that is not its own."""
+"""Test that hasys adopts an existing cluster without losing data or stopping a server that it does not manage."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ async def test_unlogged_tables_survive_adoption_and_a_clean_restart_but_not_a_cr
 async def test_a_crash_right_after_the_promotion_empties_unlogged_tables(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Their init forks are still hidden then, and clients may have written to them."""
+    """The init forks of the tables are still hidden at that point, and clients may have written to the tables."""
     primary = env.primary
     await primary.query(CREATE)
     await primary.stop()

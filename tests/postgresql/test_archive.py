@@ -1,4 +1,4 @@
-"""The WAL archive has no gap once a former primary has returned, or the missing files are in the quarantine."""
+"""Test that the WAL archive has no gap after a former primary returns, or that the missing files are quarantined."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 
 @pytest.fixture
 async def archive(env: Environment, request: pytest.FixtureRequest) -> AsyncIterator[Path]:
-    """The archive of the primary. The directory does not exist yet, so its archive_command fails."""
+    """Yield the primary's archive directory. It does not exist yet, so ``archive_command`` fails."""
     primary, directory = env.primary, env.directory / f"archive-{id(request)}"
     clear_quarantine(primary)
     before = primary.cluster.config.read_text()
     primary.cluster.config.write_text(f"{before}archive_command = 'test ! -e {directory}/%f && cp %p {directory}/%f'\n")
-    await primary.stop()  # a reload would reach the archiver at an unknown time
+    await primary.stop()  # A reload would reach the archiver at an unknown time.
     await env.promote(primary)
     await env.wait_for_sync_standby(primary)
     yield directory

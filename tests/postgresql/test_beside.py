@@ -1,4 +1,4 @@
-"""What a server has beside the data, and another lacks: a language, an order of texts, an extension."""
+"""Test nodes that lack something the database needs besides its data: a locale, a collation or an extension."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 async def test_node_without_the_database_locale_gets_no_replica_and_reports_why(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It would stream, become the partner, take over, and refuse every client."""
+    """Otherwise the node would stream, become the synchronous standby, take over, and then refuse every client."""
     assert find_missing_locale(["C.UTF-8", "xx_XX.UTF-8"]) == "xx_XX.UTF-8"
     requested: list[str] = []
     monkeypatch.setattr(following, "find_missing_locale", lambda names: requested.extend(names) or "ko_KR.UTF-8")

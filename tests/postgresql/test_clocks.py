@@ -1,5 +1,7 @@
-"""Clocks that jump cost no partner and no confirmed commit. Nothing of hasys reads them, but PostgreSQL times its
-replication connections by them."""
+"""Test that clock jumps cost neither the synchronous standby nor an acknowledged commit.
+
+hasys does not read the wall clock, but PostgreSQL uses it to time out replication connections.
+"""
 
 from __future__ import annotations
 
@@ -19,11 +21,11 @@ pytestmark = [
     pytest.mark.skipif(FAKETIME_LIBRARY is None, reason="needs Debian's package faketime: make postgresql"),
 ]
 COMMIT_TIMEOUT_SECONDS = 3.0
-"""Seconds that a commit may take."""
+"""The longest time that a commit may take."""
 
 
 def install_fake_clock(node: Node, directory: Path) -> Path:
-    """From now on its server has a clock of its own; the file says by how many seconds it is wrong."""
+    """Give the node's server its own clock, and return the file that holds the clock's offset in seconds."""
     programs, clock = directory / f"programs-{node.name}", directory / f"clock-{node.name}"
     programs.mkdir()
     for program in BIN_DIR.iterdir():

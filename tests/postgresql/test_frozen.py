@@ -1,4 +1,4 @@
-"""A primary whose disk hangs is no primary: another copy goes on, and the old one comes back when its disk does."""
+"""Test a primary whose disk hangs or fills up: another replica takes over, and the old one rejoins later."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def _run(*argv: object) -> None:
 
 @pytest.fixture
 async def pair(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Environment]:
-    """The first leads, the second is its partner; the data of the first are on a disk of their own."""
+    """Yield a primary with its data on a dedicated disk, and its synchronous standby."""
     monkeypatch.setattr(writes, "PROBE_SECONDS", 0.2)
     monkeypatch.setattr(writes, "HUNG_AFTER_SECONDS", 1.5)
     async with create_environment(2) as env:
@@ -54,7 +54,7 @@ async def pair(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Environment]:
 
 @contextmanager
 def frozen_disk(node: Node) -> Iterator[None]:
-    """Nothing can be written to its disk."""
+    """Block all writes to the node's disk."""
     _run("fsfreeze", "-f", node.data.parent)
     try:
         yield
@@ -92,7 +92,7 @@ async def test_primary_continues_when_its_disk_recovers_before_the_failover(pair
 
 @pytest.mark.deep
 async def test_slow_disk_is_not_reported_as_hung(pair: Environment, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Our own write waits for longer than it may, and others end."""
+    """The probe's write exceeds its timeout, but other writes to the device complete."""
     first = pair.nodes[0]
     count = iter(range(1_000_000))
     monkeypatch.setattr(writes, "completed_writes", lambda device: str(next(count)))
@@ -112,7 +112,7 @@ async def test_primary_with_a_full_disk_fails_over_without_a_restart_loop(pair: 
         while not first.exits:
             with suppress(HasysError):
                 await first.query("select pg_logical_emit_message(false, '', repeat('x', 3000000))")
-            await anyio.sleep(0.01)  # one that cannot connect gives nobody else a turn
+            await anyio.sleep(0.01)  # A failed connection attempt does not yield to other tasks.
     assert isinstance(first.exits[0], TemporaryError)
     assert "is full" in str(first.exits[0])
     await pair.promote(second)

@@ -1,4 +1,4 @@
-"""Somebody's ``ALTER SYSTEM`` beats every file of settings. It costs no protection for good, whenever it was typed."""
+"""Test that ``ALTER SYSTEM``, which overrides every configuration file, never disables protection permanently."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 
 
 async def alter_system(node: Node, name: str, value: str) -> None:
-    """Returns when the server has read it."""
+    """Change a setting with ``ALTER SYSTEM`` and wait until the server has applied it."""
     async with node.sync_session() as client:
         await client.execute(f"alter system set {name} = '{value}'")
         await client.execute("select pg_reload_conf()")
-        while await client.fetchval(f"show {name}") != value:  # noqa: ASYNC110  # it has no event
+        while await client.fetchval(f"show {name}") != value:  # noqa: ASYNC110  # There is no event to wait for.
             await anyio.sleep(0.01)
 
 
@@ -35,7 +35,7 @@ async def test_sync_standby_rejoins_after_standby_names_were_altered_without_an_
 
 @pytest.mark.deep
 async def test_sync_standby_joins_after_standby_names_were_cleared_on_a_lone_primary(env: Environment) -> None:
-    """The same value as that of hasys, so nothing is to be seen before a partner comes."""
+    """The value equals the one that hasys has set, so the override is invisible until a standby arrives."""
     primary, sync_standby = env.primary, env.sync_standby
     await env.run_primary_alone()
     await alter_system(primary, "synchronous_standby_names", "")
@@ -44,7 +44,7 @@ async def test_sync_standby_joins_after_standby_names_were_cleared_on_a_lone_pri
 
 
 async def test_standby_takes_over_despite_altered_standby_names_and_apply_delay(env: Environment) -> None:
-    """Else its commits would wait for the server that was lost."""
+    """With those settings in effect, its commits would wait for the server that was lost."""
     primary, sync_standby = env.primary, env.sync_standby
     await alter_system(sync_standby, "synchronous_standby_names", primary.name)
     await alter_system(sync_standby, "recovery_min_apply_delay", "1h")
@@ -59,7 +59,7 @@ async def test_standby_takes_over_despite_altered_standby_names_and_apply_delay(
 async def test_standby_with_a_manual_primary_conninfo_can_become_synchronous(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As guides to replication say it: without a name, by which commits could wait for it."""
+    """As in replication tutorials, the setting has no ``application_name`` by which commits could wait for it."""
     monkeypatch.setattr(typos, "CHECK_SECONDS", 0.3)
     primary, sync_standby, async_standby = env.primary, env.sync_standby, env.async_standby
     conninfo = str(await async_standby.query_value("show primary_conninfo")).replace(
@@ -72,10 +72,10 @@ async def test_standby_with_a_manual_primary_conninfo_can_become_synchronous(
         )
         await client.execute("select pg_reload_conf()")
     unnamed = "select count(*) from pg_stat_replication where application_name not in ('n1', 'n2', 'n3')"
-    while not await primary.query_value(unnamed):  # noqa: ASYNC110  # it has no event
+    while not await primary.query_value(unnamed):  # noqa: ASYNC110  # There is no event to wait for.
         await anyio.sleep(0.01)
     await async_standby.start_standby()
     await sync_standby.power_off()
-    write = BackgroundWrite(primary, 1)  # nobody looks for another partner before a commit waits
+    write = BackgroundWrite(primary, 1)  # The primary picks another standby only once a commit waits.
     await env.wait_for_sync_standby(primary, async_standby)
     await env.wait_until(lambda: write.confirmed is True)

@@ -1,4 +1,4 @@
-"""Whoever may take over has every confirmed commit."""
+"""Test that every replica that is eligible to take over has every acknowledged commit."""
 
 from __future__ import annotations
 
@@ -37,14 +37,14 @@ async def test_no_standby_becomes_synchronous_while_a_busy_checkpointer_lets_com
 async def test_commit_whose_client_stopped_waiting_is_reported(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The time limit of a driver cancels the query; it is committed all the same, and others see it."""
-    monkeypatch.setattr(decisions, "STALL_TIMEOUT_SECONDS", 60)  # the partner is not dropped meanwhile
+    """A driver's timeout cancels the query, but the transaction is committed anyway and visible to others."""
+    monkeypatch.setattr(decisions, "STALL_TIMEOUT_SECONDS", 60)  # Do not drop the standby meanwhile.
     primary = env.primary
     with env.sync_standby.paused():
         async with primary.sync_session() as client:
             with pytest.raises(TimeoutError):
                 await client.execute("insert into r values (1)", timeout=3)
-            await client.execute("select")  # it has been cancelled
+            await client.execute("select")  # The cancellation has completed after this.
         await env.wait_until(lambda: "CommitUnconfirmed" in dict(primary.events))
         assert await primary.rows() == [1]
 
@@ -76,7 +76,7 @@ async def test_waiting_commit_returns_when_another_standby_becomes_synchronous(e
         write = BackgroundWrite(env.primary, 1)
         await env.wait_until(lambda: write.confirmed is True)
         await env.wait_until(lambda: env.store.record.partner == async_standby.name)
-    assert "contains errors" not in env.primary.log_tail()  # as PostgreSQL says of settings that need a restart
+    assert "contains errors" not in env.primary.log_tail()  # Logged for settings that need a restart.
 
 
 async def test_deposed_primary_acknowledges_no_commit_and_drops_no_standby(env: Environment) -> None:
@@ -96,7 +96,7 @@ async def test_deposed_primary_acknowledges_no_commit_and_drops_no_standby(env: 
 
 
 async def test_commits_wait_for_a_second_replica_as_soon_as_one_is_required(env: Environment) -> None:
-    """The manifest was changed while one copy was left."""
+    """The manifest changes while only one replica is left."""
     primary, async_standby = env.primary, env.async_standby
     await env.run_primary_alone()
     await primary.restart_agent(allow_alone=False)
@@ -110,7 +110,7 @@ async def test_commits_wait_for_a_second_replica_as_soon_as_one_is_required(env:
 async def test_sync_standby_is_replaced_when_its_node_leaves_the_group(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What is written after that may wait for nobody."""
+    """Later commits may not wait for that standby, so it must no longer be eligible to take over."""
     primary, sync_standby, async_standby = env.primary, env.sync_standby, env.async_standby
     monkeypatch.setattr(
         primary, "peers", lambda: [peer for peer in Node.peers(primary) if peer.name != sync_standby.name]
@@ -123,7 +123,7 @@ async def test_sync_standby_is_replaced_when_its_node_leaves_the_group(
 async def test_remote_sync_standby_is_replaced_by_a_local_one(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else each commit would wait for the line, and nobody could take over by himself."""
+    """Otherwise every commit would wait for the WAN link, and no node could take over automatically."""
     primary, sync_standby = env.primary, env.sync_standby
     peers = [replace(peer, is_remote=peer.name == sync_standby.name) for peer in primary.peers()]
     monkeypatch.setattr(primary, "peers", lambda: peers)
@@ -134,7 +134,7 @@ async def test_remote_sync_standby_is_replaced_by_a_local_one(
 async def test_recorded_minimum_position_is_never_inside_a_wal_record(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A record that was half on disk is gone after a power cut: no copy could reach that position then."""
+    """A partly flushed record is gone after a power loss, so no replica could reach a position inside it."""
     monkeypatch.setattr(pairing, "POSITION_UPDATE_SECONDS", 0)
     primary = env.primary
     env.store.history.clear()
@@ -154,7 +154,7 @@ async def test_recorded_minimum_position_is_never_inside_a_wal_record(
 async def test_repeatedly_hanging_sync_standby_is_readmitted_with_growing_backoff(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As with a full disk: it comes, says that it has everything, and can take nothing more."""
+    """As with a full disk, the standby connects, reports that it has caught up, and then accepts nothing more."""
     monkeypatch.setattr(pairing, "MIN_BACKOFF_SECONDS", 0.5)
     monkeypatch.setattr(pairing, "MAX_BACKOFF_SECONDS", 300)
     primary, sync_standby, async_standby = env.primary, env.sync_standby, env.async_standby
@@ -169,5 +169,5 @@ async def test_repeatedly_hanging_sync_standby_is_readmitted_with_growing_backof
             await env.wait_until(lambda write=write: write.confirmed is True)
         await env.wait_for_sync_standby(primary, sync_standby)
         absences.append(anyio.current_time() - dropped)
-    assert absences[-1] > 3 * pairing.MIN_BACKOFF_SECONDS  # a busy machine makes each longer, none shorter
+    assert absences[-1] > 3 * pairing.MIN_BACKOFF_SECONDS  # A busy machine can only lengthen these times.
     await async_standby.start_standby()

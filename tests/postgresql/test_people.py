@@ -1,4 +1,4 @@
-"""What people do to a running database by hand does not end the service, and costs no confirmed commit."""
+"""Test that manual changes to a running database neither end the service nor lose an acknowledged commit."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ ROLE_OID_QUERY = "select oid::text from pg_roles where rolname = 'hasys'"
 
 
 def has_rejoined(env: Environment) -> bool:
-    """Was there no partner for a moment, and is there one now? A busy server may take more than one attempt."""
+    """Return whether the synchronous standby was dropped at some point and there is one again now.
+
+    A busy server may need more than one attempt.
+    """
     standbys = [record.partner for record in env.store.history]
     return "" in standbys and standbys[-1] != ""
 
@@ -57,7 +60,7 @@ async def test_unsafe_commit_setting_is_reverted_and_the_sync_standby_rejoins(en
 
 @pytest.mark.skipif("HASYS_POSTGRESQL" in os.environ, reason="other builds than Debian's run at their own place only")
 async def test_standby_restarts_when_its_binary_is_replaced(env: Environment, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As by an update of the package."""
+    """A package upgrade replaces the binary in this way."""
     monkeypatch.setattr(following, "PACKAGE_UPDATE_SECONDS", 0)
     async_standby = env.async_standby
     programs = env.directory / "updated"
@@ -131,7 +134,7 @@ async def test_port_changed_on_every_node_applies_after_the_next_start() -> None
 
 
 async def test_standby_takes_over_when_all_its_connections_are_in_use(env: Environment) -> None:
-    """By programs that connect as the superuser, for whom PostgreSQL keeps the last ones."""
+    """The clients connect as superuser, so they also occupy the connections that PostgreSQL reserves."""
     primary, sync_standby = env.primary, env.sync_standby
     async with AsyncExitStack() as clients:
         with suppress(asyncpg.TooManyConnectionsError):
@@ -155,7 +158,7 @@ async def test_standby_takes_over_when_all_its_connections_are_in_use(env: Envir
 async def test_hasys_role_is_restored_after_it_is_restricted_or_dropped(
     env: Environment, monkeypatch: pytest.MonkeyPatch, statement: str
 ) -> None:
-    """Without them no copy could be opened any more, on any server."""
+    """Without the role's privileges, hasys could no longer open a replica on any server."""
     monkeypatch.setattr(pairing, "ACCESS_CHECK_SECONDS", 0.3)
     primary, sync_standby = env.primary, env.sync_standby
     await primary.restart_agent()
@@ -163,7 +166,7 @@ async def test_hasys_role_is_restored_after_it_is_restricted_or_dropped(
     async with primary.sync_session() as client:
         await client.execute(statement)
         count_query = "select count(*) from pg_authid where rolname = 'hasys' and rolsuper and rolcanlogin"
-        while not await client.fetchval(count_query):  # noqa: ASYNC110  # it has no event
+        while not await client.fetchval(count_query):  # noqa: ASYNC110  # There is no event to wait for.
             await anyio.sleep(0.01)
     await env.wait_for_sync_standby(primary, sync_standby)
     await primary.power_off()
@@ -176,7 +179,7 @@ async def test_hasys_role_is_restored_after_it_is_restricted_or_dropped(
 async def test_standby_takes_over_when_it_replays_the_recreated_role_only_at_promotion(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its connections of the old role see nothing any more, and are told so by nobody."""
+    """Its connections under the old role can no longer see anything, and they get no error about that."""
     monkeypatch.setattr(pairing, "ACCESS_CHECK_SECONDS", 0.3)
     primary, sync_standby = env.primary, env.sync_standby
     await primary.restart_agent()
@@ -185,7 +188,8 @@ async def test_standby_takes_over_when_it_replays_the_recreated_role_only_at_pro
     async with primary.sync_session() as client:
         before = await client.fetchval(ROLE_OID_QUERY)
         await client.execute(DROP_ROLE)
-        while await client.fetchval(ROLE_OID_QUERY) in (None, before):  # noqa: ASYNC110  # it has no event
+        # There is no event to wait for.
+        while await client.fetchval(ROLE_OID_QUERY) in (None, before):  # noqa: ASYNC110
             await anyio.sleep(0.01)
     await env.wait_for_sync_standby(primary, sync_standby)
     await primary.power_off()
@@ -202,7 +206,7 @@ async def test_standby_takes_over_when_it_replays_the_recreated_role_only_at_pro
     ],
 )
 async def test_standby_takes_over_when_the_hasys_role_is_unusable(env: Environment, statement: str) -> None:
-    """The primary was lost before it could put the role right."""
+    """The primary was lost before it could repair the role."""
     primary, sync_standby = env.primary, env.sync_standby
     async with primary.sync_session() as client:
         await client.execute(statement)
@@ -229,14 +233,14 @@ async def test_service_runs_and_fails_over_without_the_postgres_database(
     await env.wait_for_sync_standby(sync_standby)
     sync_standby.states.clear()
     await _execute_as_admin(sync_standby, statement)
-    while not await _has_database(sync_standby):  # noqa: ASYNC110  # it has no event
+    while not await _has_database(sync_standby):  # noqa: ASYNC110  # There is no event to wait for.
         await anyio.sleep(0.01)
     await env.wait_for_sync_standby(sync_standby)
     assert ReplicaState.CRASHED not in sync_standby.states
 
 
 async def _execute_as_admin(node: Node, statement: str) -> None:
-    """As a person who is in another database."""
+    """Run a statement from another database, as an administrator would, and terminate all other client sessions."""
     async with node.sync_session("template1") as client:
         await client.execute(statement)
         await client.execute(TERMINATE_BACKENDS + "'client backend'")
@@ -280,7 +284,7 @@ async def test_failing_archive_command_is_reported_before_the_disk_fills(env: En
 
 
 async def test_config_error_is_reported_before_it_does_harm(env: Environment, monkeypatch: pytest.MonkeyPatch) -> None:
-    """PostgreSQL would take no change of settings any more: commits would wait for a partner that is lost."""
+    """PostgreSQL would reject all further setting changes, so commits would keep waiting for a lost standby."""
     monkeypatch.setattr(pairing, "ACCESS_CHECK_SECONDS", 0.3)
     monkeypatch.setattr(typos, "CHECK_SECONDS", 0.3)
     await env.primary.restart_agent()

@@ -1,4 +1,4 @@
-"""Without Debian's layout the settings are among the data: a copy keeps those of its node."""
+"""Test a layout with the configuration inside the data directory: each replica keeps the settings of its node."""
 
 from __future__ import annotations
 

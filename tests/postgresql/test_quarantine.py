@@ -1,4 +1,4 @@
-"""A replica is rewound or cloned only after the data that its primary lacks is in the quarantine."""
+"""Test that a replica is rewound or cloned only after the data that its primary lacks has been quarantined."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ async def fail_over_after(env: Environment, *statements: str) -> Node:
     """Let the primary acknowledge statements that no standby receives, then fail over. Return the former primary."""
     primary, sync_standby = env.primary, env.sync_standby
     with primary.paused("walsender"):
-        primary.partitioned = True  # it cannot drop its synchronous standby
+        primary.partitioned = True  # The primary cannot drop its synchronous standby.
         async with primary.sync_session() as client:
             for statement in statements:
                 await client.execute(statement)
@@ -45,18 +45,17 @@ async def fail_over_after(env: Environment, *statements: str) -> Node:
 
 
 async def test_yielding_site_quarantines_a_startable_database_with_wal_and_tablespace() -> None:
-    """The survivor never saw the timeline of the other site, and its record says nothing about that timeline."""
+    """The survivor never saw the timeline of the other site, and its record does not mention that timeline."""
     async with create_environment(2) as env:
         survivor, loser = env.nodes
         await env.promote(survivor)
         await survivor.query("create table r (n int primary key)")
         await loser.start_standby()
         await env.wait_for_sync_standby(survivor, loser)
-        await env.wait_until(
-            lambda: disk.read_marker(loser.cluster).note is disk.MarkerKind.NONE
-        )  # It knows that its clone is whole.
+        # The node has recorded that its clone is complete.
+        await env.wait_until(lambda: disk.read_marker(loser.cluster).note is disk.MarkerKind.NONE)
         await loser.power_off()
-        await survivor.query("insert into r values (0)", timeout=60)  # it drops its synchronous standby
+        await survivor.query("insert into r values (0)", timeout=60)  # The survivor drops its standby.
         await survivor.detach()
         wal, tablespace = loser.directory / "wal", loser.directory / "space"
         (loser.data / "pg_wal").rename(wal)
@@ -81,15 +80,14 @@ async def test_yielding_site_quarantines_a_startable_database_with_wal_and_table
 async def test_commits_lost_in_a_forced_failover_are_quarantined_on_every_replica(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The first attempt finds no space, and leaves the data alone."""
+    """The first attempt finds no free space and must leave the data untouched."""
     primary, sync_standby, async_standby = env.primary, env.sync_standby, env.async_standby
     await async_standby.power_off()
     await primary.query("insert into r values (1)")
     for node in (primary, sync_standby):
         await node.power_off()
-    env.store.record = env.store.record.force_primary("n9").force_primary(
-        async_standby.name
-    )  # the first choice did not start
+    # The first choice, n9, did not start.
+    env.store.record = env.store.record.force_primary("n9").force_primary(async_standby.name)
     await env.promote(async_standby)
     with monkeypatch.context() as patch:
         patch.setattr("hasys.quarantine.shutil", SimpleNamespace(disk_usage=lambda _: SimpleNamespace(total=0, free=0)))
@@ -160,7 +158,7 @@ async def test_the_wal_of_a_diverged_standby_does_not_count_as_confirmation(
     env.store.record = env.store.record.force_primary("n9").force_primary(async_standby.name)
     await env.promote(async_standby)
     min_position = env.store.record.floor
-    monkeypatch.setattr(following, "is_ancestor", lambda *_: True)  # the standby keeps trying to stream
+    monkeypatch.setattr(following, "is_ancestor", lambda *_: True)  # The standby keeps trying to stream.
     await sync_standby.start_standby()
     position = await _first_confirmed_position(async_standby)
     await sync_standby.power_off()
@@ -182,7 +180,7 @@ async def test_switchover_and_failover_without_diverged_commits_quarantine_nothi
 
 
 async def test_ordinary_failover_quarantines_only_wal_that_a_backup_can_replay(env: Environment) -> None:
-    """No file shows that a session had turned synchronous_commit off."""
+    """No file shows that a session had turned ``synchronous_commit`` off."""
     primary, backup = env.primary, env.primary.directory / "backup"
     source = ["-h", str(primary.cluster.socket_dir), "-p", str(PORT), "-U", "hasys"]
     primary.cluster.hba.write_text(f"local replication all trust\n{primary.cluster.hba.read_text()}")

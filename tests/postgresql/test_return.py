@@ -1,4 +1,4 @@
-"""Whoever was away comes back by itself: it follows, is rewound, or is copied anew."""
+"""Test that a node that was down rejoins automatically, by streaming, by a rewind or by a new clone."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ STREAMING = (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC)
 
 
 async def _crash_with_unreplicated_commit(env: Environment, row: int) -> None:
-    """The primary has a commit that nobody else has, and is without power."""
+    """Power off all nodes while the primary has an unacknowledged commit that no standby has received."""
     others = [node for node in env.nodes if node is not env.primary]
     for node in others:
         await node.power_off()
@@ -41,7 +41,7 @@ async def _crash_with_unreplicated_commit(env: Environment, row: int) -> None:
 
 
 async def test_unacknowledged_commit_is_discarded_counted_and_never_visible(env: Environment) -> None:
-    """Not even before the new primary's first checkpoint, without which pg_rewind sees no difference."""
+    """This holds even before the new primary's first checkpoint, without which pg_rewind sees no divergence."""
     primary, sync_standby = env.primary, env.sync_standby
     await _crash_with_unreplicated_commit(env, 1)
     await sync_standby.start_primary()
@@ -61,7 +61,7 @@ async def _poll_rows(node: Node, observed: list[list[int]]) -> None:
     while True:
         try:
             observed.append(await node.rows())
-        except Exception:  # it does not run
+        except Exception:  # The server is not running.
             await anyio.sleep(0.005)
 
 
@@ -127,7 +127,7 @@ async def test_manually_started_server_is_read_only_and_is_stopped_before_promot
 async def _is_in_recovery(node: Node) -> bool | None:
     try:
         return bool(await node.query_value("select pg_is_in_recovery()"))
-    except Exception:  # not yet
+    except Exception:  # The server does not accept connections yet.
         await anyio.sleep(0.01)
         return None
 
@@ -205,7 +205,7 @@ async def test_shared_archive_accepts_the_wal_of_every_primary(env: Environment)
 
 @pytest.mark.deep
 async def test_standby_streams_after_missing_two_timeline_switches_in_one_segment(env: Environment) -> None:
-    """PostgreSQL with an archive renames the file that it asks for."""
+    """With archiving enabled, PostgreSQL renames the segment that the standby requests."""
     primary, async_standby = env.primary, env.async_standby
     await async_standby.power_off()
     for _ in range(2):
@@ -232,7 +232,7 @@ async def test_standby_rejoins_after_another_tool_rewrote_the_access_rules(
 
 
 async def test_config_file_owned_by_root_does_not_prevent_a_start(env: Environment) -> None:
-    """Other tools bring them."""
+    """Other tools install such files."""
     async_standby = env.async_standby
     await async_standby.power_off()
     os.chown(async_standby.cluster.config, 0, 0)
@@ -258,7 +258,7 @@ async def test_rewind_is_retried_without_a_clone_when_its_source_crashes(env: En
 
 
 async def test_machine_clone_that_was_used_independently_is_not_overwritten() -> None:
-    """It has the identifier of the primary's data, and tables that nobody else has."""
+    """The clone has the primary's system identifier, and tables that no other node has."""
     async with create_environment(2) as env:
         first, clone = env.nodes
         clone.data.rmdir()
@@ -278,7 +278,9 @@ async def test_machine_clone_that_was_used_independently_is_not_overwritten() ->
 
 
 async def test_former_primary_rejoins_without_its_replication_slots(env: Environment) -> None:
-    """They would keep log and dead rows for nobody, and keep PostgreSQL 17 from copying those of the new primary."""
+    """The slots would retain WAL and dead rows needlessly, and stop PostgreSQL 17 from syncing the new primary's
+    slots.
+    """
     primary, sync_standby = env.primary, env.sync_standby
     await primary.query("select pg_create_physical_replication_slot('own', true)")
     await primary.stop()
@@ -315,7 +317,7 @@ async def test_wal_directory_stays_on_its_own_disk_when_a_clone_fails_and_is_ret
 
 
 async def test_replica_from_before_a_restore_does_not_mix_two_timeline_histories() -> None:
-    """The group was deleted for that and made anew: the new one gives the same number to another line."""
+    """The group is deleted and recreated for the restore, so it reuses a timeline number for a different timeline."""
     async with create_environment(2) as env:
         first, second = env.nodes
         await env.promote(first)
@@ -341,7 +343,7 @@ async def test_replica_from_before_a_restore_does_not_mix_two_timeline_histories
 
 
 async def test_clone_sends_tcp_keepalives_within_seconds(env: Environment) -> None:
-    """Else a power loss of the primary would keep it waiting for two hours."""
+    """Otherwise a power loss of the primary would keep the clone waiting for two hours."""
     async_standby = env.async_standby
     await async_standby.power_off()
     shutil.rmtree(async_standby.data)
@@ -359,7 +361,7 @@ async def test_clone_sends_tcp_keepalives_within_seconds(env: Environment) -> No
 
 
 async def test_clone_succeeds_on_a_freshly_mounted_disk(env: Environment) -> None:
-    """Its directory belongs to root, and everybody may look into it."""
+    """The data directory is owned by root and is world-readable."""
     async_standby = env.async_standby
     await async_standby.power_off()
     shutil.rmtree(async_standby.data)
@@ -374,5 +376,5 @@ async def test_clone_succeeds_on_a_freshly_mounted_disk(env: Environment) -> Non
     bool(SKIP_REASON) or major_version() < SYNCFS_VERSION, reason="PostgreSQL syncs one file after another"
 )
 async def test_crash_recovery_uses_syncfs(env: Environment) -> None:
-    """That takes 10 s on a disk, and minutes when there are many tables."""
+    """Syncing one file at a time takes 10 s on a disk, and minutes when there are many tables."""
     assert {await node.query_value("show recovery_init_sync_method") for node in env.nodes} == {"syncfs"}

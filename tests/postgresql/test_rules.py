@@ -1,4 +1,4 @@
-"""The random faults are hard enough: without a rule of the design they find a commit that is missing."""
+"""Test that the random faults are severe enough to find a lost commit when a rule of the design is violated."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.postgresql.stage import SKIP_REASON
 
 MINUTES = 4
 MAX_FAULTS = 60
-"""Faults until it is found."""
+"""The number of faults within which the lost commit must be found."""
 
 
 @pytest.mark.lab

@@ -1,4 +1,4 @@
-"""Another copy, or the same one again, becomes the primary: with every confirmed commit, soon, on a line of its own."""
+"""Test that a promoted or restarted primary has every acknowledged commit, starts promptly and gets a new timeline."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 
 
 async def test_new_primary_accepts_commits_before_its_first_checkpoint_ends(env: Environment) -> None:
-    """Were the checkpoint asked for first, it would hold up the setting that lets commits return."""
+    """If the checkpoint were requested first, it would delay the setting that lets commits return."""
     primary, sync_standby, logs = env.primary, env.sync_standby, []
     sync_standby.on_state = lambda state: logs.append((state, sync_standby.log_tail()))
     await primary.power_off()
@@ -43,14 +43,14 @@ async def test_sync_standby_has_the_new_timeline_after_power_loss_right_after_th
 
 
 async def test_sync_standby_with_a_torn_wal_record_takes_over_without_it(env: Environment) -> None:
-    """A primary sends whole pages of its log while a transaction goes on: the last record may end in the next one."""
+    """During a transaction, a primary sends only full WAL pages, so the last record may continue on an unsent page."""
     primary, sync_standby = env.primary, env.sync_standby
     await primary.query("insert into r values (1)")
     async with primary.sync_session() as client:
         with anyio.fail_after(60):
             while not await sync_standby.query_value(_HAS_TORN_RECORD_QUERY, await _flush_lsn(primary)):
                 await client.execute("begin; select pg_logical_emit_message(true, '', repeat('x', 100000))")
-                await anyio.sleep(0.3)  # its WAL writer has no event
+                await anyio.sleep(0.3)  # There is no event for the WAL writer.
         await primary.power_off()
     await env.promote(sync_standby)
     assert await sync_standby.rows() == [1]
@@ -75,7 +75,7 @@ async def _flush_lsn(node: Node) -> str:
 
 
 async def test_no_two_replicas_write_the_same_timeline(env: Environment) -> None:
-    """The partner is promoted and dies before the store knows; the old primary goes on."""
+    """The standby dies after its promotion but before the store records it. Then the old primary continues."""
     primary, sync_standby, before = env.primary, env.sync_standby, env.store.record.line
     await primary.power_off()
     timeline = await env.promote_and_crash(sync_standby)
@@ -105,7 +105,7 @@ async def test_long_query_does_not_delay_a_promotion(env: Environment) -> None:
         )
         await primary.query("truncate r")
         await primary.power_off()
-        with anyio.fail_after(25):  # PostgreSQL would wait for 30 s
+        with anyio.fail_after(25):  # PostgreSQL alone would wait for 30 s.
             await env.promote(sync_standby)
         tasks.cancel_scope.cancel()
     await primary.start_standby()
@@ -114,7 +114,7 @@ async def test_long_query_does_not_delay_a_promotion(env: Environment) -> None:
 async def _run_long_query(node: Node) -> None:
     try:
         await node.query("select pg_sleep(30) from (select count(*) from r) as all_of_it")
-    except Exception:  # it is ended
+    except Exception:  # The query is terminated.
         return
 
 
@@ -136,13 +136,13 @@ async def test_hung_sync_standby_does_not_delay_the_stop_of_the_primary(env: Env
         write = BackgroundWrite(primary, 1)
         await env.wait_until(lambda: bool(primary.send_signal(0, "waiting for")))
         await primary.stop()
-    assert "replication timeout" not in primary.log_tail()  # which is what PostgreSQL waits for
+    assert "replication timeout" not in primary.log_tail()  # PostgreSQL alone would wait for this timeout.
     assert write.confirmed is False
     await env.promote(primary)
 
 
 async def test_replica_with_rolled_back_data_is_not_promoted(env: Environment) -> None:
-    """As by a snapshot of the machine."""
+    """Restoring a snapshot of the machine has this effect."""
     primary, sync_standby = env.primary, env.sync_standby
     for node in env.nodes:
         await node.power_off()
@@ -176,7 +176,7 @@ async def test_replica_with_rolled_back_data_is_not_promoted(env: Environment) -
 async def test_switchover_during_a_large_transaction_keeps_committed_and_prepared_ones(
     env: Environment,
 ) -> None:
-    """The large one is not finished; a prepared one is, by whoever asks the new primary."""
+    """The large transaction is aborted. A client can commit the prepared one on the new primary."""
     primary, sync_standby = env.primary, env.sync_standby
     await primary.query("insert into r values (1)")
     async with primary.sync_session() as client:

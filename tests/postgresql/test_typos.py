@@ -1,4 +1,4 @@
-"""A line in postgresql.conf that PostgreSQL cannot read: the group goes on as if that file were still as before."""
+"""Test invalid lines in postgresql.conf: the group continues as if the file were unchanged."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from tests.postgresql.stage import SKIP_REASON, BackgroundWrite, Environment, No
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
 INVALID_LINES = ("work_mem 4 MB", "work_memo = 4MB")
-"""No PostgreSQL can read the first one, and none knows the second."""
+"""The first line has a syntax error, and the second sets a parameter that no PostgreSQL version knows."""
 
 
 @pytest.fixture
 async def pair() -> AsyncIterator[Environment]:
-    """The first leads, the second is its partner."""
+    """Yield a primary and its synchronous standby."""
     async with create_environment(2) as env:
         await env.settle()
         yield env
@@ -26,7 +26,7 @@ async def pair() -> AsyncIterator[Environment]:
 
 @contextmanager
 def broken_config(*nodes: Node, line: str = INVALID_LINES[0]) -> Iterator[None]:
-    """Their users have just written this, and something else."""
+    """Add an invalid line and a valid change to each node's configuration, and remove the invalid line on exit."""
     before = [node.cluster.config.read_text() for node in nodes]
     for node, text in zip(nodes, before, strict=True):
         node.cluster.config.write_text(f"work_mem = '5MB'\n{text}{line}\n")

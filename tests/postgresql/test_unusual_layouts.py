@@ -1,4 +1,4 @@
-"""A former primary rejoins although its data directory contains things that make pg_rewind fail."""
+"""Test that a former primary rejoins although its data directory has contents that make pg_rewind fail."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ UNREPLICATED = ("set synchronous_commit = local", "insert into r values (2)")
 
 @pytest.fixture
 async def pair() -> AsyncIterator[Environment]:
-    """A pair of its own for each test, because the tests change the layout. Both have row 1."""
+    """Yield two new nodes that both have row 1. Each test gets its own, because the tests change the layout."""
     async with create_environment(2) as env:
         await env.settle()
         await env.wait_until(lambda: disk.read_marker(env.sync_standby.cluster).note is disk.MarkerKind.NONE)
@@ -35,6 +35,7 @@ def make_directory(node: Node, name: str):
 
 
 async def check_rejoins(former: Node) -> None:
+    """Check that a former primary rejoins, can be promoted again, and then has exactly the replicated rows."""
     env = former.env
     await env.primary.query("insert into r values (3)")
     await rejoin(former)

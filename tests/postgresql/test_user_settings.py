@@ -1,4 +1,4 @@
-"""A database under hasys is as available and as protected as it is with the user's own settings alone."""
+"""Test that a database is as available and as protected under hasys as it is with the user's own settings alone."""
 
 from __future__ import annotations
 
@@ -126,7 +126,7 @@ async def test_a_logical_consumer_that_reads_nothing_does_not_hold_a_switchover(
         async with await anyio.open_process(command) as consumer:
             try:
                 assert consumer.stdout is not None
-                await consumer.stdout.receive(1)  # nothing else is read, so the consumer blocks on its output
+                await consumer.stdout.receive(1)  # Read nothing else, so that the consumer blocks on its output.
                 await switch_over(env)
             finally:
                 consumer.kill()

@@ -1,4 +1,7 @@
-"""``--rewrite`` puts what happened into the scenario files. Commit a rewrite only if you understand the difference."""
+"""Add ``--rewrite``, which writes the actual output into the scenario files.
+
+Commit it only if you understand the diff.
+"""
 
 from __future__ import annotations
 

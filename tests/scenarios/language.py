@@ -1,4 +1,6 @@
-"""The scenario language: commands, a line of dashes, and under it everything that happened.
+"""The scenario language. A block consists of commands, a line of dashes, and the output that the commands produce.
+
+::
 
     # what this shows
     cluster n1 n2 w:Witness
@@ -8,17 +10,22 @@
     0.09  event NodeReady: n1 is ready
     ...
 
-Commands, one a line: ``cluster``, ``group``, ``nodes of GROUP NODE:PRIO...``, ``was GROUP NODE@EPOCH``,
-``delete GROUP``, ``cut|join NODE at ADDRESS``, ``advance TIME``,
-``power-off|power-on|silence|deafen|heal|freeze NODE``, ``watchdog NODE TIME``, ``kill-agent|start-agent NODE``,
-``disarm NODE``, ``network NODE link|silent|gateway|unsteady|well [asked MEMBER...] [gateway]`` (of eth0),
-``break RESOURCE on NODE: WORDS``, ``hang|mend RESOURCE on NODE``, ``stick|unstick RESOURCE on NODE``,
-``farm NAME NODE[:WEIGHT]... [drain=TIME] [needs=GROUP] with RESOURCE...``, ``weights of FARM NODE:WEIGHT...``,
-``clients FARM``,
-``fill|free disk of NODE``, ``copies GROUP PRIMARY [PARTNER]``, ``gate GROUP on NODE closed: WORDS``,
-``gate GROUP on NODE open``,
-``lose leader|quorum``, ``regain quorum``, ``do OPERATION [GROUP] [to|on NODE] [as ROLE] [step RESOURCE]
-[accepting loss] [because WORDS]``, ``what-if lose|unplug NODE``, ``what-if OPERATION ...`` (as after ``do``), ``show``.
+Each line holds one command:
+
+- Objects: ``cluster``, ``group``, ``nodes of GROUP NODE:PRIO...``, ``was GROUP NODE@EPOCH``, ``delete GROUP``,
+  ``copies GROUP PRIMARY [PARTNER]``
+- Farms: ``farm NAME NODE[:WEIGHT]... [drain=TIME] [needs=GROUP] with RESOURCE...``, ``weights of FARM
+  NODE:WEIGHT...``, ``clients FARM``
+- Time: ``advance TIME``
+- Nodes: ``power-off|power-on|silence|deafen|heal|freeze NODE``, ``watchdog NODE TIME``,
+  ``kill-agent|start-agent NODE``, ``disarm NODE``, ``fill|free disk of NODE``
+- Networks: ``cut|join NODE at ADDRESS``, ``network NODE link|silent|gateway|unsteady|well [asked MEMBER...] [gateway]``
+  (sets the state of eth0)
+- Resources: ``break RESOURCE on NODE: WORDS``, ``hang|mend RESOURCE on NODE``, ``stick|unstick RESOURCE on NODE``
+- Preconditions: ``gate GROUP on NODE closed: WORDS``, ``gate GROUP on NODE open``
+- The store: ``lose leader|quorum``, ``regain quorum``
+- Operations: ``do OPERATION [GROUP] [to|on NODE] [as ROLE] [step RESOURCE] [accepting loss] [because WORDS]``
+- Queries: ``what-if lose|unplug NODE``, ``what-if OPERATION ...`` (same arguments as ``do``), ``show``
 """
 
 from __future__ import annotations
@@ -49,14 +56,14 @@ OPERATIONS = {t.value.lower(): t for t in OperationType} | {"fence-confirm": Ope
 
 @dataclass
 class Block:
-    """Commands with comments as written, and the narrative under them."""
+    """The commands of one block, including comments, and the output below them."""
 
     commands: list[str]
     output: list[str]
 
 
 def parse(text: str) -> list[Block]:
-    """Blocks are separated by empty lines."""
+    """Split a scenario file into blocks at its empty lines."""
     blocks = []
     for chunk in text.strip().split("\n\n"):
         lines = chunk.split("\n")
@@ -70,7 +77,7 @@ def render(blocks: list[Block]) -> str:
 
 
 def run_scenario(path: Path) -> str:
-    """The file as it would be with what really happens."""
+    """Run a scenario file and return its text with the actual output in each block."""
     blocks = parse(path.read_text())
     interpreter = Interpreter()
     for block in blocks:
@@ -82,7 +89,10 @@ def run_scenario(path: Path) -> str:
 
 
 class Interpreter:
-    """One world and the commands on it."""
+    """Executes scenario commands on one simulated cluster.
+
+    The command ``power-off`` is handled by the method ``_power_off``, and likewise for every other command.
+    """
 
     def __init__(self) -> None:
         self._world: World | None = None
@@ -102,7 +112,7 @@ class Interpreter:
         handler: Callable[[list[str], str], None] = getattr(self, "_" + args[0].replace("-", "_"))
         handler(args[1:], line)
 
-    # ------------------------------------------------------------ what there is
+    # ------------------------------------------------------------ Cluster objects
     def _cluster(self, args: list[str], line: str) -> None:
         members = {}
         for word in args:
@@ -145,7 +155,7 @@ class Interpreter:
         self.world.request_reconcile()
 
     def _farm(self, args: list[str], line: str) -> None:
-        """The farm and, as the store would make them, its seats."""
+        """Create a farm and its instances, as the store would."""
         name, with_index = args[0], args.index("with")
         weights = [word.partition(":") for word in args[1:with_index] if "=" not in word]
         drains = [parse_duration(w[6:]) for w in args[1:with_index] if w.startswith("drain=")]
@@ -173,7 +183,7 @@ class Interpreter:
         self.world.request_reconcile()
 
     def _clients(self, args: list[str], line: str) -> None:
-        """Who serves which part of them."""
+        """Print the share of the farm's clients that each node serves."""
         parts = (f"{node} {to_percent(buckets)} %" for node, buckets in self.world.open_buckets(args[0]).items())
         self.world.log(f"clients of {args[0]}: {', '.join(parts)}")
 
@@ -200,7 +210,7 @@ class Interpreter:
         self.world.groups[args[0]] = replace(self.world.groups[args[0]], deleting=True)
         self.world.request_reconcile()
 
-    # ------------------------------------------------------------ time and faults
+    # ------------------------------------------------------------ Time and faults
     def _advance(self, args: list[str], line: str) -> None:
         self.world.advance(parse_duration(args[0]))
 
@@ -229,7 +239,7 @@ class Interpreter:
         self._update_unreachable(args[0], lambda cut: tuple(address for address in cut if address != args[2]))
 
     def _update_unreachable(self, node: str, change: Callable[[tuple[str, ...]], tuple[str, ...]]) -> None:
-        """The leader's store sees an address of the node go, or come back."""
+        """Change which addresses of the node the leader's store cannot reach."""
         info = self.world.nodes[node]
         self.world.nodes[node] = replace(info, seen=replace(info.seen, cut=change(info.seen.cut or ())))
         self.world.request_reconcile()
@@ -250,7 +260,7 @@ class Interpreter:
         self.world.machines[args[0]].armed = False
 
     def _network(self, args: list[str], line: str) -> None:
-        """What the agent finds out about eth0; the guard tells it at once."""
+        """Set the state of eth0 as the agent detects it. The guard reports it immediately."""
         machine, kind = self.world.machines[args[0]], args[1]
         machine.networks.clear()
         if kind != "well":
@@ -286,7 +296,7 @@ class Interpreter:
         self.world.machines[args[2]].disk_full = False
 
     def _gate(self, args: list[str], line: str) -> None:
-        """What a monitor of the group says about a node."""
+        """Set or clear a failed precondition of the group on a node, as a monitor would."""
         group, node = self.world.groups[args[0]], args[2]
         closed = {n: reason for n, reason in group.closed.items() if n != node}
         if args[3] != "open":
@@ -303,13 +313,13 @@ class Interpreter:
     def _regain(self, args: list[str], line: str) -> None:
         self.world.set_quorum(True)
 
-    # ------------------------------------------------------------ operators
+    # ------------------------------------------------------------ Operator commands
     def _do(self, args: list[str], line: str) -> None:
         self._serial += 1
         self.world.submit_operation(self.parse_operation(line))
 
     def _what_if(self, args: list[str], line: str) -> None:
-        """What the leader says would happen."""
+        """Print the leader's prediction for a fault or an operation."""
         world, view = self.world, self.world.view()
         if args[0] == "lose":
             predictions = whatif.predict_node_loss(args[1], view)
@@ -334,7 +344,7 @@ class Interpreter:
             )
 
     def parse_operation(self, line: str) -> Operation:
-        """``do switchover web to n2 because of a patch``."""
+        """Parse an operation such as ``do switchover web to n2 because of a patch``."""
         head, _, reason = line.partition(" because ")
         args = head.split()[1:]
         parts = {word: args[i + 1] for i, word in enumerate(args) if word in ("to", "on", "as", "step")}
@@ -352,7 +362,7 @@ class Interpreter:
         )
 
     def _show(self, args: list[str], line: str) -> None:
-        """Nodes and groups as status would show them."""
+        """Print the nodes and groups as the status command would show them."""
         world, view = self.world, self.world.view()
         for name, node in view.nodes.items():
             condition = condition_of(node, view)
@@ -363,7 +373,7 @@ class Interpreter:
 
 
 def parse_duration(text: str) -> float:
-    """``500ms``, ``1.5s``, ``2m``, ``1h``."""
+    """Convert a duration such as ``500ms``, ``1.5s``, ``2m`` or ``1h`` to seconds."""
     for unit, factor in (("ms", 0.001), ("s", 1.0), ("m", 60.0), ("h", 3600.0)):
         if text.endswith(unit):
             return float(text[: -len(unit)]) * factor

@@ -1,4 +1,4 @@
-"""What the leader says the loss of a node would do is what its loss then does."""
+"""Test that the leader's what-if predictions match what then happens."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SETUP_COMMANDS = (
     "gate db on {n} closed: gate replica: 3", "network {n} gateway", "network {n} link", "kill-agent {n}",
     "do switchover web", "do switchover db to {n}", "disarm {n}", "do stop web",
 )  # fmt: skip
-"""Of which some have happened when somebody asks."""
+"""A random subset of these commands runs before the prediction."""
 
 
 def random_cluster(rng: random.Random) -> Interpreter:
@@ -40,7 +40,7 @@ def random_cluster(rng: random.Random) -> Interpreter:
 
 
 def active_nodes(interpreter: Interpreter) -> dict[str, str]:
-    """Group -> the node on which something of it runs."""
+    """Return, for each group, the node on which any of its resources is running."""
     running = {
         (name, m.name): m.running.get(name, {})
         for m in interpreter.world.machines.values()

@@ -1,4 +1,4 @@
-"""Random faults and commands; after every step the world's invariants hold, and once all is mended every group runs.
+"""Test random faults and commands. The invariants hold after every step, and every group runs once all is repaired.
 
 A failing seed replays exactly: ``pytest -k 'seed17'``.
 """
@@ -31,7 +31,7 @@ FAULTS = (
 
 
 def run_history(seed: int) -> Interpreter:
-    """Twenty seconds of trouble."""
+    """Run twenty random faults or commands, about one per second on average."""
     rng = random.Random(seed)
     interpreter = Interpreter()
     interpreter.execute("cluster n1 n2 n3 w:Witness")
@@ -55,7 +55,10 @@ def run_history(seed: int) -> Interpreter:
 
 
 def _update_replicas(interpreter: Interpreter, rng: random.Random) -> None:
-    """Who runs the database is its primary, and at times has a partner: nobody else may be given the group."""
+    """Record the Active of ``db`` as the primary, sometimes with a synchronous standby.
+
+    No other node may get the group.
+    """
     group = interpreter.world.groups["db"]
     if group.phase is Phase.RUNNING and not group.is_moving:
         standby = next(node for node in ("n1", "n2") if node != group.assignment.node)
@@ -63,14 +66,14 @@ def _update_replicas(interpreter: Interpreter, rng: random.Random) -> None:
 
 
 def _execute_if_applicable(interpreter: Interpreter, line: str) -> None:
-    """A machine that is off has no agent to kill; one that is on cannot be switched on."""
+    """Execute a command only if it fits the machine's power state: ``power-on`` if it is off, any other if it is on."""
     machine = interpreter.world.machines[line.split()[1]]
     if machine.up != line.startswith("power-on"):
         interpreter.execute(line)
 
 
 def repair_all(interpreter: Interpreter) -> None:
-    """Everything is repaired, every switch is back."""
+    """Repair every fault and undo every operator command."""
     world = interpreter.world
     for machine in world.machines.values():
         machine.unreachable = machine.drops_incoming = False

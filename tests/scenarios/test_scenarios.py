@@ -1,4 +1,6 @@
-"""Each file of ``data`` is a claim: these commands lead to exactly this narrative; the invariants hold throughout."""
+"""Test that the commands of each file in ``data`` produce exactly its recorded output and never violate an
+invariant.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,9 @@
-"""A cluster in virtual time: real decisions, real grants, real guards' keepers; agents that obey, and faults.
+"""A cluster in virtual time, with real placement decisions, grants and lease holders, and with simulated agents and
+faults.
 
-Only what moves between them is simulated: datagrams arrive at once or never, a write is applied at once, a resource
-starts within 50 ms unless it was broken. After every step of 10 ms the invariants of :meth:`World.check` must hold.
+The transport between the components is simplified. Datagrams arrive immediately or never, writes are applied
+immediately, and a resource starts within 50 ms unless a scenario has broken it. The invariants of :meth:`World.check`
+must hold after every 10 ms step.
 """
 
 from __future__ import annotations
@@ -29,14 +31,14 @@ from hasys.store.values import observation_of
 
 STEP_SECONDS = 0.01
 ELECTION_SECONDS = 0.5
-"""Seconds without a leader after one was lost."""
+"""The time without a leader after one is lost."""
 MAX_DECISION_ROUNDS = 20
-"""A picture that needs more decisions in a row than this never comes to rest."""
+"""A view that needs more consecutive decisions than this is considered not to converge."""
 
 
 @dataclass
 class Machine:
-    """One member: its guard's keeper, and what its agent has running."""
+    """One member, with its guard's lease holder and the resources that its agent runs."""
 
     name: str
     role: Role
@@ -44,41 +46,41 @@ class Machine:
     boot: int = 0
     up: bool = True
     unreachable: bool = False
-    """Its datagrams and reports are lost."""
+    """Whether its datagrams and reports are lost."""
     drops_incoming: bool = False
-    """Grants and news of the store do not reach it."""
+    """Whether grants and store updates fail to reach it."""
     agent_running: bool = True
     agent_gone_at: float | None = None
     armed: bool = True
     broken: dict[str, str] = field(default_factory=dict)
-    """Resource -> what it says when it fails to start."""
+    """The error message of each resource that fails to start."""
     hanging: set[str] = field(default_factory=set)
-    """Resources whose start never ends."""
+    """The resources whose start never finishes."""
     networks: dict[str, InterfaceFault] = field(default_factory=dict)
-    """Interface -> what is wrong with it."""
+    """The fault of each network interface."""
     disk_full: bool = False
-    """Its store's disk takes no writes."""
+    """Whether its store's disk rejects writes."""
     stuck: set[str] = field(default_factory=set)
-    """Resources that do not stop."""
+    """The resources that do not stop."""
     watchdog: float = 0.0
-    """Seconds of its armed watchdog; 0: none."""
+    """The timeout of its watchdog in seconds, or 0 if it has none."""
     reset_at: float | None = None
-    """When that stops the machine: its guard hangs, and what runs goes on until then."""
+    """The time at which the watchdog resets the machine. Until then its guard hangs and its resources keep running."""
     running: dict[str, dict[str, tuple[ResourceState, float]]] = field(default_factory=dict)
-    """Group -> resource -> state and since when."""
+    """For each group and resource, the state and the time at which it was entered."""
     attempts: dict[str, int] = field(default_factory=dict)
     epochs: dict[str, int] = field(default_factory=dict)
-    """Group -> epoch for which it runs things."""
+    """The epoch in which it runs the resources of each group."""
 
 
 class World:
-    """The store's content, its leader, and the members. ``log`` receives one line per thing that happens."""
+    """The store's contents, its leader and the members. ``output`` collects one line for each event."""
 
     def __init__(
         self, members: dict[str, Role], timing: Timing = PROFILES["default"], *, by_tokens: bool = False
     ) -> None:
         self.by_tokens = by_tokens
-        """Two nodes without a third voter, policy safe; a token survives the power here."""
+        """Whether this is a two-node cluster under the ``safe`` policy. Its ownership tokens survive a power loss."""
         self.tokens: dict[str, dict[str, int]] = {}
         self.now = 0.0
         self.timing = timing
@@ -106,7 +108,7 @@ class World:
     def log(self, line: str) -> None:
         self.output.append(f"{self.now:.2f}  {line}")
 
-    # ------------------------------------------------------------ faults
+    # ------------------------------------------------------------ Faults
     def boot(self, name: str) -> None:
         machine = self.machines[name]
         machine.up, machine.agent_running, machine.boot, machine.reset_at = True, True, machine.boot + 1, None
@@ -123,13 +125,13 @@ class World:
         machine.up, machine.holder, machine.running, machine.epochs, machine.reset_at = False, None, {}, {}, None
 
     def freeze(self, name: str) -> None:
-        """Guard and agent hang; what runs goes on until the watchdog stops the machine."""
+        """Hang the guard and the agent. The resources keep running until the watchdog resets the machine."""
         machine = self.machines[name]
         assert machine.watchdog, "nothing is promised of a node whose guard hangs and that has no watchdog"
         machine.holder, machine.reset_at = None, self.now + machine.watchdog
 
     def lose_leader(self) -> None:
-        """The leading store dies; another one leads after an election."""
+        """Kill the leading store. Another one leads after an election."""
         self.has_leader, self.silent_since, self.election_at = False, self.now, self.now + ELECTION_SECONDS
 
     def set_quorum(self, has_quorum: bool) -> None:
@@ -143,7 +145,7 @@ class World:
         self._nonce += 1
         return self._nonce
 
-    # ------------------------------------------------------------ time
+    # ------------------------------------------------------------ Time
     def advance(self, seconds: float) -> None:
         until = self.now + seconds
         while self.now < until - STEP_SECONDS / 2:
@@ -179,7 +181,7 @@ class World:
     def _leadership_proof(self) -> LeadershipProof:
         return LeadershipProof(self.term, self.index, self.now, self.silent_since)
 
-    # ------------------------------------------------------------ guards
+    # ------------------------------------------------------------ Guards
     def _step_guard(self, machine: Machine, holder: LeaseHolder) -> None:
         self._apply_effects(machine, holder, holder.expire(self.now))
         if machine.agent_gone_at is not None and self.now >= machine.agent_gone_at + self.timing.agent_grace:
@@ -226,9 +228,8 @@ class World:
                 machine.running.pop(effect.group, None)
                 holder.on_released(effect.group, effect.epoch, self.now)
             elif isinstance(effect, SetBuckets):
-                holder.instances.record_open(
-                    effect.group, effect.owned, 0 if effect.owned else 1
-                )  # somebody stays connected
+                # One client stays connected.
+                holder.instances.record_open(effect.group, effect.owned, 0 if effect.owned else 1)
             elif isinstance(effect, TokenAcquired):
                 self.tokens[machine.name][effect.group] = effect.epoch
             elif isinstance(effect, TokenDropped):
@@ -236,7 +237,7 @@ class World:
                 holder.on_token_removed(effect.group, effect.epoch, self.now)
                 self.log(f"{machine.name} has no token of {effect.group} any more")
 
-    # ------------------------------------------------------------ agents
+    # ------------------------------------------------------------ Agents
     def _step_agent(self, machine: Machine, name: str) -> None:
         if (
             machine.holder is None
@@ -261,7 +262,7 @@ class World:
         self._apply_effects(machine, holder, effects)
         running_report = (machine.name, assignment.epoch, ResourceState.RUNNING)
         for r in group.resources if group.name not in machine.running else ():
-            if (r.node, r.epoch, r.state) == running_report:  # before it was started again
+            if (r.node, r.epoch, r.state) == running_report:  # The report dates from before the restart.
                 self._report(machine, group, r.name, ResourceState.STOPPED)
         if holder.permit_state(group.name, assignment.epoch, self.now) != "permitted":
             return
@@ -278,13 +279,13 @@ class World:
         self._set_ready(machine, holder, group, ready=up)
 
     def _set_ready(self, machine: Machine, holder: LeaseHolder, group: Group, *, ready: bool) -> None:
-        """The agent of a farm's seat tells the guard whether clients may come."""
+        """Report to the guard whether a farm instance can accept clients, as its agent does."""
         if group.owner and holder.instances.is_ready(group.name) is not ready:
             self._apply_effects(machine, holder, holder.instances.set_ready(group.name, ready=ready))
             holder.schedule.expedite(self.now)
 
     def _step_resource(self, machine: Machine, group: Group, resource: Resource) -> bool:
-        """Start one resource; True when the next may start."""
+        """Advance the start of one resource, and return whether the next one may start."""
         states, name = machine.running[group.name], resource.name
         state, since = states.get(name, (None, self.now))
         if state is None:
@@ -338,9 +339,9 @@ class World:
         self._next_reconcile = self.now
         self.log(f"{machine.name}: {name} is {state.value}" + (f": {message}" if message else ""))
 
-    # ------------------------------------------------------------ decisions
+    # ------------------------------------------------------------ Decisions
     def reconcile(self) -> None:
-        """Decide until there is nothing more to write."""
+        """Make and apply decisions until there is nothing more to write."""
         if not self.has_leader or self.now < self._next_reconcile:
             return
         for _ in range(MAX_DECISION_ROUNDS):
@@ -375,7 +376,7 @@ class World:
         )  # fmt: skip
 
     def open_buckets(self, farm: str) -> dict[str, int]:
-        """Node -> the buckets of the farm that are served there, as long as its guard holds the address."""
+        """Return the buckets of the farm that each node serves, for the nodes whose guard holds the address."""
         buckets = {}
         for machine in self.machines.values():
             held = (
@@ -433,7 +434,7 @@ class World:
                     self.log(f"event {reason}: {message}")
 
     def _check_event(self, event: Event) -> None:
-        """Every transition says why, by whom, in which epoch, and what took how long."""
+        """Check that an event names its cause, its actor, its epoch and, where applicable, its duration."""
         definition = events.get_reason(event.reason)
         assert event.actor, event
         assert event.cause or "{cause}" not in definition.template, f"no cause: {event}"
@@ -441,7 +442,7 @@ class World:
         if event.group in self.groups and not event.reason.startswith("Operation"):
             assert event.epoch == self.groups[event.group].assignment.epoch, event
 
-    # ------------------------------------------------------------ what users do
+    # ------------------------------------------------------------ User actions
     def request_reconcile(self) -> None:
         self._next_reconcile = self.now
 
@@ -450,9 +451,9 @@ class World:
         self.request_reconcile()
         self.reconcile()
 
-    # ------------------------------------------------------------ invariants
+    # ------------------------------------------------------------ Invariants
     def check(self) -> None:
-        """S1a by the guards' own counts, S1b by what runs."""
+        """Check S1a against the guards' own lease times, and S1b against the running resources."""
         for farm in [name for name, group in self.groups.items() if group.farm]:
             taken = 0
             for buckets in self.open_buckets(farm).values():
@@ -476,7 +477,7 @@ class World:
 
 
 def _describe_changes(old: GroupRecord, new: GroupRecord) -> Iterator[str]:
-    """What the narrative says of a group's new record."""
+    """Yield the output lines for a change of a group's record."""
     if new.assignment != old.assignment:
         yield f" -> {_format_assignment(new.assignment)}"
     for node in dict.fromkeys((*old.failures, *new.failures)):

@@ -1,6 +1,6 @@
-"""Programs in each language, with the clients that `make sdk` made, on a machine that is no node.
+"""Run the example programs in each language with the clients from ``make sdk``, on a machine that is not a node.
 
-``HASYS_SDK=FOLDER`` takes the packages of an earlier version: programs that nobody built anew go on, too.
+``HASYS_SDK=DIRECTORY`` uses the packages of an earlier version, to check that programs keep working without a rebuild.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from tests.lab.watched import Cluster
 
 pytestmark = [
     pytest.mark.lab,
-    pytest.mark.timeout(900),  # npm installs the compiler
+    pytest.mark.timeout(900),  # npm installs the compiler.
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
 ]
 ROOT = Path(__file__).parents[2]
 PACKAGE_DIR = Path(os.environ.get("HASYS_SDK", ROOT / "dist"))
 FIRST_VERSION_COMMIT = "9096a1b"
 OUTAGE_SECONDS = 8.0
-"""Seconds: longer than any client waits for one answer."""
+"""Longer than any client waits for a single response."""
 
 
 @pytest.fixture(scope="module")
@@ -44,13 +44,13 @@ def run(*command: str | Path, cwd: Path, **environment: str) -> None:
 
 
 def program_versions(name: str) -> list[Path]:
-    """The example of the manual, and the program of an earlier one (kept/README.md), if it is another."""
+    """Return the archived program from an earlier manual (kept/README.md), and the current example if it differs."""
     example, archived = ROOT / "examples" / name, ROOT / "tests/sdk/kept" / Path(name).name
     return [archived] if example.read_bytes() == archived.read_bytes() else [example, archived]
 
 
 def python(home: Path, program: Path) -> list[str]:
-    """With the light package alone."""
+    """Install only the lightweight client package, and return the command that runs the program."""
     (package,) = PACKAGE_DIR.glob("hasys_client-*.whl")
     run(sys.executable, "-m", "venv", home / "venv", cwd=home)
     run(home / "venv/bin/pip", "install", "-q", "--disable-pip-version-check", package, cwd=home)
@@ -58,7 +58,7 @@ def python(home: Path, program: Path) -> list[str]:
 
 
 def first_python(home: Path, program: Path) -> list[str]:
-    """With the client of the first version, whose programs run with every later cluster."""
+    """Return a command that runs the program with the first version's client, which every later cluster supports."""
     git = ["git", "-C", str(ROOT), "archive", FIRST_VERSION_COMMIT, "hasys"]
     if (archive := subprocess.run(git, capture_output=True, check=False)).returncode:
         pytest.skip(f"needs the commit {FIRST_VERSION_COMMIT} of this repository: {archive.stderr.decode().strip()}")
@@ -67,6 +67,7 @@ def first_python(home: Path, program: Path) -> list[str]:
 
 
 def typescript(home: Path, program: Path) -> list[str]:
+    """Compile the program against the TypeScript client, and return the command that runs it."""
     (package,) = PACKAGE_DIR.glob("hasys-client-[0-9]*.tgz")
     (home / "package.json").write_text('{"type": "module"}')
     run("npm", "install", "--silent", "--no-audit", "--no-fund", package, "typescript", "@types/node@20", cwd=home)
@@ -77,6 +78,7 @@ def typescript(home: Path, program: Path) -> list[str]:
 
 
 def go(home: Path, program: Path) -> list[str]:
+    """Build the program against the Go client, and return the command that runs it."""
     (package,) = PACKAGE_DIR.glob("hasys-client-go-*.tar.gz")
     (home / "src/hasys").mkdir(parents=True)
     run("tar", "-xzf", package, cwd=home / "src/hasys")
@@ -103,7 +105,7 @@ def test_client_program_survives_a_frozen_store_a_lost_node_and_a_total_outage(
     active = cluster.wait_redundant("web")
     standby = next(node for node in cluster.nodes if node != active)
     first = cluster.machine(cluster.members[0])
-    frozen = first.freeze("store")  # it takes connections, and answers nothing
+    frozen = first.freeze("store")  # It accepts connections but never responds.
     process = cluster.lab.client.spawn(
         "env", f"HASYS_CONTEXT={cluster.client_settings}", *command, "web", standby, output=subprocess.PIPE
     )
@@ -117,7 +119,7 @@ def test_client_program_survives_a_frozen_store_a_lost_node_and_a_total_outage(
             wait_for(f"web runs on {active}", output)
             cluster.settle("web")
 
-            cluster.lab.client.drop()  # as a tunnel that ends without a word
+            cluster.lab.client.drop()  # Like a tunnel that drops silently.
             for name in cluster.members:
                 cluster.machine(name).kill("store")
             pause(OUTAGE_SECONDS)
@@ -133,5 +135,5 @@ def test_client_program_survives_a_frozen_store_a_lost_node_and_a_total_outage(
 
 
 def wait_for(line: str, output: Iterator[bytes]) -> None:
-    """At first it may see where the group was."""
+    """Read the output until the expected line appears. Earlier lines may still show the group's previous node."""
     assert any(received.decode().strip() == line for received in output), f"ended without: {line}"

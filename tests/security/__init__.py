@@ -1,1 +1,1 @@
-"""One test per threat of docs/threats.md that has none elsewhere."""
+"""One test for each threat in docs/threats.md that is not tested elsewhere."""

@@ -1,4 +1,4 @@
-"""Clusters to attack: API servers around one state, and consensus engines over real TLS; both on loopback."""
+"""Loopback clusters for the security tests: API servers that share one state, and consensus engines over real TLS."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from tests.unit.raft import test_engine as raft
 
 @pytest.fixture
 async def api_cluster(tmp_path: Path) -> AsyncIterator[api.Cluster]:
-    """Three members that serve the API; n1 leads."""
+    """Yield three members that serve the API, with n1 as the leader."""
     async with api.running_cluster(tmp_path) as cluster:
         yield cluster
 
 
 @pytest.fixture
 async def raft_cluster(tmp_path: Path) -> AsyncIterator[raft.Cluster]:
-    """Three consensus engines, one of which leads."""
+    """Yield three consensus engines after they have elected a leader."""
     cluster = raft.Cluster(tmp_path)
     for name in raft.NAMES:
         cluster.start(name)

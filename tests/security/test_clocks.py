@@ -1,4 +1,4 @@
-"""Members whose machine boots in 1970: every certificate begins later by such a clock."""
+"""Tests for members with a wrong clock, such as one that boots in 1970, when no certificate is valid yet."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def write_tls_files(path: Path, issuer: CertificateAuthority, name: str) -> tupl
 
 
 def handshake(server: ssl.SSLContext, client: ssl.SSLContext) -> None:
-    """Raises ``ssl.SSLError`` when one end does not believe the other."""
+    """Perform a TLS handshake in memory. Raise ``ssl.SSLError`` if either end rejects the other."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = [client.wrap_bio(to_client, to_server), server.wrap_bio(to_server, to_client, server_side=True)]
     for _ in range(3):
@@ -38,7 +38,8 @@ def handshake(server: ssl.SSLContext, client: ssl.SSLContext) -> None:
 
 
 def test_clock_before_own_certificate_does_not_lock_member_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hasys.cli.pki._BACKDATE", datetime.timedelta(days=-365))  # all begin in a year
+    # All certificates become valid in a year.
+    monkeypatch.setattr("hasys.cli.pki._BACKDATE", datetime.timedelta(days=-365))
     issuer = CertificateAuthority.create("shop", "shop-1")
     server = tls_context(*write_tls_files(tmp_path / "w", issuer, "w"), server=True)
     client = tls_context(*write_tls_files(tmp_path / "n1", issuer, "n1"), server=False)
@@ -46,7 +47,7 @@ def test_clock_before_own_certificate_does_not_lock_member_out(tmp_path: Path, m
 
 
 def test_certificates_are_backdated_by_years_to_tolerate_wrong_clocks(tmp_path: Path) -> None:
-    """Once it is right, the API has to believe what was made by it."""
+    """A clock may be years ahead when the cluster is created, or behind later. The API must still accept the result."""
     _, certificate, _ = write_tls_files(tmp_path / "n1", CertificateAuthority.create("shop", "shop-1"), "n1")
     assert read_validity(certificate).not_before < time.time() - 9 * 365 * 86_400
 
@@ -86,7 +87,7 @@ def test_both_ends_describe_certificate_date_error(tmp_path: Path, monkeypatch: 
         client_end.do_handshake()
     with pytest.raises(ssl.SSLWantReadError):
         server_end.do_handshake()
-    client_end.do_handshake()  # with TLS 1.3 it is done before the other end has looked at the certificate
+    client_end.do_handshake()  # With TLS 1.3 the client finishes before the server has checked its certificate.
     with pytest.raises(ssl.SSLError) as refusal:
         server_end.do_handshake()
     assert describe_validity_error(refusal.value).startswith("by this clock its certificate has ended")

@@ -1,4 +1,6 @@
-"""The door of ``hasys join``: what it gives to somebody who has no token, or stands in between."""
+"""Check that the server behind ``hasys join`` discloses nothing to a client without a token or to a man in the
+middle.
+"""
 
 from __future__ import annotations
 
@@ -35,26 +37,26 @@ def anyio_backend() -> str:
 
 @dataclass
 class InvitedServer:
-    """A door on loopback with one invitation, for n2."""
+    """A join server on loopback with one invitation, for n2."""
 
     directory: Path
     token: JoinToken
 
     def invite(self) -> JoinToken:
-        """Another token for n2."""
+        """Create and return a new token for n2."""
         self.token = join_token.create_token(self.token.address, self.token.port)
         doorlist.write(self.directory, doorlist.read(self.directory).with_invitation("n2", self.token.secret))
         return self.token
 
     @property
     def is_unclaimed(self) -> bool:
-        """Nobody had the folder."""
+        """Whether the files of n2 are still on the server and the invitation is still usable."""
         return (self.directory / "n2" / "node.key").exists() and doorlist.read(self.directory).all[-1].is_usable()
 
 
 @contextlib.asynccontextmanager
 async def listening(serve: Callable[[socket.socket], Any]) -> AsyncIterator[int]:
-    """A port on which ``serve`` runs as long as the test does."""
+    """Run ``serve`` on a loopback listener for the duration of the context, and yield the port."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.setblocking(False)
         task = asyncio.create_task(serve(listener))
@@ -75,7 +77,7 @@ async def server(tmp_path: Path) -> AsyncIterator[InvitedServer]:
 
 
 class SavedFiles(dict[str, str]):
-    """What a newcomer got."""
+    """The files that a joining node has received, keyed by name."""
 
     def handler(self, joiner_id: str = "1") -> JoinHandler:
         return JoinHandler(joiner_id, lambda offer: None, self._save)
@@ -94,7 +96,7 @@ async def test_token_holder_receives_files_of_one_member_and_nothing_of_ca(serve
 
 @proves("T35")
 async def test_man_in_the_middle_can_neither_obtain_nor_supply_files(server: InvitedServer) -> None:
-    """He shows a certificate of his own and passes every word on in both directions."""
+    """The intermediary presents its own certificate and relays every message in both directions."""
     tls, _ = join_server._create_tls_context()
     relayed = bytearray()
 
@@ -151,7 +153,7 @@ async def connect(server: InvitedServer) -> tuple[asyncio.StreamReader, asyncio.
 
 @proves("T37")
 async def test_replayed_proof_is_rejected(server: InvitedServer) -> None:
-    """The same certificate, the same number of the newcomer, his proof: the door's number is another one."""
+    """The certificate, the client's nonce and its proof are the same as before, but the server's nonce is different."""
     proof = ""
     for _ in range(2):
         reader, writer = await connect(server)
@@ -182,7 +184,7 @@ async def test_wrong_tokens_are_limited_per_address_until_new_invitation(server:
 
 @proves("T39")
 async def test_only_one_of_two_machines_with_same_token_joins(server: InvitedServer) -> None:
-    """Both fetch the folder before either has said that it is saved."""
+    """Both machines fetch the files before either has confirmed that it saved them."""
     both_fetched, saved = asyncio.Event(), [SavedFiles(), SavedFiles()]
     loop, fetched = asyncio.get_running_loop(), []
 

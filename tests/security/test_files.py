@@ -1,4 +1,4 @@
-"""Secrets in files: who may read them, and folders that others could have prepared."""
+"""Tests for the permissions of files that hold secrets, and for directories that another user could have prepared."""
 
 from __future__ import annotations
 

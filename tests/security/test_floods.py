@@ -1,4 +1,4 @@
-"""Floods cost bounded memory and keep nobody out who belongs here."""
+"""Check that floods use bounded memory and do not lock out legitimate clients."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from tests.unit.raft import test_engine as raft
 pytestmark = pytest.mark.anyio
 CONNECTION_COUNT = 300
 MAX_BYTES_PER_CONNECTION = 256 * 1024
-"""Bytes that one silent connection may cost."""
+"""The memory that one idle connection may use."""
 
 
 def resident_bytes() -> int:
-    """Bytes of memory that this process has."""
+    """Return the resident set size of this process."""
     return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
@@ -69,7 +69,10 @@ async def test_many_idle_connections_do_not_stop_consensus(raft_cluster: raft.Cl
 
 
 async def is_granted_in_time(guard: FakeGuard) -> bool:
-    """Does the guard get a grant within a lease, asking as often as it does? A lost keep-alive costs it one turn."""
+    """Return whether the guard gets a grant within one lease at its normal keepalive rate.
+
+    A lost keepalive costs the guard one period.
+    """
     for _ in range(int(TIMING.ttl / TIMING.keepalive)):
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(TIMING.keepalive):

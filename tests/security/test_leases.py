@@ -1,4 +1,4 @@
-"""Recorded and reordered lease datagrams. The rules one by one: tests/unit/lease."""
+"""Tests for replayed and reordered lease datagrams. The individual rules are tested in tests/unit/lease."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def make_holder(boot: str) -> LeaseHolder:
 
 
 def encoded_grant(holder: LeaseHolder, now: float, version: int = 1) -> bytes:
-    """The grant of an honest leader to what the guard asks now, as it goes over the wire."""
+    """Return the encoded grant with which an honest leader answers the keepalive that the guard sends at ``now``."""
     keepalive = holder.make_keepalive(now)[0]
     grant = Grant("c", "n2", 1, "n1", keepalive.seq, keepalive.nonce, version, 0.01, TIMING.ttl, (("web", 1, 7),))
     return encode(grant, KEY)
@@ -39,14 +39,14 @@ def test_grant_recorded_before_reboot_permits_nothing_after_it() -> None:
     recorded = decode_grant(encoded_grant(earlier, 10.0))
     later = make_holder("boot-2")
     later.register_plan("web", 1, 7, 10.0)
-    later.make_keepalive(10.0)  # the same sequence number as the recorded one
+    later.make_keepalive(10.0)  # This has the same sequence number as the recorded keepalive.
     assert later.on_grant(recorded, 10.1) == [GrantIgnored("unknown nonce")]
     assert later.holdings() == make_holder("boot-3").holdings()
 
 
 @proves("T29")
 def test_replayed_and_reordered_grants_never_extend_lease() -> None:
-    """Whatever comes again, and in whatever order: the lease ends where the newest honest answer put its end."""
+    """In any order and with any duplicates, the lease ends no later than the newest genuine grant allows."""
     for seed in range(50):
         rng = random.Random(seed)
         holder = make_holder("boot")

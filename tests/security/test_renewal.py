@@ -1,4 +1,4 @@
-"""A renewed certificate is used by the next connection; no process restarts, no connection is cut for it."""
+"""Check that new connections use a renewed certificate, without restarting a process or closing a connection."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.anyio
 
 
 def install_renewed(old: TlsFiles, new: TlsFiles) -> None:
-    """Put the new files in the place of the old ones, as ``hasys cert renew`` does."""
+    """Replace the old files with the new ones, as ``hasys cert renew`` does."""
     for source, destination in ((new.key, old.key), (new.certificate, old.certificate)):
         temporary = destination.with_suffix(".draft")
         shutil.copy(source, temporary)
@@ -32,7 +32,7 @@ def install_renewed(old: TlsFiles, new: TlsFiles) -> None:
 
 
 async def fetch_server_certificate(host: str, port: int, client_files: TlsFiles, ca: Path) -> bytes:
-    """The certificate (DER) that a server shows to a new connection."""
+    """Return the DER certificate that a server presents to a new connection."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.load_verify_locations(ca)
@@ -64,7 +64,7 @@ async def test_api_presents_renewed_certificate_to_new_connections_on_every_netw
         ]
         assert after[0] not in before
         assert after == [ssl.PEM_cert_to_DER_cert(config.certificate.read_text())] * 2
-        assert len((await client.list("Node")).objects) == 3  # over the connection from before
+        assert len((await client.list("Node")).objects) == 3  # This uses the connection from before the renewal.
 
 
 async def test_consensus_dials_and_accepts_with_renewed_certificate(raft_cluster: raft.Cluster) -> None:
@@ -80,7 +80,9 @@ async def test_consensus_dials_and_accepts_with_renewed_certificate(raft_cluster
 
 
 async def test_client_presents_its_renewed_certificate(api_cluster: Cluster) -> None:
-    """The old one is of nobody here, the new one is: the same client is let in once its files are renewed."""
+    """The old certificate has no role and the new one does, so the same client is admitted once its files are
+    renewed.
+    """
     client_files = api_cluster.authority.issue("guest", "stranger")
     async with Client(api_cluster.context(client_files, "n1")) as client:
         with pytest.raises(Exception, match="no role"):
@@ -90,7 +92,7 @@ async def test_client_presents_its_renewed_certificate(api_cluster: Cluster) -> 
 
 
 def test_mismatched_key_and_certificate_are_not_reloaded(tmp_path: Path) -> None:
-    """Between the two renames of a renewal the key is new and the certificate old."""
+    """Between the two renames of a renewal, the key is new and the certificate is old."""
     ca = make_ca()
     old, new = issue(ca, tmp_path / "old", "n1"), issue(ca, tmp_path / "new", "n1")
     identity = TlsIdentity(old.ca, old.certificate, old.key)

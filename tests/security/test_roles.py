@@ -1,4 +1,4 @@
-"""What a certificate of a lower role may not do, on the leader and by way of a follower."""
+"""Tests for the calls that a certificate with a lower role may not make, on the leader or through a follower."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.anyio
 @pytest.mark.parametrize("server", ["n1", "n2"])
 @pytest.mark.parametrize("name", ["n2", "n3"])
 async def test_member_certificate_cannot_change_or_delete_objects(api_cluster: Cluster, server: str, name: str) -> None:
-    """Also a witness's (n3 here): its certificate is a node's, and it may read and report for itself alone."""
+    """This includes a witness (n3 here). It has a node certificate, so it may only read and report for itself."""
     client = await api_cluster.client("node", name, server)
     with pytest.raises(Denied, match="may not apply"):
         await client.apply([group()])
@@ -47,13 +47,13 @@ async def test_member_certificate_cannot_create_operation_for_another_node(api_c
 @proves("T5")
 def test_every_maintenance_rpc_except_list_members_requires_administrator() -> None:
     for name, method in inspect.getmembers(maintenance.MaintenanceService, inspect.iscoroutinefunction):
-        if not name.startswith("_") and name != "list_members":  # everybody may know the members
+        if not name.startswith("_") and name != "list_members":  # Any caller may list the members.
             assert re.search(r"must_be_admin\(", inspect.getsource(method)), name
 
 
 @proves("T4")
 async def test_member_certificate_cannot_issue_operator_confirmations(api_cluster: Cluster) -> None:
-    """That a node is off, or whose data count: only people know, also about the node that asks."""
+    """Only an operator can know that a node is off or which replica is authoritative, even for the calling node."""
     client = await api_cluster.client("node", "n3", "n1")
     for kind in (pb.OperationSpec.FenceConfirm, pb.OperationSpec.Resolve):
         with pytest.raises(Denied, match="administrator"):

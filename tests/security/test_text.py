@@ -1,4 +1,4 @@
-"""Foreign text in logs and messages: one line, no control characters, no secrets."""
+"""Check that untrusted text in logs and messages stays on one line and has no control characters or secrets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What TLS refuses on both TCP ports: old versions, no certificate, what says nothing."""
+"""Tests for the connections that both TCP ports reject: old TLS versions, missing certificates and idle clients."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.anyio
 
 
 def client_context(max_version: ssl.TLSVersion) -> ssl.SSLContext:
-    """A client that speaks at most this version, and lets its library speak it."""
+    """Return a client context that allows every TLS version up to ``max_version``, including insecure ones."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -62,7 +62,7 @@ async def test_consensus_refuses_tls_below_1_3(raft_cluster: raft.Cluster) -> No
 async def expect_disconnect(
     host: str, port: int, *, tls: ssl.SSLContext | None, payload: bytes, timeout: float
 ) -> None:
-    """Connect, send this, say no more, and see the connection closed from there."""
+    """Connect, send ``payload`` and nothing more, and wait for the server to close the connection."""
     reader, writer = await asyncio.open_connection(host, port, ssl=tls)
     writer.write(payload)
     async with asyncio.timeout(timeout):
@@ -77,9 +77,8 @@ async def test_idle_connection_to_api_is_closed(api_cluster: Cluster) -> None:
     host, _, port = api_cluster.context(api_cluster.authority.issue("admin", "admin"), "n1").servers[0].rpartition(":")
     await asyncio.gather(
         expect_disconnect(host, int(port), tls=None, payload=b"", timeout=12.0),
-        expect_disconnect(
-            host, int(port), tls=None, payload=b"\x16\x03\x01\x40\x00", timeout=12.0
-        ),  # a hello that never ends
+        # An incomplete ClientHello.
+        expect_disconnect(host, int(port), tls=None, payload=b"\x16\x03\x01\x40\x00", timeout=12.0),
     )
 
 

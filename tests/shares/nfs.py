@@ -1,4 +1,4 @@
-"""An NFS server and a client, both of Debian and without a kernel of their own, in a network that nobody else sees."""
+"""A user-space NFS server and client from Debian, running in a private network namespace."""
 
 from __future__ import annotations
 
@@ -55,18 +55,18 @@ while True:
     print(number, flush=True)
     number += 1
 """
-"""Opens one file, and never again."""
+"""The client opens one file once and never reopens it."""
 
 
 class NetworkNamespace:
-    """Has an interface of its own, and nothing else."""
+    """A network namespace that has only a loopback interface."""
 
     def __init__(self) -> None:
         self._holder = subprocess.Popen(["unshare", "-n", "sh", "-c", "ip link set lo up; exec sleep 3600"])
         time.sleep(0.3)
 
     def spawn(self, *argv: str, stdout: Path | None = None) -> subprocess.Popen[bytes]:
-        """Something in it, with a view of its own of what is mounted now."""
+        """Start a process in the namespace, with a private view of the current mounts."""
         command = ["nsenter", f"--net=/proc/{self._holder.pid}/ns/net", "unshare", "-m", *argv]
         if stdout is None:
             return subprocess.Popen(command)
@@ -79,7 +79,7 @@ class NetworkNamespace:
 
 
 class NfsServer:
-    """Offers a directory."""
+    """An NFS-Ganesha server that exports one directory."""
 
     def __init__(self, network: NetworkNamespace, path: Path, state_dir: Path) -> None:
         state_dir.mkdir()
@@ -87,7 +87,7 @@ class NfsServer:
         self._process, self._log = network.spawn("sh", "-c", _START_SCRIPT.format(folder=state_dir)), state_dir / "log"
 
     def is_ready(self) -> bool:
-        """It takes clients."""
+        """Return whether the server accepts clients."""
         return self._log.exists() and "NFS SERVER INITIALIZED" in self._log.read_text(errors="replace")
 
     def close(self) -> None:
@@ -96,5 +96,8 @@ class NfsServer:
 
 
 def start_client(network: NetworkNamespace, output: Path) -> subprocess.Popen[bytes]:
-    """Writes number after number into one file, each with an fsync, and says which ones were confirmed."""
+    """Start a client that writes consecutive numbers to one file, each with an fsync.
+
+    The client logs each acknowledged number to ``output``.
+    """
     return network.spawn(sys.executable, "-c", _CLIENT_SCRIPT, stdout=output)

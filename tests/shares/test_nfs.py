@@ -1,4 +1,4 @@
-"""A client of an NFS server has a file open and writes; the group goes to the other copy (D9)."""
+"""Test a failover while an NFS client is writing to an open file (D9)."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_d9_open_nfs_file_survives_a_failover_with_all_acknowledged_writes(
             wait_until(first.is_ready, "the server runs")
             writer = start_client(network, client_log)
             wait_until(lambda: len(acknowledged()) > 100, f"the client is confirmed: {client_log.read_text()[-200:]}")
-        n1.kill()  # the group's address is silent before anything else happens there
+        n1.kill()  # In a cluster, the group's address is blocked before anything else happens on the node.
         before = len(acknowledged())
         n2.promote()
         with closing(NfsServer(network, n2.path, tmp_path / "second")):

@@ -1,4 +1,4 @@
-"""Clients of Samba, while the group with the files goes to the other copy (D9)."""
+"""Test Samba clients during a failover of the group that holds their files (D9)."""
 
 from __future__ import annotations
 
@@ -40,11 +40,11 @@ spec: {{address: {VIP}/24, interface: eth0, after: [plans]}}
 SESSION_SCRIPT = (
     f"(echo put /etc/hostname open; while [ ! -e $0 ]; do sleep 0.1; done; echo ls) | smbclient //{VIP}/plans -N"
 )
-"""One connection, from before the failover until after it."""
+"""Holds one connection open from before the failover until after it."""
 
 
 def start_samba(machine: Machine, base_dir: Path) -> None:
-    """A server as a distribution runs it, with the one line that hasys asks for."""
+    """Start Samba as a distribution does, with the one ``include`` line that hasys requires."""
     state_dir = base_dir / machine.name
     state_dir.mkdir()
     kinds = ("private dir", "lock directory", "state directory", "cache directory", "pid directory", "ncalrpc dir")

@@ -1,4 +1,4 @@
-"""Histories by their seeds: how many a test plays, and which one catches a broken rule."""
+"""Helpers for seeded simulations: choose how many seeds a test runs, and find a seed that detects a mutation."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ VariantT = TypeVar("VariantT")
 
 
 def seed_range(count: int) -> range:
-    """The seeds of a test that wants ``count`` histories; ``make histories`` asks for more of each."""
+    """Return the seeds for a test that needs ``count`` histories. ``make histories`` multiplies the count."""
     return range(count * SEED_MULTIPLIER)
 
 
@@ -26,7 +26,10 @@ def assert_caught(
     match: str = "",
     failure: type[Exception] = Violation,
 ) -> None:
-    """One of the histories finds the broken rule, as what ``match`` says, and nothing wrong with the right one."""
+    """Assert that some seed fails with the ``mutated`` variant and that the same seed passes with the ``correct`` one.
+
+    The message of the failure must match the regular expression ``match``.
+    """
     seed, message = _first_failure(lambda seed: run(seed, mutated), seeds, failure)
     assert re.search(match, message), f"seed {seed}: {message}"
     run(seed, correct)

@@ -1,4 +1,4 @@
-"""A disk in memory that forgets at a power cut what no sync has promised to keep."""
+"""An in-memory disk that may lose unsynced data when the power is cut."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 
 class PowerCut(Exception):
-    """The machine died in the middle of a disk job."""
+    """The machine lost power in the middle of a disk job."""
 
 
 @dataclass
@@ -15,16 +15,21 @@ class _File:
     content: bytes = b""
     synced: bytes = b""
     overwritten: list[tuple[int, bytes]] = field(default_factory=list)
-    """Since the last sync; each of them may be lost alone."""
+    """The overwrites since the last sync. Each of them can be lost independently."""
 
 
 class SimulatedDisk:
-    """Stands in for ``hasys.store.raft.disk.LogDirectory``. ``operations_until_crash``: operations until the machine dies."""
+    """A stand-in for ``hasys.store.raft.disk.LogDirectory``.
+
+    ``operations_until_crash`` is the number of operations that succeed before the machine loses power.
+    """
 
     def __init__(self) -> None:
         self._names: dict[str, _File] = {}
         self._possible_listings: list[dict[str, _File]] = [{}]
-        """What the folder may look like after a power cut: the last synced state, then one more for each change."""
+        """The states that the directory can have after a power cut: the last synced one, and one more for each later
+        change.
+        """
         self.operations_until_crash: int | None = None
         self.operations = 0
 
@@ -72,7 +77,7 @@ class SimulatedDisk:
         self._possible_listings = [self._names]
 
     def power_cut(self, rng: random.Random) -> None:
-        """Keep what was synced; of the rest keep some beginning, maybe with a damaged end."""
+        """Keep the synced data and a random prefix of the rest, which may be partly corrupted."""
         self.operations_until_crash = None
         names = dict(rng.choice(self._possible_listings))
         for file in {id(f): f for f in names.values()}.values():
@@ -83,11 +88,11 @@ class SimulatedDisk:
         self._possible_listings = [names]
 
     def wipe(self) -> None:
-        """The machine came back with a new disk."""
+        """Replace the disk with an empty one."""
         self.__init__()  # type: ignore[misc]
 
     def corrupt(self, name: str, offset: int) -> None:
-        """Flip one byte that had been synced."""
+        """Flip one byte of synced data."""
         file = self._names[name]
         content = bytearray(file.content)
         content[offset] ^= 0xFF
@@ -112,7 +117,7 @@ def _content_after_power_cut(file: _File, rng: random.Random) -> bytes:
 
 
 def _partly_overwritten(file: _File, rng: random.Random) -> bytes:
-    """The disk wrote some of them, in any order; the last one may be garbage."""
+    """Apply a random subset of the unsynced overwrites. The last one may leave garbage."""
     content = file.synced
     for offset, data in file.overwritten:
         if rng.random() < 0.5:

@@ -1,6 +1,6 @@
-"""Several cores in one process: virtual drifting clocks, a network that loses, repeats and reorders, disks that forget.
+"""Run several Raft cores in one process, with drifting virtual clocks, an unreliable network and disks that lose data.
 
-After every step the world checks what must always hold; :meth:`World.settle` checks what must hold in the end.
+The world checks the safety invariants after every step, and :meth:`World.settle` checks the final state.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def _proof_overlap_message(earlier: int, at: float, later: int, since: float) ->
 
 
 class RecordingStateMachine:
-    """A state machine that remembers every command, and checks it against all other members' at once."""
+    """A state machine that records every command and compares it immediately with those of all other members."""
 
     def __init__(self, applied_commands: dict[int, bytes]) -> None:
         self.applied_commands = applied_commands
@@ -60,7 +60,7 @@ class RecordingStateMachine:
 
 @dataclass
 class Machine:
-    """One member's machine: a clock, a disk, maybe a running core."""
+    """The machine of one member, with a clock, a disk and possibly a running core."""
 
     name: str
     disk: SimulatedDisk
@@ -69,7 +69,7 @@ class Machine:
     core: RaftCore | None = None
     recorder: RecordingStateMachine | None = None
     incarnation: int = 0
-    """Grows with each start and stop: what belongs to an earlier life is void."""
+    """Increases with each start and stop. Events of an earlier incarnation are ignored."""
     job: WriteJob | None = None
     disk_delay: tuple[float, float] = (0.0001, 0.004)
     frozen_until: float = 0.0
@@ -84,7 +84,7 @@ class Machine:
 
 
 class World:
-    """``rng`` decides everything; the same seed gives the same history."""
+    """A simulated Raft cluster. All randomness comes from ``rng``, so the same seed produces the same history."""
 
     def __init__(self, count: int, seed: int, timing: Timing = TIMING) -> None:
         self.rng = random.Random(seed)
@@ -95,7 +95,7 @@ class World:
         names = [f"n{i + 1}" for i in range(count)]
         self.machines = {n: self._make_machine(n) for n in names}
         self.cuts: set[tuple[str, str]] = set()
-        """(from, to): what is sent that way is lost."""
+        """The pairs of sender and receiver whose messages are lost."""
         self.loss = 0.0
         self.delay = (0.0002, 0.003)
         self.applied_commands: dict[int, bytes] = {}
@@ -103,22 +103,22 @@ class World:
         self.leaders: dict[int, str] = {}
         self.logs: dict[tuple[int, int], bytes] = {}
         self.latest_proofs: dict[int, float] = {}
-        """Term: latest true time of a proof that could back a grant."""
+        """For each term, the latest true time of a proof that could back a grant."""
         self.silent_since: dict[int, float] = {}
-        """Term: true time since which its leader takes earlier proofs as impossible."""
+        """For each term, the true time after which its leader assumes that no earlier leader had a proof."""
         self._writes = 0
 
     def _make_machine(self, name: str) -> Machine:
         rate = 1 + self.rng.uniform(-RHO, RHO)
         return Machine(name, SimulatedDisk(), rate, self.rng.uniform(0, 1e6))
 
-    # ------------------------------------------------------------ time
+    # ------------------------------------------------------------ Time
     def at(self, delay: float, event: Callable[[], None]) -> None:
         self._serial += 1
         heapq.heappush(self._events, (self.now + delay, self._serial, event))
 
     def run(self, seconds: float) -> None:
-        """Let that much true time pass."""
+        """Advance the true time by ``seconds``."""
         until = self.now + seconds
         while self._events and self._events[0][0] <= until:
             self.now, _, event = heapq.heappop(self._events)
@@ -126,14 +126,14 @@ class World:
         self.now = until
 
     def run_until(self, condition: Callable[[], bool], limit: float) -> float:
-        """Let time pass until it holds; the time it took. Fails when it takes longer than ``limit``."""
+        """Run until ``condition`` holds and return the elapsed time. Fail if that takes longer than ``limit``."""
         start = self.now
         while not condition():
             assert self.now - start < limit, f"not within {limit} s"
             self.run(0.01)
         return self.now - start
 
-    # ------------------------------------------------------------ members
+    # ------------------------------------------------------------ Members
     def start(self, name: str) -> None:
         machine = self.machines[name]
         assert machine.core is None
@@ -149,7 +149,7 @@ class World:
         self._pump(machine)
 
     def make_core(self, machine: Machine) -> RaftCore:
-        """A member's process opens its journal and its state."""
+        """Open the member's journal and state machine, as its process does at startup."""
         machine.recorder = RecordingStateMachine(self.applied_commands)
         core = RaftCore(
             machine.name,
@@ -167,11 +167,11 @@ class World:
             self.start(name)
 
     def crash(self, name: str, *, power: bool, wipe: bool = False) -> None:
-        """The process dies; with ``power`` its disk forgets what was not synced."""
+        """Kill the process. If ``power`` is true, the disk also loses unsynced data."""
         machine = self.machines[name]
         if machine.job is not None:
             machine.disk.operations_until_crash = self.rng.randint(0, 5)
-            with contextlib.suppress(PowerCut, OSError):  # the disk may fail it first
+            with contextlib.suppress(PowerCut, OSError):  # A disk error may end the job first.
                 machine.job.run()
             machine.disk.operations_until_crash = None
         machine.core = machine.recorder = machine.job = None
@@ -189,10 +189,11 @@ class World:
                 self._pump(other)
 
     def freeze(self, name: str, seconds: float) -> None:
-        """SIGSTOP: its clock goes on, it does nothing, what is sent to it waits."""
+        """Suspend the process as SIGSTOP does. Its clock keeps running and incoming messages are queued."""
         self.machines[name].frozen_until = self.now + seconds
 
     def _pump(self, machine: Machine) -> None:
+        """Advance the member's core, send its messages, start its disk job, and check the invariants."""
         core = machine.core
         assert core is not None
         local = machine.to_local(self.now)
@@ -235,13 +236,13 @@ class World:
         self._pump(machine)
 
     def _defer_if_frozen(self, machine: Machine, event: Callable[[], None]) -> bool:
-        """Events of a frozen machine happen when it thaws."""
+        """Reschedule ``event`` for the time at which a frozen machine thaws. Return whether it was deferred."""
         if machine.frozen_until <= self.now:
             return False
         self.at(machine.frozen_until - self.now, event)
         return True
 
-    # ------------------------------------------------------------ network
+    # ------------------------------------------------------------ Network
     def _transmit(self, sender: str, out: OutgoingMessage) -> None:
         for network in range(2 if out.all_networks else 1):
             for _ in range(2 if self.rng.random() < 0.02 else 1):
@@ -269,9 +270,9 @@ class World:
     def heal(self) -> None:
         self.cuts.clear()
 
-    # ------------------------------------------------------------ clients
+    # ------------------------------------------------------------ Clients
     def write(self, name: str) -> bytes | None:
-        """Propose through a member; what it acknowledges is checked in the end."""
+        """Propose a command through a member. :meth:`settle` later verifies every acknowledged command."""
         machine = self.machines[name]
         if machine.core is None or machine.frozen_until > self.now:
             return None
@@ -288,9 +289,9 @@ class World:
         self._pump(machine)
         return command
 
-    # ------------------------------------------------------------ what must hold
+    # ------------------------------------------------------------ Invariants
     def leader(self) -> str | None:
-        """The member that leads with a committed entry of its term, if there is one now."""
+        """Return the member that leads and has committed an entry of its term, or ``None``."""
         for machine in self.machines.values():
             if machine.core is not None and machine.core.is_leader and machine.core.leadership_proof() is not None:
                 return machine.name
@@ -307,7 +308,7 @@ class World:
             self._check_proof(machine, proof.term, proof.t_q, proof.silent_since)
 
     def _check_proof(self, machine: Machine, term: int, t_q: float, silent_since: float) -> None:
-        """No proof of an earlier leader is younger than this one believes (design, "silence")."""
+        """Check that no earlier leader had a proof later than the time that this leader assumes, ``silent_since``."""
         proof = machine.to_true(t_q)
         assert proof <= self.now + 1e-9
         slack = with_drift(self.timing.ttl) * (1 - RHO) - self.timing.ttl * (1 + RHO) + 2 * RHO * self.timing.ttl
@@ -321,7 +322,9 @@ class World:
                 assert term >= later or proof <= since + slack, _proof_overlap_message(term, proof, later, since)
 
     def settle(self, limit: float = 30.0) -> None:
-        """Everything is repaired: one leader, every acknowledged write on every member, and writes work."""
+        """Repair everything, and check that there is one leader, that writes succeed and that no acknowledged write is
+        lost.
+        """
         self.heal()
         self.loss = 0.0
         for machine in self.machines.values():
@@ -341,7 +344,7 @@ class World:
                 )
 
     def _write_with_retries(self, limit: float) -> None:
-        """A client that repeats what is refused gets through."""
+        """Retry a write until it is acknowledged, as a client would."""
         until = self.now + limit
         while True:
             leader = self.leader()

@@ -1,4 +1,6 @@
-"""E1: no bucket of a farm is open on two nodes at once, whatever is late, lost, frozen, restarted or deposed."""
+"""Test E1: no bucket of a farm is open on two nodes at once, despite delays, losses, freezes, restarts and leader
+changes.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,7 @@ TTL, KEEPALIVE_INTERVAL = 1.0, 0.2
 
 @dataclass(frozen=True)
 class Rules:
-    """Each can be taken out."""
+    """The rules of the bucket protocol. A test can disable each of them."""
 
     waits_for_earlier_leaders: bool = True
     counts_unconfirmed_grants: bool = True
@@ -51,7 +53,7 @@ class Grant:
 
 
 class Guard:
-    """The node's side: its kernel silences the address when the time of the last grant is over."""
+    """The node's side of the protocol. Its kernel blocks the address when the latest grant expires."""
 
     def __init__(self, farm: Farm, name: str) -> None:
         self.farm, self.name = farm, name
@@ -77,7 +79,7 @@ class Guard:
         return self.open_buckets if self.clock.to_local(self.farm.world.now) < self.until else 0
 
     def receive_grant(self, grant: Grant) -> None:
-        """Close first, then extend, then open."""
+        """Apply a grant: close buckets first, then extend the lease, then open buckets."""
         if self.frozen or grant.boot != self.boot or (grant.term, grant.number) <= self.latest_grant:
             return
         self.latest_grant = grant.term, grant.number
@@ -88,18 +90,20 @@ class Guard:
         self.farm.check()
 
     def restart(self) -> None:
-        """A new guard closes everything."""
+        """Restart the guard, which closes all buckets."""
         self.boot, self.open_buckets, self.latest_grant, self.frozen = self.boot + 1, 0, (0, 0), False
 
 
 class IgnoresUnconfirmedGrants(BucketTracker):
-    """Believes that the newest word tells everything."""
+    """A tracker that considers only a node's latest report."""
 
     def _effective_buckets(self, node):
         return super()._effective_buckets(node) & node.said
 
 
 class Leader:
+    """The leader's side of the protocol, built on the real ``BucketTracker``."""
+
     def __init__(self, farm: Farm, term: int, silent_since: float) -> None:
         self.farm, self.term, self.name = farm, term, f"s{term}"
         self.clock = farm.world.drifting_clock()
@@ -131,7 +135,7 @@ class Leader:
 
 
 class Farm:
-    """Three nodes, and leaders that come and go."""
+    """Three nodes and a changing sequence of leaders."""
 
     def __init__(self, seed: int, rules: Rules) -> None:
         self.rules = rules
@@ -150,7 +154,7 @@ class Farm:
             taken |= guard.active_buckets()
 
     def inject_fault(self) -> None:
-        """Something happens, and something else soon."""
+        """Inject one random fault and schedule the next."""
         world, rng = self.world, self.world.rng
         guard = self.guards[rng.choice(NODES)]
         match rng.choice(("weights", "weights", "leader", "freeze", "restart", "cut")):

@@ -1,4 +1,7 @@
-"""Everyday histories in which the first design lost something. Each has the number under which it was found."""
+"""Test ordinary histories in which the first design of replicated directories lost data.
+
+The number in a test's name is the number under which the design flaw was recorded.
+"""
 
 from __future__ import annotations
 
@@ -46,14 +49,14 @@ def test_5_reduced_set_is_persisted_before_writes_are_confirmed_without_quorum()
     assert set(world.members()) == {"n1", "n2"}
     world.store.alone = False
     world.run(3)
-    assert set(world.members()) == {"n1"}  # reported as soon as the store is back
+    assert set(world.members()) == {"n1"}  # Reported as soon as the store is back.
     world.nodes["n2"].boot()
     world.wait_until_in_sync()
     assert world.compare_replicas()
 
 
 def _write_without_quorum(world: ScriptedWorld) -> None:
-    """n2 hears nobody for a while; n1 goes on without it, and its worker ends before the store has heard of that."""
+    """Suspend n2, let n1 write without it, and stop n1's worker before the store learns of that."""
     world.create("f")
     world.nodes["n2"].process.suspended_until = world.clock.now + 20
     world.store.alone = True
@@ -139,7 +142,7 @@ def test_8_replica_that_rebooted_during_short_outage_is_resynced() -> None:
     world = ScriptedWorld()
     world.create("f")
     world.write("f", "kept?")
-    world.nodes["n2"].disk.journal.clear()  # nothing was written back
+    world.nodes["n2"].disk.journal.clear()  # Nothing was written back.
     world.nodes["n2"].crash()
     world.nodes["n2"].boot()
     world.wait_until_in_sync()
@@ -185,6 +188,9 @@ def test_13_old_primary_cannot_resync_replica_of_newer_primary() -> None:
 
 
 def test_14_writes_lost_by_rebooted_primary_are_backed_up_on_replica() -> None:
+    """The in-sync replica is unreachable when the primary restarts, so its newer data is backed up during the
+    resync.
+    """
     world = ScriptedWorld()
     world.create("f")
     world.write("f", "base")
@@ -279,7 +285,7 @@ def test_22_resync_compares_everything_without_a_common_checkpoint() -> None:
     world.run(5)
     node = world.nodes["n2"]
     node.crash()
-    node.metadata_dir.current.segments.clear()  # as after a change of what is left out
+    node.metadata_dir.current.segments.clear()  # This also happens when the exclusions change.
     node.disk.tree.inodes[node.disk.tree.inodes[0].names[b"f"]].blocks.clear()
     node.boot()
     world.run(1)
@@ -292,7 +298,7 @@ def test_23_primary_may_drop_replica_after_group_is_reassigned() -> None:
     world = ScriptedWorld(3)
     world.create("f")
     world.placement_enabled = False
-    world.store.node, world.store.epoch = "n2", world.store.epoch + 1  # a planned move begins
+    world.store.node, world.store.epoch = "n2", world.store.epoch + 1  # A switchover starts.
     world.nodes["n3"].crash()
     application = world.nodes["n1"].application
     assert application is not None
@@ -378,7 +384,7 @@ def test_26_silent_corruption_is_detected_reported_and_repaired() -> None:
     names = tree.inodes[0].names
     tree.inodes[names[b"f"]].blocks[1] = b"rot!"
     tree.inodes[names[b"g"]].uid = 7
-    world.history.acked.clear()  # they are not kept, and nobody knows
+    world.history.acked.clear()  # The corruption breaks these guarantees, and no node knows yet.
     primary = world.nodes["n1"].primary
     assert primary is not None
     primary.verify()
@@ -398,19 +404,19 @@ def test_11_write_during_checkpoint_is_recorded_in_next_log_segment() -> None:
 
 
 def _content_after_write_during_checkpoint() -> str:
-    """What a copy has there after it lost power and came back."""
+    """Write during a checkpoint, cut the replica's power, and return the file's contents on it after the resync."""
     world = ScriptedWorld()
     world.create("f")
     world.run(5)
     world.write("f", "first")
     for node in world.nodes.values():
         node.disk.sync_seconds = 1.0
-    world.run(0.8)  # the checkpoint has begun, and writes back
+    world.run(0.8)  # The checkpoint has started and is writing back.
     world.write("f", "again")
-    world.run(1.3)  # it is over, and the next one writes back
+    world.run(1.3)  # It has finished, and the next one is writing back.
     world.nodes["n2"].disk.journal.clear()
     world.nodes["n2"].crash()
-    world.history.acked.clear()  # without the rule it is lost, and that is what is looked at
+    world.history.acked.clear()  # Without the rule the write is lost, which the caller checks.
     world.nodes["n2"].boot()
     world.wait_until_in_sync()
     return world.read_text("f", "n2")

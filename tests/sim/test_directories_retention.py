@@ -1,4 +1,4 @@
-"""A resync keeps every version of a file unless the write-intent log explains why it differs."""
+"""Test that a resync keeps every version of a file unless the write-intent log explains why it differs."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def _inode(world: ScriptedWorld, node: str, path: str) -> int:
 
 
 def _settle_disk(world: ScriptedWorld, node: str) -> None:
-    """Make a change behind the worker's back durable, and withdraw the promises that it breaks."""
+    """Make a change that bypassed the worker durable, and withdraw the guarantees that it breaks."""
     disk = world.nodes[node].disk
     disk.write_back(disk.sequence)
     world.history.acked.clear()
@@ -64,7 +64,7 @@ def _plant(world: ScriptedWorld, node: str, name: bytes, text: bytes) -> None:
 
 
 def _compare_until_found(world: ScriptedWorld) -> None:
-    """Start a comparison, and stop the clock when the writer has seen the first difference."""
+    """Start a comparison, and stop the clock when the primary has seen the first difference."""
     primary = world.app().primary
     primary.verify()
     verifier = primary.peers["n2"].join
@@ -116,8 +116,8 @@ def test_repair_keeps_the_version_of_a_file_with_several_names() -> None:
 def test_checkpoint_during_a_comparison_does_not_erase_the_difference(
     replica_records_it: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The replica gets a checkpoint that is newer than the writer's records before the writer disconnects it."""
-    if not replica_records_it:  # an earlier release
+    """The replica gets a checkpoint that is newer than the primary's records before the primary disconnects it."""
+    if not replica_records_it:  # Behave like an earlier release.
         monkeypatch.setattr(disputes, "records_for_listing", lambda *_: [])
     world = _cluster()
     _corrupt(world, "n2")
@@ -134,13 +134,13 @@ def test_checkpoint_during_a_comparison_does_not_erase_the_difference(
 
 
 def _pause_comparison(world: ScriptedWorld) -> None:
-    """Let a comparison find a difference and go on for a long time, as it does in a large directory."""
+    """Let a comparison find a difference and then continue for a long time, as it does in a large directory."""
     _compare_until_found(world)
     verifier = world.app().primary.peers["n2"].join
     assert verifier is not None
     verifier.backoff = 1000
     assert world.write("busy", "new!")
-    world.run(5)  # a checkpoint passes
+    world.run(5)  # A checkpoint completes meanwhile.
 
 
 def test_difference_survives_checkpoints_a_rename_and_a_restart_of_both_workers() -> None:
@@ -180,13 +180,12 @@ def test_ordinary_resync_keeps_only_a_file_that_replication_did_not_create() -> 
 
 def test_in_sync_replica_keeps_a_file_that_replaced_a_replicated_one() -> None:
     world = _cluster()
-    world.move_group("n1")  # the new connection has to locate the file again
+    world.move_group("n1")  # The new connection has to locate the file again.
     world.wait_until_in_sync()
     _plant(world, "n2", b"f", b"mine")
     disk = world.nodes["n2"].disk
-    disk.apply(
-        "set", _inode(world, "n2", "d/f"), {"id": ids.preexisting_id(bytes(11))}
-    )  # the real disk marks what it looks at
+    # The real object store assigns an ID to every file that it examines.
+    disk.apply("set", _inode(world, "n2", "d/f"), {"id": ids.preexisting_id(bytes(11))})
     world.write("d/f", "new!")
     _recover(world)
     assert world.backup_text("n2") == "mine"

@@ -1,4 +1,6 @@
-"""Random histories of replicated directories: the real writer, receiver and set of copies on disks that lose power."""
+"""Run random histories of replicated directories with the real primary, receiver and in-sync set on disks that lose
+power.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +42,8 @@ def test_hard_link_stays_one_file_when_full_disk_refuses_its_new_directory(
 def _is_recreated_before_a_search() -> bool:
     """Run the first round of a resync in which the replica cannot create the directory with a file's second name.
 
-    The replica may still have the file under an old name, so creating it again could split it into two files.
+    Return whether the second round allows the replica to create the file. The replica may still have the file under an
+    old name, so creating it again could split it into two files.
     """
     objects, sent = FakeObjectStore(Disk(random.Random(1)), lambda _, callback: callback()), list[ToReceiver]()
     directory, file, newest = b"1" * 16, b"2" * 16, b"9" * 16

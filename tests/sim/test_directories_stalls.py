@@ -1,4 +1,6 @@
-"""A replica whose disk stalls repeatedly leaves the in-sync set, so that it cannot slow the application for long."""
+"""Test that a replica whose disk stalls repeatedly leaves the in-sync set, so that it cannot slow the application for
+long.
+"""
 
 from __future__ import annotations
 

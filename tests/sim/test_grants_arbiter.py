@@ -1,5 +1,4 @@
-"""Two voters and a disk that decides: S1a at every step of every history, the rows of docs/two-nodes.md, and a checker
-that bites."""
+"""Test two voters with an arbiter disk: S1a in random histories, the scenarios of docs/two-nodes.md, and mutations."""
 
 from __future__ import annotations
 
@@ -26,9 +25,9 @@ from tests.sim.grants.world import Violation
 from tests.sim.histories import seed_range
 
 SEEDS_PER_PROFILE = 8
-"""Per focus; ``make histories`` plays thirty times as many."""
+"""``make histories`` runs thirty times as many."""
 SEEDS_FOR_TAKEOVER = 25
-"""So many that something is taken over in each focus."""
+"""Enough seeds for a takeover to occur in each fault profile."""
 MAX_MUTATION_SEEDS = 60
 
 
@@ -52,7 +51,7 @@ def test_group_is_never_active_twice_with_aggressive_claims(profile: str) -> Non
         AggressiveArbiterSimulation(seed, focus=profile).run()
 
 
-# ---------------------------------------------------------------------- the rows
+# ---------------------------------------------------------------------- Scenarios of docs/two-nodes.md
 
 
 @pytest.fixture(params=range(5))
@@ -119,7 +118,7 @@ def test_frozen_isolated_active_is_taken_over_and_loses_its_lock(scenario: Arbit
 
 
 def test_former_active_does_not_start_alone_after_a_takeover(scenario: ArbiterScenario) -> None:
-    """Where policy safe cannot know, the disk does."""
+    """The disk records which node was Active last, which the ``safe`` policy cannot know."""
     scenario.set_power("n1", on=False)
     assert scenario.active_after(5.0) == "n2"
     scenario.set_power("n2", on=False)
@@ -145,11 +144,11 @@ def test_stale_standby_does_not_take_over_after_active_continued_without_it(scen
     assert scenario.active_after(5.0) == "n1"
 
 
-# ---------------------------------------------------------------------- seeded faults
+# ---------------------------------------------------------------------- Mutations
 
 
 class OwnsImmediately(AggressiveLocks):
-    """A claim is owned when it is written, whatever the other may still hold."""
+    """Treats a claim as owned as soon as it is written, regardless of what the peer may still hold."""
 
     def on_round(self, disk_round: DiskRound, now: float) -> Any:
         self.claim_table._extra_waits = dict.fromkeys(self.claim_table._extra_waits, -self.claim_table.lifetime)
@@ -157,14 +156,14 @@ class OwnsImmediately(AggressiveLocks):
 
 
 class CountsFromRoundEnd(AggressiveLocks):
-    """A lock lives from when its round was told, not from when its read began."""
+    """Counts a lock's lifetime from the delivery of its round instead of from the start of the read."""
 
     def on_round(self, disk_round: DiskRound, now: float) -> Any:
         return super().on_round(replace(disk_round, read_started=now), now)
 
 
 class IgnoresPeerClaims(AggressiveLocks):
-    """What the other claims does not end what is owned."""
+    """Keeps a lock even when the peer claims it."""
 
     def on_round(self, disk_round: DiskRound, now: float) -> Any:
         peer = disk_round.peer
@@ -175,7 +174,7 @@ class IgnoresPeerClaims(AggressiveLocks):
 
 
 class HidesItsClaims(LeaderIgnoringHolder):
-    """A claim is not said to the stores: their grants to the other stand on nothing."""
+    """Does not report claims to the stores, so their grants to the peer have no basis."""
 
     def make_keepalive(self, now: float, *args: Any) -> Any:
         message, stores = super().make_keepalive(now, *args)
@@ -186,7 +185,7 @@ class HidesItsClaims(LeaderIgnoringHolder):
 
 
 class RemembersClaimsAsOwned(AggressiveLocks):
-    """After a restart a claim that still waited is owned."""
+    """Treats a claim that was still pending as owned after a restart."""
 
     def on_round(self, disk_round: DiskRound, now: float) -> Any:
         if disk_round.written is None and disk_round.own is not None:
@@ -196,21 +195,21 @@ class RemembersClaimsAsOwned(AggressiveLocks):
 
 
 class IgnoresPeerReport(Grantor):
-    """Grants live from the heartbeat round alone."""
+    """Bases grants on the heartbeat round alone."""
 
     def _proof_time(self, keepalive: Any, *, probe: bool) -> float:
         return super()._proof_time(keepalive, probe=True)
 
 
 class AlwaysRenewsHolder(Grantor):
-    """What is held is named again, whatever the other says."""
+    """Renews every held group, regardless of what the peer reports."""
 
     def _may_continue(self, node: str, group: str) -> bool:
         return True
 
 
 class AggressiveScenario(ArbiterScenario, AggressiveArbiterSimulation):
-    """No chance but in when n2 claims, once it is let."""
+    """A scenario in which only the timing of n2's claims is random, once the script has enabled them."""
 
     claims_enabled = False
 
@@ -219,7 +218,7 @@ class AggressiveScenario(ArbiterScenario, AggressiveArbiterSimulation):
 
 
 def claim_unheard(cluster: AggressiveScenario) -> None:
-    """n1 serves by its grants alone, and no store hears what n2 wants."""
+    """n1 serves on grants alone, and no store receives n2's claims."""
     cluster.without_disk.add("n1")
     cluster.unheard_guards.add("n2")
     cluster.claims_enabled = True
@@ -227,14 +226,14 @@ def claim_unheard(cluster: AggressiveScenario) -> None:
 
 
 def claim_while_disk_lost(cluster: AggressiveScenario) -> None:
-    """n1 serves by its grants alone, and does not see that n2 claims what it has."""
+    """n1 serves on grants alone and cannot see that n2 claims its group."""
     cluster.without_disk.add("n1")
     cluster.claims_enabled = True
     cluster.active_after(8.0)
 
 
 def restart_while_claiming(cluster: AggressiveScenario) -> None:
-    """n1 serves by its lock; n2 has claimed it a moment ago when its guard is restarted."""
+    """n1 serves on its lock, and n2's guard restarts right after claiming that lock."""
     cluster.cut_link()
     cluster.active_after(2.0)
     cluster.claims_enabled = True
@@ -253,7 +252,7 @@ def restart_while_claiming(cluster: AggressiveScenario) -> None:
 
 
 def delay_round_results(cluster: AggressiveScenario) -> None:
-    """n1 serves by a lock of long life, and what it read is told long after it was read."""
+    """n1 serves on a long-lived lock, and the results of its reads are delivered long after the reads."""
     for machine in cluster.machines.values():
         assert machine.guard is not None
         machine.guard.holder.claim_table.lifetime = 3.0 * cluster.ttl

@@ -1,4 +1,7 @@
-"""S1b of shared disks: who is heard is believed, who is silent is waited for until its machine must have ended."""
+"""Test S1b for shared disks.
+
+The leader trusts the reports of a reachable guard, and waits for an unreachable one until its machine must have reset.
+"""
 
 from __future__ import annotations
 
@@ -13,25 +16,27 @@ from tests.sim.histories import assert_caught, seed_range
 pytestmark = proves("S1b")
 
 SEED_COUNT = 20
-"""``make histories`` plays thirty times as many."""
+"""``make histories`` runs thirty times as many."""
 
 
 class IgnoresLingeringMounts(Grantor):
-    """What a living guard says of its disks does not count, only the end of its grant does."""
+    """Ignores what a running guard reports about its disks and considers only the expiry of its grant."""
 
     def _lingering_until(self, node: str, group: str) -> float:
         return float("-inf")
 
 
 class NeverResets(SharedDiskSimulation):
-    """No last resort: a hung unmount lasts as long as it likes."""
+    """Never resets a machine, so a hung unmount can last indefinitely."""
 
     def is_unmount_overdue(self, guard: DiskGuard, group: str) -> bool:
         return False
 
 
 class CountsFromFenceStart(SharedDiskSimulation):
-    """The machine ends one ``unmountTimeout`` and one lease after it began to give up, not after it was heard."""
+    """Resets the machine one ``unmountTimeout`` plus one TTL after the fence started, instead of after its last
+    contact.
+    """
 
     def is_unmount_overdue(self, guard: DiskGuard, group: str) -> bool:
         started_at = self.fence_starts.setdefault((guard, group), guard.time())

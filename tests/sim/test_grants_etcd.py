@@ -1,4 +1,4 @@
-"""The lease protocol where a key of etcd says who leads: S1a, liveness, and what the port promises of authority."""
+"""Test the lease protocol with leader election through etcd: S1a, liveness, and the guarantees of leadership proofs."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.sim.grants.history import Components
 from tests.sim.histories import assert_caught, seed_range
 
 SEEDS_PER_PROFILE = 4
-"""Per focus; ``make histories`` plays thirty times as many."""
+"""``make histories`` runs thirty times as many."""
 
 
 @proves("S1a")
@@ -24,9 +24,9 @@ def test_group_is_never_active_twice_and_is_served_after_faults_end(profile: str
         EtcdSimulation(seed, focus=profile).run()
 
 
-# ---------------------------------------------------------------- the checker bites
+# ---------------------------------------------------------------- Mutations
 class CountsFromResponse(Election):
-    """``t_q`` is when etcd answered, not when it was asked."""
+    """Sets ``t_q`` to the time of etcd's response instead of the time of the request."""
 
     def on_success(self, now: float, txn: ElectionTxn, revision: int, *, marked: bool = True) -> None:
         super().on_success(now, txn, revision, marked=marked)
@@ -35,28 +35,28 @@ class CountsFromResponse(Election):
 
 
 class UnderestimatesEarlierProof(Election):
-    """Earlier proof is taken for as old as this member's silence may be."""
+    """Assumes that the previous leader's proof is older by the minimum election timeout."""
 
     def _become_leader(self, claim: ElectionTxn, revision: int, silent_since: float) -> None:
         super()._become_leader(claim, revision, silent_since - self.timing.election_min)
 
 
 class IgnoresMark(Election):
-    """Who takes over from a leader that proved itself by reads counts as if it had written."""
+    """Treats a predecessor that proved its leadership by reads as if it had proved it by writes."""
 
     def on_success(self, now: float, txn: ElectionTxn, revision: int, *, marked: bool = True) -> None:
         super().on_success(now, txn, revision)
 
 
 class GrantsBeforeCatchingUp(Election):
-    """Grants are made by a state that lacks what the last leader decided."""
+    """Issues grants from a state that lacks the decisions of the previous leader."""
 
     def has_proof(self, now: float, applied_revision: int) -> bool:
         return super().has_proof(now, 1 << 62)
 
 
 class ResumesExpiredTerm(Election):
-    """A term goes on after its proof had ended."""
+    """Continues a term after its proof has expired."""
 
     def has_proof(self, now: float, applied_revision: int) -> bool:
         lifetime = self.timing.ttl - self.timing.fence_budget
@@ -73,7 +73,7 @@ MUTATIONS: Mapping[type[Election], tuple[str, int, str]] = {
     GrantsBeforeCatchingUp: ("elections", 47, "there were more"),
     ResumesExpiredTerm: ("stalls", 0, "came back"),
 }
-"""Rule broken on purpose -> histories that reach it soon, the first seed, and what is found."""
+"""For each mutation: a fault profile that exposes it quickly, the first seed, and the expected message."""
 
 
 @proves("S1a")

@@ -1,5 +1,7 @@
-"""Farms beside Mirror groups: the real granters and keepers, and every fault that Mirror groups know. A bucket is never
-open on two nodes, and soon open on one."""
+"""Test farms next to Mirror groups, with the real grantors and holders and all faults of Mirror groups.
+
+A bucket must never be open on two nodes, and must soon be open on one.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +64,7 @@ def test_bucket_is_never_open_twice_on_two_nodes_without_witness(profile: str) -
 
 
 def test_freeing_buckets_by_timeout_is_unsafe_on_two_nodes() -> None:
-    """A node that is alone goes on for ever."""
+    """An isolated node keeps serving indefinitely."""
     by_time = replace(token_components(), granter=grantor_factory())
     assert_caught(
         lambda seed, components: TwoNodeFarmSimulation(seed, components).run(),
@@ -81,7 +83,7 @@ def test_bucket_is_never_open_twice_with_arbiter_disk() -> None:
 
 
 class DeterministicPair(ArbiterFarmSimulation):
-    """No chance but for the phases of timers."""
+    """Two nodes with an arbiter disk. Only the phases of timers are random."""
 
     def configure(self) -> None:
         super().configure()
@@ -91,7 +93,7 @@ class DeterministicPair(ArbiterFarmSimulation):
         return Clock(1.0, 0.0)
 
     def bucket_counts_after(self, seconds: float) -> dict[str, int]:
-        """How many buckets each node has then."""
+        """Run for ``seconds`` and return the number of buckets that each instance then serves."""
         self.world.run(self.world.now + seconds)
         return {group: buckets.bit_count() for group, buckets in self.world.served_buckets("web").items()}
 
@@ -126,11 +128,11 @@ def test_taking_peer_clients_without_lock_is_detected() -> None:
         pair.bucket_counts_after(10.0)
 
 
-# ---------------------------------------------------------------------- in good weather, one fault
+# ---------------------------------------------------------------------- Single faults on a reliable network
 
 
 class DeterministicFarm(FarmSimulation):
-    """Three nodes and no chance but for the phases of timers."""
+    """A farm of three nodes. Only the phases of timers are random."""
 
     def configure(self) -> None:
         super().configure()
@@ -144,14 +146,14 @@ class DeterministicFarm(FarmSimulation):
         return Clock(1.0, 0.0)
 
     def start(self) -> OutageMeter:
-        """All three serve."""
+        """Run until all three nodes serve, and return an outage meter."""
         self.world.run(3.0)
         assert sorted(buckets.bit_count() for buckets in self.world.served_buckets("web").values()) == [85, 85, 86]
         return OutageMeter(self)
 
 
 def test_hole_1_isolated_node_is_fully_blocked_before_its_buckets_move() -> None:
-    """Its open connections too: the lease is that of the address, buckets have none."""
+    """Its open connections are blocked too, because the lease belongs to the address and buckets have none."""
     for seed in range(3):
         farm = DeterministicFarm(seed)
         outages = farm.start()
@@ -174,7 +176,8 @@ def test_clients_of_dead_node_are_served_by_others_within_failover_bound() -> No
     for seed in range(3):
         farm = DeterministicFarm(seed)
         outages = farm.start()
-        farm.weights["n2"] = 0  # its application is well; nothing gives it buckets back after the reboot
+        # Its application stays healthy, so only this keeps its buckets from returning after the reboot.
+        farm.weights["n2"] = 0
         farm.reboot("n2")
         assert outages.measure(2.5) <= with_drift(farm.ttl) + 0.1
 
@@ -217,11 +220,11 @@ def test_hole_11_failed_application_refuses_no_client_and_costs_under_300_ms() -
         assert farm.world.served_buckets("web")["web@n1"]
 
 
-# ---------------------------------------------------------------------- histories that need a certain order
+# ---------------------------------------------------------------------- Histories that need a specific order of events
 
 
 def hole_4_late_report_restores_no_bucket(buckets: type[BucketTracker]) -> None:
-    """Its word is still the newest, but the bucket was granted to another since, and should be its own again."""
+    """n1's report is still its newest, but the bucket has since been granted to n2 and is now assigned to n1 again."""
     farm = buckets(0.0)
     for node in ("n1", "n2"):
         farm.on_keepalive(node, "b", 0, 0)
@@ -233,7 +236,7 @@ def hole_4_late_report_restores_no_bucket(buckets: type[BucketTracker]) -> None:
 
 
 def report_from_earlier_term_frees_nothing(make_grantor: Callable[..., Grantor]) -> None:
-    """n1 said that nothing is open; that reaches the next leader after the one before it gave n1 everything."""
+    """n1's report that nothing is open reaches the next leader after the previous leader has granted n1 all buckets."""
     farm = ManualFarm(make_grantor)
     farm.start_serving("n1", "n2", "n3")
     late = farm.nodes["n1"].make_keepalive(farm.now)
@@ -248,7 +251,7 @@ def report_from_earlier_term_frees_nothing(make_grantor: Callable[..., Grantor])
 
 
 def superseded_grant_opens_nothing(make_holder: Callable[..., LeaseHolder]) -> None:
-    """It is of the version that n1 knows, and the application worked when it was made, and works again."""
+    """The grant has the version that n1 knows. The application was healthy when it was issued, and is healthy again."""
     farm = ManualFarm(make_holder=make_holder, n1=LOW_BUCKETS, n2=HIGH_BUCKETS)
     farm.start_serving("n1", "n2")
     late = farm.receive_keepalive("n1")
@@ -286,7 +289,7 @@ def test_scripted_history_is_safe_only_with_its_rule(history: str) -> None:
 
 
 def test_hole_3_extending_address_lease_does_not_reopen_revoked_bucket() -> None:
-    """A bucket that was taken away stays closed, however often the address it belonged to is extended."""
+    """A revoked bucket stays closed, however often the lease of its address is extended."""
     farm = ManualFarm(n1=ALL_BUCKETS)
     farm.start_serving("n1")
     farm.set_shares(n1=LOW_BUCKETS)

@@ -1,4 +1,4 @@
-"""The checker bites: each rule of the lease protocol, broken on purpose, ends in a violation that it reports."""
+"""Test the checker: breaking any rule of the lease protocol must lead to a reported violation."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ RANDOMLY_DETECTED = {
     "grants-before-its-term": ("elections", "S1a"),
     "grants-without-rounds": ("elections", "S1a"),
 }
-"""Seeded fault -> which histories reach it soon, and which promise it breaks."""
+"""For each mutation, a fault profile that exposes it quickly and the invariant that it violates."""
 MAX_MUTATION_SEEDS = 250
 FIRST_SEEDS = {"looks-afterwards": 160, "ignores-silence": 125}
-"""Seeded fault -> seed of the first history; few others break a promise. Nobody needs to look for the rare one anew."""
+"""The first seed for mutations that few histories expose, which saves searching for them on every run."""
 
 
 def run_scripts(mutation: str) -> None:

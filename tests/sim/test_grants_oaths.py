@@ -1,4 +1,4 @@
-"""S1a under an operator's oath: it holds while the oath is true; and the checker sees what a false one does."""
+"""Test that S1a holds under a justified quorum override, and that the checker detects an unjustified one."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from tests.sim.histories import assert_caught, seed_range
 pytestmark = proves("S1a")
 
 SEED_COUNT = 8
-"""``make histories`` plays thirty times as many."""
+"""``make histories`` runs thirty times as many."""
 MAX_MUTATION_SEEDS = 300
-"""Within so many a broken rule is caught."""
+"""Each mutation is detected within this many seeds."""
 
 
 def run_seeds(simulation_class: type[OverrideSimulation], seeds: range) -> None:
@@ -40,7 +40,7 @@ def test_justified_override_never_activates_two_nodes_and_ends_with_one_serving(
 
 @pytest.mark.slow
 def test_histories_exercise_overrides() -> None:
-    """Oaths are sworn, serve, and are taken over: else silence of the checker would mean little."""
+    """Overrides must start, serve and be adopted by a leader. Otherwise a passing history would mean little."""
     simulations = [OverrideSimulation(seed, trace=True) for seed in range(20)]
     for simulation in simulations:
         simulation.run()
@@ -61,7 +61,7 @@ def test_unjustified_override_activates_two_nodes() -> None:
 
 
 class StartsImmediately(LeaseHolder):
-    """The oath does not wait until earlier leases have ended."""
+    """Starts an override without waiting for earlier leases to expire."""
 
     def start_override(self, group: str, epoch: int, now: float) -> QuorumOverride:
         override = super().start_override(group, epoch, now)
@@ -71,7 +71,7 @@ class StartsImmediately(LeaseHolder):
 
 
 class KeepsOverrideAfterFreeze(LeaseHolder):
-    """A node that overslept believes its oath still."""
+    """Keeps using an override after the guard was frozen beyond its expiry."""
 
     def expire(self, now: float) -> list[Effect]:
         for group, override in self.overrides().items():
@@ -84,7 +84,7 @@ class KeepsOverrideAfterFreeze(LeaseHolder):
 
 
 class RenewsDespiteLeader(LeaseHolder):
-    """The first answer of a leader does not end the renewal."""
+    """Keeps renewing an override after a leader's first answer."""
 
     def self_renew(self, now: float) -> list[Effect]:
         for group, override in self.overrides().items():
@@ -93,14 +93,14 @@ class RenewsDespiteLeader(LeaseHolder):
 
 
 class IgnoresOverrideRenewals(Grantor):
-    """What an oath renewed until the first answer arrived is not counted, only this leader's own grants are."""
+    """Counts only its own grants, and ignores what an override renewed before the first answer arrived."""
 
     def _track_overrides(self, guard: object, keepalive: KeepAlive, now: float) -> None:
         return
 
 
 class ForgetsOverrides(Grantor):
-    """What was heard of oaths before this store led is forgotten."""
+    """Forgets the overrides that this store learned of before it became leader."""
 
     def start_term(self, proof: LeadershipProof) -> None:
         super().start_term(proof)

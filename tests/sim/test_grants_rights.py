@@ -1,4 +1,4 @@
-"""The table of rights is all there is: a guard that follows another one is caught, whatever comes of it."""
+"""Test that the checker detects a guard that deviates from the table of rights, even if no harm results."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = proves("S1a")
 
 
 def holder_with_rule(holder_class: type[LeaseHolder], right: Right, **changes: Any) -> Callable[..., LeaseHolder]:
-    """Keepers whose table differs in one place."""
+    """Return a factory of lease holders whose table of rights differs in one rule."""
 
     def make(*args: Any, **kwargs: Any) -> LeaseHolder:
         holder = holder_class(*args, **kwargs)

@@ -1,4 +1,4 @@
-"""The rows of docs/two-nodes.md that are the same for the policies safe and arbiter."""
+"""Test the scenarios of docs/two-nodes.md that have the same outcome under the ``safe`` and ``arbiter`` policies."""
 
 from __future__ import annotations
 

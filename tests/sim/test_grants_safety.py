@@ -1,4 +1,4 @@
-"""S1a and liveness of the lease protocol: the real Granter and Keeper under every fault, checked at every step."""
+"""Test S1a and the liveness of the lease protocol, with the real ``Grantor`` and ``LeaseHolder`` under all faults."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.sim.grants.scripts import SCRIPTS
 from tests.sim.histories import seed_range
 
 SEEDS_PER_PROFILE = 8
-"""Per focus; ``make histories`` plays thirty times as many."""
+"""``make histories`` runs thirty times as many."""
 
 
 @proves("S1a")
@@ -23,7 +23,7 @@ def test_group_is_never_active_twice_and_is_served_after_faults_end(profile: str
 
 
 class DefaultTimingSimulation(LeaseSimulation):
-    """With the timings of the default profile, where guards are led to the leader's rounds."""
+    """A history with the default timing profile, in which guards align their keep-alives with the leader's rounds."""
 
     def configure(self) -> None:
         super().configure()
@@ -56,7 +56,7 @@ def test_seed_replays_exactly() -> None:
 
 @pytest.mark.slow
 def test_histories_exercise_failovers() -> None:
-    """Groups change hands, leaders change, leases end by themselves: else silence of the checker would mean little."""
+    """Groups must move, leaders change and leases expire. Otherwise a passing history would mean little."""
     traces = []
     for seed in range(24):
         simulation = LeaseSimulation(seed, trace=True)

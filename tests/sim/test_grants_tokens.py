@@ -1,4 +1,4 @@
-"""Two voters by tokens: S1a at every step of every history, the rows of two nodes, and a checker that bites."""
+"""Test two voters with ownership tokens: S1a in random histories, the two-node scenarios, and mutations."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ from tests.sim.grants.world import Violation
 from tests.sim.histories import assert_caught, seed_range
 
 SEEDS_PER_PROFILE = 8
-"""Per focus; ``make histories`` plays thirty times as many."""
+"""``make histories`` runs thirty times as many."""
 MAX_MUTATION_SEEDS = 400
 FIRST_SEEDS = {"starts-what-it-knew": 220}
-"""Seeded fault -> seed of the first history: few break a promise."""
+"""The first seed for mutations that few histories expose."""
 
 
 def run_seeds(simulation_class: type[TwoNodeSimulation], seeds: int, components: Components | None = None) -> None:
@@ -42,7 +42,7 @@ def test_group_is_never_active_twice_and_is_served_after_nodes_reconnect(profile
         TwoNodeSimulation(seed, focus=profile).run()
 
 
-# ---------------------------------------------------------------------- the rows
+# ---------------------------------------------------------------------- Scenarios of docs/two-nodes.md
 
 
 @pytest.fixture(params=range(5))
@@ -82,11 +82,11 @@ def test_frozen_node_resumes_serving_without_quorum(scenario: TwoNodeScenario) -
     assert scenario.active_after(6.0) == "n1"
 
 
-# ---------------------------------------------------------------------- seeded faults
+# ---------------------------------------------------------------------- Mutations
 
 
 class FreesOnExpiry(Grantor):
-    """The end of a grant frees a group, as where a majority of three renews leases."""
+    """Frees a group when its grant expires, as in a cluster in which a majority of three renews leases."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -94,14 +94,14 @@ class FreesOnExpiry(Grantor):
 
 
 class AssumesUnreachableHasNoToken(Grantor):
-    """A guard that said nothing in this term has nothing."""
+    """Assumes that a guard that has not reported in this term holds nothing."""
 
     def _is_absent(self, node: str, group: str) -> bool:
         return self._guards[node].last is None or super()._is_absent(node, group)
 
 
 class RemembersEarlierTerms(Grantor):
-    """What a guard said to this store in an earlier term still counts."""
+    """Keeps relying on what a guard reported to this store in an earlier term."""
 
     def start_term(self, proof: Any) -> None:
         reports = {node: guard.last for node, guard in self._guards.items()}
@@ -114,14 +114,14 @@ class RemembersEarlierTerms(Grantor):
 
 
 class IgnoresGrantsInFlight(Grantor):
-    """A grant on its way is not counted."""
+    """Does not count a grant that is still in flight."""
 
     def _has_ended(self, node: str, boot: str, group: str, record: GrantRecord, now: float) -> bool:
         return True
 
 
 class ReportsTokenDroppedEarly(FastTokenHolder):
-    """The token is said to be gone before the disk has forgotten it."""
+    """Reports a token as dropped before it has been removed from the disk."""
 
     def _drop_tokens(self, grant: Grant) -> list[Effect]:
         effects = super()._drop_tokens(grant)
@@ -132,7 +132,7 @@ class ReportsTokenDroppedEarly(FastTokenHolder):
 
 
 class StartsWithoutToken(FastTokenHolder):
-    """Alone, a node starts what its agent last knew as its own, with a token or without."""
+    """Starts, while isolated, every group that its agent last knew as its own, with or without a token."""
 
     def self_renew(self, now: float) -> list[Effect]:
         if self.is_isolated(now):
@@ -142,7 +142,7 @@ class StartsWithoutToken(FastTokenHolder):
 
 
 class HidesHeldGroups(FastTokenHolder):
-    """What is held, being fenced, or waits with a token is not said."""
+    """Does not report groups that are held, being fenced, or waiting with a token."""
 
     def make_keepalive(self, now: float, *args: Any) -> Any:
         message, stores = super().make_keepalive(now, *args)
@@ -174,8 +174,11 @@ def test_mutation_is_detected(mutation: str) -> None:
 
 
 class GrantInFlight(TwoNodeScenario):
-    """n1 leads and gives ``web`` to n2; the grant is late, and what follows to n2 is lost. The move back to n1 must
-    wait for n2's own word that it will not use it: n2 has the plan, and takes two seconds to stop what never ran."""
+    """The leader n1 assigns ``web`` to n2. The grant is delayed, and all later grants to n2 are lost.
+
+    The move back to n1 must wait until n2 itself reports that it will not use the grant. n2 has the plan, and takes two
+    seconds to stop a group that never ran.
+    """
 
     grant_delayed = False
 
@@ -202,8 +205,12 @@ class GrantInFlight(TwoNodeScenario):
 
 
 class StaleReportScenario(TwoNodeScenario):
-    """n2's guard tells n1, which leads, that it has nothing; then n2 leads and gives itself ``web``; then its guard
-    freezes, n1 leads again and moves ``web``. What n2 said two terms ago is no word about its token."""
+    """n2's guard reports to the leader n1 that it holds nothing, and then n2 becomes leader and assigns ``web`` to
+    itself.
+
+    n2's guard then freezes, and n1 leads again and moves ``web``. The report from two terms ago says nothing about n2's
+    token.
+    """
 
     def next_command(self, store: Any, group: str) -> Any:
         return None

@@ -1,4 +1,4 @@
-"""Changes of the members: what they promise, and histories full of them."""
+"""Test Raft membership changes: their guarantees, and random histories with many of them."""
 
 from __future__ import annotations
 
@@ -32,7 +32,10 @@ ADMIN = cast(CallContext, SimpleNamespace(caller=SimpleNamespace(require_admin=l
 
 
 class MembershipWorld(World):
-    """Members of the seed, and machines that may join. A member hears and reaches only whom it knows."""
+    """A cluster of initial members and machines that may join.
+
+    A member communicates only with members that it knows.
+    """
 
     def __init__(self, count: int, joiners: int, seed: int) -> None:
         super().__init__(count, seed)
@@ -41,7 +44,7 @@ class MembershipWorld(World):
             name = f"n{number + 1}"
             self.machines[name] = self._make_machine(name)
         self.non_members: set[str] = set(self.machines) - set(self.initial_members)
-        """Machines that are no members, as far as the operator knows."""
+        """The machines that are not members, as far as the operator knows."""
 
     def make_core(self, machine: Machine) -> RaftCore:
         machine.recorder = RecordingStateMachine(self.applied_commands)
@@ -64,7 +67,7 @@ class MembershipWorld(World):
         return arrive
 
     def change(self, request: Callable[[RaftCore, float], int]) -> None:
-        """Ask the leader. Raises what it refuses with."""
+        """Request a change from the leader, and propagate its refusal."""
         leader = self.leader()
         if leader is None:
             raise Unavailable("no leader")
@@ -88,12 +91,12 @@ class MembershipWorld(World):
         return core_of(self, leader).voters if leader is not None else ()
 
     def add_voter(self, name: str) -> None:
-        """Add a machine and wait until it votes."""
+        """Add a machine and wait until it is a voter."""
         if self.machines[name].core is None:
             self.start(name)
         self.add(name)
         self.run_until(lambda: name in self.voters() and core_of(self, name).is_electable, 5.0)
-        commit_write(self)  # hence the change is committed
+        commit_write(self)  # This ensures that the change is committed.
 
 
 def core_of(world: World, name: str) -> RaftCore:
@@ -115,12 +118,12 @@ def start_cluster(
 
 
 def commit_write(world: World, limit: float = 3.0) -> None:
-    """A write is acknowledged."""
+    """Write until one write is acknowledged."""
     world._write_with_retries(limit)
 
 
 def maintenance_service(world: World, leader: str) -> MaintenanceService:
-    """What answers administrators on that member, beside its core."""
+    """Return the maintenance API of the member ``leader``, backed by its simulated core."""
     core, machine = core_of(world, leader), world.machines[leader]
 
     async def hand_over() -> None:
@@ -148,7 +151,7 @@ def followers(world: MembershipWorld) -> list[str]:
 
 
 def test_isolated_learner_stops_naming_a_leader() -> None:
-    """Whoever asks a learner would be passed on to a leader of the past for ever."""
+    """Otherwise the learner would redirect its clients to a former leader forever."""
     world = start_cluster()
     world.start("n4")
     world.add("n4")
@@ -227,7 +230,7 @@ def test_removal_that_would_lose_quorum_is_refused_with_the_reason() -> None:
     world = start_cluster()
     world.crash(followers(world)[0], power=True)
     world.run(0.5)
-    for alive in (n for n in world.initial_members if world.machines[n].core is not None):  # the leader too
+    for alive in (n for n in world.initial_members if world.machines[n].core is not None):  # This includes the leader.
         with pytest.raises(Refused, match="a majority of 2 is needed"):
             world.remove(alive)
 
@@ -258,7 +261,7 @@ def test_second_change_waits_for_the_first() -> None:
 
 
 def test_new_leader_refuses_changes_until_entry_of_its_term_is_committed() -> None:
-    """Else two leaders could each change the members of an old state: the known fault of one-at-a-time changes."""
+    """Otherwise two leaders could each change an old membership, which is the known bug of single-server changes."""
     world = start_cluster()
     leader = str(world.leader())
     core = core_of(world, leader)
@@ -293,7 +296,7 @@ def test_member_that_missed_a_change_follows_an_unknown_leader() -> None:
     world.run_until(
         lambda: core_of(world, old).tracker.progress["n4"].match_index == core_of(world, old).journal.last_index, 2.0
     )
-    world.cuts |= {(old, other), (other, old)}  # so that n4 is the one that is asked to lead
+    world.cuts |= {(old, other), (other, old)}  # This makes n4 the target of the leadership transfer.
     machine = world.machines[old]
     core_of(world, old).tracker.progress[other].connected = False
     core_of(world, old).transfer_leadership(machine.to_local(world.now))
@@ -352,7 +355,7 @@ def test_member_addresses_can_be_changed() -> None:
 
 @pytest.mark.parametrize("seed", seed_range(8))
 def test_random_changes_and_crashes_lose_no_acknowledged_write(seed: int) -> None:
-    """Every check of the world runs after each step: one leader per term, equal logs, one command per index."""
+    """The world also checks after each step that a term has one leader, logs match, and an index has one command."""
     world = start_cluster(joiners=3, seed=1000 + seed)
     for _ in range(60):
         _random_action(world)
@@ -408,8 +411,9 @@ def test_snapshot_stores_membership_and_state_separately() -> None:
 @proves("S2")
 @pytest.mark.anyio
 async def test_retried_removal_is_not_reported_as_done_before_it_is_committed() -> None:
-    """A client takes "no such member" for the success of its removal whose answer was lost. Until it is committed it
-    may still be undone."""
+    """A client whose first response was lost takes "no such member" as success, but an uncommitted removal can be
+    undone.
+    """
     world = World(3, 1)
     world.start_all()
     world.run_until(lambda: world.leader() is not None, 10)
@@ -418,7 +422,7 @@ async def test_retried_removal_is_not_reported_as_done_before_it_is_committed() 
     core = world.machines[leader].core
     assert core is not None
     removed = next(name for name in world.machines if name != leader)
-    core.remove_member(world.machines[leader].to_local(world.now), removed)  # in the log, and nobody else has it
+    core.remove_member(world.machines[leader].to_local(world.now), removed)  # Only the leader's log has this entry.
     maintenance = maintenance_service(world, leader)
     with pytest.raises(Unavailable, match="not committed yet"):
         await maintenance.remove_member(api_pb2.RemoveMemberRequest(name=removed), ADMIN)
@@ -429,7 +433,9 @@ async def test_retried_removal_is_not_reported_as_done_before_it_is_committed() 
 
 @pytest.mark.anyio
 async def test_removal_that_will_be_refused_does_not_transfer_leadership() -> None:
-    """The next leader would refuse it; and who had asked through that one would have lost the answer of the first."""
+    """The next leader would refuse it too, and a client that asked through that member would lose the first
+    response.
+    """
     world = start_cluster()
     world.crash(followers(world)[0], power=True)
     world.run(0.5)

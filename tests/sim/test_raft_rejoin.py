@@ -1,4 +1,4 @@
-"""A leader that was cut off with megabytes of entries that nobody else has comes back, in every case."""
+"""Test that a leader that was partitioned away with megabytes of unreplicated entries always rejoins."""
 
 from __future__ import annotations
 
@@ -9,22 +9,24 @@ from tests.sim.histories import seed_range
 from tests.sim.raft_world import World
 
 ENTRY_BYTES = 64 * 1024
-"""Bytes of one entry of the tail."""
+"""The size of one unreplicated entry."""
 TAIL_ENTRIES = 48
-"""Entries of it: 3 MiB."""
+"""The number of unreplicated entries, 3 MiB in total."""
 MAX_REJOIN_SECONDS = 3.0
-"""Seconds from the healing of the network until the old leader has, on disk, all that was written elsewhere."""
+"""The time from the end of the partition until the old leader has everything that the others wrote on its disk."""
 
 
 class DivergedWorld(World):
-    """Three members, one of them cut off with a tail of its own. In half of the trials the others' logs soon begin
-    with a snapshot behind the fork."""
+    """Three members, one of which is partitioned away with entries of its own.
+
+    In half of the histories, the others soon compact their logs beyond the point of divergence.
+    """
 
     def __init__(self, seed: int) -> None:
         super().__init__(3, seed)
         self.compacts = self.rng.random() < 0.5
 
-    def make_core(self, machine):  # type: ignore[no-untyped-def]  # as inherited
+    def make_core(self, machine):  # type: ignore[no-untyped-def]  # The types are those of the base class.
         core = super().make_core(machine)
         if not self.compacts:
             core.compactor.threshold_bytes, core.compactor.threshold_entries = 2**30, 2**30
@@ -36,7 +38,7 @@ class DivergedWorld(World):
         return core
 
     def diverge(self) -> str:
-        """Cut the leader off, in one direction or both, in the middle of a burst; returns its name."""
+        """Cut the leader off in one direction or both during a burst of writes, and return its name."""
         old = str(self.leader())
         machine, core = self.machines[old], self.core(old)
         others = [n for n in self.machines if n != old]

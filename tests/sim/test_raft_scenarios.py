@@ -1,4 +1,7 @@
-"""One story per rule of the consensus engine, in virtual time. Times are exact up to the network's few milliseconds."""
+"""Test each rule of the Raft engine in a scenario in virtual time.
+
+Times are exact up to a few milliseconds of latency.
+"""
 
 from __future__ import annotations
 
@@ -20,11 +23,11 @@ from tests.proofs import proves
 from tests.sim.raft_world import TIMING, World
 
 SLACK_SECONDS = 0.03
-"""Seconds for a few messages and disk jobs."""
+"""The time that a few messages and disk jobs take."""
 
 
 def start_cluster(count: int = 3, seed: int = 1, timing: Timing = TIMING) -> World:
-    """Started, elected, with a first write applied everywhere."""
+    """Return a cluster that has elected a leader and applied a first write on every member."""
     world = World(count, seed, timing)
     world.start_all()
     world.settle()
@@ -52,17 +55,18 @@ def missing_voters(world: World, name: str) -> tuple[str, ...]:
 
 
 def wait_for_new_leader(world: World, old: str, limit: float) -> float:
-    """Time until another member leads with a committed entry."""
+    """Run until another member leads with a committed entry, and return the elapsed time."""
     return world.run_until(lambda: world.leader() not in (None, old), limit)
 
 
 def write_latency(world: World, name: str, limit: float = 1.0) -> float:
+    """Write through the member ``name`` and return the time until the write is acknowledged."""
     command = world.write(name)
     assert command is not None
     return world.run_until(lambda: command in world.acknowledged, limit)
 
 
-# ---------------------------------------------------------------- elections
+# ---------------------------------------------------------------- Elections
 @pytest.mark.parametrize("seed", range(10))
 def test_isolated_leader_is_replaced_within_election_max(seed: int) -> None:
     world = start_cluster(seed=seed)
@@ -167,11 +171,11 @@ def test_leadership_transfer_does_not_wait_for_a_timeout() -> None:
     assert wait_for_new_leader(world, old, 1.0) < SLACK_SECONDS
 
 
-# ---------------------------------------------------------------- silence
+# ---------------------------------------------------------------- Time since the last leader contact
 def test_leadership_transfer_targets_one_follower_at_any_point_of_a_round(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Two that are asked at once would split the votes."""
+    """Two targets would split the vote. This also holds while only one follower has answered the current round."""
     world, targets, transmit = start_cluster(), set[str](), World._transmit
 
     def record_targets(self: World, sender: str, out: OutgoingMessage) -> None:
@@ -195,7 +199,9 @@ def test_leadership_transfer_targets_one_follower_at_any_point_of_a_round(
 
 @proves("row-36")
 def test_new_leader_bounds_earlier_proofs_by_latest_voter_contact() -> None:
-    """The candidate was deaf for a second; the voter heard the old leader until it died."""
+    """The candidate received nothing for a second, while the voter had contact with the old leader until it was
+    isolated.
+    """
     world = start_cluster()
     old = leader_of(world)
     candidate, voter = followers(world)
@@ -232,7 +238,7 @@ def test_former_leader_counts_its_own_last_round_as_leader_contact() -> None:
     assert machine.to_local(world.now) - core.elections.last_ack <= TIMING.heartbeat * 1.02 + 1e-6
 
 
-# ---------------------------------------------------------------- disks
+# ---------------------------------------------------------------- Disks
 def test_slow_follower_disk_does_not_delay_writes() -> None:
     world = start_cluster()
     world.machines[followers(world)[0]].disk_delay = (1.0, 1.5)
@@ -254,7 +260,9 @@ def test_hung_leader_disk_does_not_delay_writes_and_moves_leadership() -> None:
 
 
 def longest_proof_gap(world: World, seconds: float, *, writing: bool = True) -> float:
-    """Somebody writes all the time, or nobody; how long was nobody able to give a guard a lease?"""
+    """Run for ``seconds``, with or without writes, and return the longest time in which no member could grant a
+    lease.
+    """
     last, longest = world.now, 0.0
     for step in range(round(seconds / 0.01)):
         world.run(0.01)
@@ -291,7 +299,9 @@ def test_leader_with_two_second_syncs_transfers_once_without_lease_loss(seed: in
 def count_heartbeat_responses(
     world: World, seconds: float, monkeypatch: pytest.MonkeyPatch
 ) -> tuple[int, Counter[str]]:
-    """Rounds that the leader sent meanwhile, and how many heartbeats each follower answered."""
+    """Run for ``seconds`` and return the number of rounds sent and the number of heartbeats that each follower
+    answered.
+    """
     leader, responses, transmit = core_of(world, leader_of(world)), Counter[str](), World._transmit
     before = leader.heartbeats.round
 
@@ -310,7 +320,8 @@ def test_idle_followers_take_turns_answering_heartbeats(count: int, monkeypatch:
     world = start_cluster(count)
     world.run(2.0)
     rounds, responses = count_heartbeat_responses(world, 5.0, monkeypatch)
-    assert rounds * TIMING.heartbeat > 3 * ALL_NETWORKS_SECONDS  # with rounds in which all are asked, on both networks
+    # This includes rounds that go to all followers on both networks.
+    assert rounds * TIMING.heartbeat > 3 * ALL_NETWORKS_SECONDS
     assert set(responses) == set(followers(world))
     assert all(rounds / 2 <= answered < 0.75 * rounds for answered in responses.values())
     assert longest_proof_gap(world, 5.0, writing=False) < TIMING.heartbeat + SLACK_SECONDS
@@ -320,7 +331,7 @@ def test_idle_followers_take_turns_answering_heartbeats(count: int, monkeypatch:
 def test_every_network_gets_a_heartbeat_before_its_path_times_out(
     timing: Timing, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An answer goes back by the network of its heartbeat; the next one may take another, but not for long."""
+    """A response returns on the network of its heartbeat. Later heartbeats may use another one, but not for long."""
     world, transmit = start_cluster(timing=timing), World._transmit
     sent: list[float] = []
 
@@ -375,10 +386,10 @@ def test_write_is_not_acknowledged_before_it_is_durable_on_a_majority() -> None:
     assert write_latency(world, leader_of(world), 3.0) >= 0.5
 
 
-# ---------------------------------------------------------------- replication
+# ---------------------------------------------------------------- Replication
 @pytest.mark.parametrize("seed", range(10))
 def test_leader_killed_with_many_pending_batches_catches_up_within_a_second(seed: int) -> None:
-    """In PySyncObj's core one of the two answers to such batches undoes the other for ever."""
+    """In PySyncObj's own core, one of the two responses to such batches keeps undoing the other."""
     world = start_cluster(seed=seed)
     old = leader_of(world)
     machine = world.machines[old]
@@ -466,7 +477,7 @@ def test_follower_acknowledges_proposal_after_applying_it() -> None:
 def test_lost_forwarded_proposal_is_retried_and_applied_once() -> None:
     world = start_cluster()
     leader, name = leader_of(world), followers(world)[0]
-    for lost in ((name, leader), (leader, name)):  # the question, then the answer
+    for lost in ((name, leader), (leader, name)):  # First the request, then the response.
         world.cuts.add(lost)
         command = world.write(name)
         assert command is not None
@@ -518,7 +529,7 @@ def test_reconnected_follower_learns_commit_index_without_another_write() -> Non
 
 
 def test_entry_received_before_losing_the_leader_is_acknowledged_afterwards() -> None:
-    """The other follower's disk hangs: the write needs this one."""
+    """The other follower's disk hangs, so the write depends on this follower."""
     world = start_cluster()
     leader, (name, other) = leader_of(world), followers(world)
     world.machines[other].disk_delay = (30.0, 30.0)
@@ -534,14 +545,14 @@ def test_entry_received_before_losing_the_leader_is_acknowledged_afterwards() ->
 
 
 def cut_from_leader(world: World, leader: str, name: str) -> None:
-    """The follower gives its leader up; the others keep it in office."""
+    """Cut the follower off until it gives up on its leader, which the other members keep in office."""
     world.cuts |= {(leader, name), (name, leader)}
     world.run_until(lambda: core_of(world, name).leader is None, TIMING.election_max * 1.1)
 
 
-# ---------------------------------------------------------------- reads
+# ---------------------------------------------------------------- Reads
 def request_confirmation(world: World, name: str) -> list[bool]:
-    """Ask a member to confirm that it leads; the answer appears in the list."""
+    """Ask a member to confirm its leadership. The result is appended to the returned list."""
     responses: list[bool] = []
     machine = world.machines[name]
     core_of(world, name).confirm_leadership(machine.to_local(world.now), responses.append)
@@ -562,14 +573,16 @@ def test_follower_does_not_confirm_a_read() -> None:
 
 @pytest.mark.parametrize("seed", range(10))
 def test_deposed_leader_does_not_confirm_a_read(seed: int) -> None:
-    """A hand-over does not wait for the old leader's time: it leads on in its own eyes while another one writes."""
+    """A transfer does not wait for the old leader's timeout, so it still considers itself leader while the new one
+    writes.
+    """
     world = start_cluster(seed=seed)
     old = leader_of(world)
     a, b = followers(world)
     machine = world.machines[old]
     core_of(world, old).transfer_leadership(machine.to_local(world.now))
     world._pump(machine)
-    world.cuts |= {(a, old), (b, old)}  # it hears nothing more; what it said arrives
+    world.cuts |= {(a, old), (b, old)}  # It receives nothing more, but its own messages arrive.
     world.run_until(
         lambda: any(core_of(world, n).is_leader and core_of(world, n).leadership_proof() for n in (a, b)), 1.0
     )
@@ -596,7 +609,7 @@ def test_pending_reads_share_a_round() -> None:
     assert core.heartbeats.round - before <= 2
 
 
-# ---------------------------------------------------------------- standing
+# ---------------------------------------------------------------- Voter admission
 def test_single_member_of_three_never_leads_at_first_start() -> None:
     world = World(3, 1)
     world.start("n1")
@@ -629,7 +642,7 @@ def test_restart_needs_only_a_majority() -> None:
 
 
 def test_two_members_with_empty_disks_do_not_bootstrap_without_the_third() -> None:
-    """The third alone holds acknowledged writes."""
+    """Only the third member has the acknowledged writes."""
     world = start_cluster()
     leader = leader_of(world)
     wiped, never_started = followers(world)
@@ -650,12 +663,13 @@ def test_first_election_is_immediate_when_all_members_start_together() -> None:
 
 @proves("S2", "row-39")
 def test_wiped_voter_does_not_vote_while_another_is_down() -> None:
-    """Row 39: otherwise the two would elect each other and lose what the third holds."""
+    """Otherwise the two running members would elect one of themselves and lose the entries of the third (row 39)."""
     world = start_cluster()
     leader = leader_of(world)
     wiped, stale = followers(world)
     world.isolate(stale)
-    assert write_latency(world, leader) < SLACK_SECONDS  # only the leader and the one that will be wiped have it
+    # Only the leader and the member that will be wiped have this write.
+    assert write_latency(world, leader) < SLACK_SECONDS
     world.crash(leader, power=True)
     world.crash(wiped, power=True, wipe=True)
     world.heal()
@@ -693,7 +707,7 @@ def test_member_with_corrupt_journal_requests_admission() -> None:
     assert world.run_until(lambda: core.is_voting, 3.0) < 1.0
 
 
-# ---------------------------------------------------------------- bounds
+# ---------------------------------------------------------------- Bounds
 @proves("bounds")
 def test_leader_limits_uncommitted_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the memory of a leader without followers would grow for as long as clients write."""
@@ -709,8 +723,10 @@ def test_leader_limits_uncommitted_bytes(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_rebooted_member_does_not_reuse_proposal_numbers() -> None:
-    """The monotonic clock begins anew with the machine. A leader that took a new proposal for an old one sent again
-    would answer with what another command did."""
+    """The monotonic clock restarts with the machine.
+
+    A leader that mistook a new proposal for a retry of an old one would return the result of another command.
+    """
     world = World(3, 1)
     world.start_all()
     world.run_until(lambda: world.leader() is not None, 10)
@@ -723,10 +739,10 @@ def test_rebooted_member_does_not_reuse_proposal_numbers() -> None:
     world.run(0.2)
     world.crash(name, power=True)
     world.run(0.1)
-    machine.offset += started_at - machine.to_local(world.now)  # the same uptime at the start of the store
+    machine.offset += started_at - machine.to_local(world.now)  # The store starts at the same uptime as before.
     world.start(name)
     world.run(0.5)
     assert world.leader() == leader
     command = world.write(name)
-    world.run(1.0)  # asserts that what is acknowledged is what was written
+    world.run(1.0)  # The world asserts that the acknowledged command is the one that was written.
     assert command in world.acknowledged

@@ -1,7 +1,8 @@
-"""The consensus core under every fault at once, in virtual time: what must never happen, and what must in the end.
+"""Test the Raft core under all faults at once, in virtual time.
 
-Each seed is one history. Every step of it is checked: one leader per term, equal logs, equal order of applied commands,
-and no proof of an earlier leader younger than a later one believes. In the end: no acknowledged write is lost.
+Each seed is one history. Every step is checked for one leader per term, matching logs, the same order of applied
+commands, and no proof of an earlier leader that is more recent than a later leader assumes. In the end, no acknowledged
+write may be lost.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ def stop_or_start(world: World, name: str, power: bool) -> None:
 
 
 def blackout(world: World, name: str, power: bool) -> None:
-    """All at once; some are back at once."""
+    """Crash all members at once, and restart some of them immediately."""
     for machine in world.machines.values():
         if machine.core is not None:
             world.crash(machine.name, power=power)
@@ -69,7 +70,7 @@ FAULTS: dict[Callable[[World, str, bool], None], int] = {
 
 
 def inject_fault(world: World, *, power: bool) -> None:
-    """One fault or one repair; the leader is hit more often than others."""
+    """Inject one fault or repair. The leader is targeted more often than the other members."""
     rng = world.rng
     name = world.leader() if rng.random() < 0.4 else None
     (fault,) = rng.choices(list(FAULTS), list(FAULTS.values()))
@@ -79,7 +80,7 @@ def inject_fault(world: World, *, power: bool) -> None:
 
 
 def run_history(world: World, seconds: float, *, power: bool) -> None:
-    """Writes from everywhere while one fault follows the other."""
+    """Start the cluster, and write through all members while injecting one fault after another."""
     world.start_all()
     continue_history(world, seconds, power=power)
 
@@ -97,14 +98,14 @@ def continue_history(world: World, seconds: float, *, power: bool) -> None:
 
 
 def wipe(world: World) -> None:
-    """Somebody replaces the disk of one member, at most once in a history: that member is a minority of its own."""
+    """Replace the disk of one member. This happens at most once per history, so only a minority loses its data."""
     name = world.rng.choice(list(world.machines))
     if world.machines[name].core is not None:
         world.crash(name, power=True, wipe=True)
 
 
 def seed_block(block: int, seeds: int) -> range:
-    """The histories of one test; ``make histories`` plays thirty times as many."""
+    """Return the seeds of one test. ``make histories`` runs thirty times as many."""
     count = len(seed_range(seeds))
     return range(block * count, (block + 1) * count)
 

@@ -1,4 +1,4 @@
-"""A25: the copy at another site goes from one whole state to the next, whatever happens at either one."""
+"""Test A25: the remote replica moves from one consistent state to the next, whatever happens at either site."""
 
 from __future__ import annotations
 

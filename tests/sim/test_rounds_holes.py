@@ -1,4 +1,7 @@
-"""Histories of two sites in which an earlier design lost something or stood still, with the number of each finding."""
+"""Test two-site histories in which an earlier design lost data or stalled.
+
+The number in a test's name is the number under which the design flaw was recorded.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ pytestmark = proves("A25")
 
 
 class ScriptedTwoSiteWorld(ScriptedWorld, TwoSiteWorld):
-    """Two nodes at home and one at another site, which has a whole state of one file."""
+    """Two nodes at the primary site and a remote replica that has a consistent state with one file."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -19,14 +22,14 @@ class ScriptedTwoSiteWorld(ScriptedWorld, TwoSiteWorld):
         self.wait_for_remote("first")
 
     def wait_for_remote(self, text: str) -> None:
-        """In the next rounds."""
+        """Run until the remote replica has ``text`` in the file."""
         deadline = self.clock.now + 30
         while self.clock.now < deadline and self.read_text("f", REMOTE_NODE) != text:
             self.run(0.5)
         assert self.read_text("f", REMOTE_NODE) == text, "\n".join(self.log[-20:])
 
     def cut_off(self, *names: str, seconds: float = 0.0) -> None:
-        """From the other site, for good or for a while."""
+        """Cut the named nodes off from the remote site."""
         for name in names:
             pair = frozenset((name, REMOTE_NODE))
             self.partitions.add(pair)
@@ -64,7 +67,7 @@ def test_11_unconfirmed_write_does_not_reach_the_remote_site() -> None:
     world = ScriptedTwoSiteWorld()
     world.partitions.add(frozenset(("n1", "n2")))
     world.nodes["n2"].process.suspended_until = world.clock.now + 60
-    world.store.alone = True  # n1 hears nobody who could let it go on
+    world.store.alone = True  # n1 reaches no node that could let it continue.
     world.store.token_holder = "n2"
     world.write("f", "never")
     world.run(20)
@@ -78,7 +81,7 @@ def test_12_full_spool_on_either_side_blocks_no_write_and_corrupts_nothing() -> 
     assert world.write("f", "second")
     world.run(15)
     assert world.read_text("f", REMOTE_NODE) == "first"
-    world.nodes["n1"].spools[REMOTE_NODE].capacity = 1  # then it goes out unpacked
+    world.nodes["n1"].spools[REMOTE_NODE].capacity = 1  # The batch is then sent without being spooled.
     world.nodes[REMOTE_NODE].spools[""].capacity = 1 << 30
     assert world.write("f", "third")
     world.nodes["n1"].spools[REMOTE_NODE].capacity = 1 << 30

@@ -1,4 +1,4 @@
-"""A member at the recovery site knows how long the others have been silent, although nothing wakes it meanwhile."""
+"""Test that a member at the recovery site knows how long it has had no leader, even though no event wakes it."""
 
 from __future__ import annotations
 

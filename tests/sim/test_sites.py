@@ -1,5 +1,6 @@
-"""A25: after everybody at home was off, no group that runs at two sites begins before it is known that it does not run
-at the other one."""
+"""Test A25: after an outage of the whole primary site, a two-site group starts only once the other site is ruled
+out.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +18,7 @@ PRIMARY_SITE = ("n1", "n2", "n3")
 
 
 def start_two_sites(seed: int, world_class: type[MembershipWorld] = MembershipWorld) -> MembershipWorld:
-    """Three voters at home, and n4 copies the log to busan."""
+    """Return a cluster with three voters at the primary site, and n4 at the site busan replicating the log."""
     world = start_cluster(seed=seed, world_class=world_class)
     world.start("n4")
     world.change(lambda core, now: core.add_member(now, Member("n4", "Observer", (), site="busan", copies=True)))
@@ -26,7 +27,7 @@ def start_two_sites(seed: int, world_class: type[MembershipWorld] = MembershipWo
 
 
 class WanWorld(MembershipWorld):
-    """Whatever n4 hears and says takes 50 ms, and one message of a hundred is lost."""
+    """A cluster in which messages to and from n4 take 50 ms and one in a hundred is lost."""
 
     def _transmit(self, sender: str, out: OutgoingMessage) -> None:
         saved = self.delay, self.loss
@@ -37,7 +38,7 @@ class WanWorld(MembershipWorld):
 
 
 def awaited_members(world: MembershipWorld) -> tuple[str, ...]:
-    """Who has to answer the leader first."""
+    """Return the members whose answer the leader is waiting for."""
     world.run_until(lambda: world.leader() is not None, 5.0)
     return core_of(world, str(world.leader())).competitors.awaited_members()
 
@@ -59,7 +60,7 @@ def test_remote_site_must_answer_after_primary_site_power_loss(seed: int) -> Non
 
 @pytest.mark.parametrize("cut", [False, True])
 def test_wan_link_never_brings_a_lease_close_to_expiry(cut: bool) -> None:
-    """Leases last as long as the leader's proof of a majority is young. ``make histories`` plays an hour."""
+    """Leases stay valid while the leader's proof of quorum is recent. ``make histories`` simulates an hour."""
     world = start_two_sites(1, WanWorld)
     leader, oldest = world.leader(), 0.0
     if cut:
@@ -78,7 +79,9 @@ def test_wan_link_never_brings_a_lease_close_to_expiry(cut: bool) -> None:
 
 @pytest.mark.parametrize("seed", range(4))
 def test_rolling_restart_needs_no_answer_from_unreachable_remote_site(seed: int) -> None:
-    """Members that restart one after the other, and the leaders that follow, ask nobody."""
+    """Members that stayed up pass on what they know, so neither restarted members nor new leaders wait for an
+    answer.
+    """
     world = start_two_sites(seed)
     world.isolate("n4")
     for name in PRIMARY_SITE * 2:

@@ -1,4 +1,4 @@
-"""The checker bites: each rule of the store, broken on purpose, ends in a violation within a few random histories."""
+"""Test the checker: breaking any rule of the store must lead to a violation within a few random histories."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ HISTORY_SECONDS = 30.0
 
 @cache
 def run_cached(seed: int, step_kinds: tuple[str, ...], components: Components) -> None:
-    """Once: the history that catches one broken rule catches others too, and with the right rules it is the same."""
+    """Run a history only once. One seed often detects several mutations, and its unmutated run is the same for all."""
     run_plan(generate_plan(seed, HISTORY_SECONDS, step_kinds), components)
 
 

@@ -1,4 +1,4 @@
-"""The whole store in simulated histories: no promise is broken; a seed replays; a failing one becomes small."""
+"""Test the whole store in simulated histories: the invariants hold, seeds replay exactly, and failures shrink."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.sim.store.history import HistoryStats, find_failure, run_plan, shrink
 from tests.sim.store.schedule import STEP_KINDS, generate_plan
 
 SEED_COUNT = 2
-"""Thirty times as many in ``make histories``; ``make sim`` goes on for as long as it is told."""
+"""``make histories`` runs thirty times as many, and ``make sim`` runs for a given time."""
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""With voters at three sites, two of them resume service after a reboot without an answer from the third."""
+"""Test that, with voters at three sites, two of them resume service after a reboot without an answer from the third."""
 
 from __future__ import annotations
 
@@ -19,6 +19,8 @@ pytestmark = proves("A25")
 
 
 class ThreeSites(MembershipWorld):
+    """A cluster with one voter at each of three sites."""
+
     sites = ("", "daejeon", "busan")
 
     def make_core(self, machine: Machine) -> RaftCore:
@@ -35,6 +37,8 @@ class ThreeSites(MembershipWorld):
 
 
 class TwoSites(ThreeSites):
+    """A cluster with two voters at the primary site and one at a second site."""
+
     sites = ("", "", "busan")
 
 

@@ -1,4 +1,7 @@
-"""No loop of the code that the fast tests run may wait. Folders that run in one process with these are watched too."""
+"""Fail any test in which product code makes a blocking call on an event loop.
+
+The check is process-wide, so it also covers other test directories that run in the same process as the unit tests.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A disk that takes no more after some bytes: the kernel writes a part, as a nearly full disk does."""
+"""Simulate a full disk with a file size limit. The kernel performs a short write, as on a nearly full disk."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def limit_file_size(size: int) -> Iterator[None]:
-    """No file of this process grows beyond ``size`` bytes meanwhile."""
+    """Prevent every file that this process writes from growing beyond ``size`` bytes while the context is active."""
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (size, hard))
     try:

@@ -1,4 +1,4 @@
-"""The tests notice when a loop waits for a disk; a thread beside it may."""
+"""Tests for the detection of blocking disk I/O on an event loop. The same I/O is allowed in a worker thread."""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
-"""The lower bounds of pyproject.toml are what the generated code asks for: it refuses older libraries when it is
-imported. ``make lowest`` runs everything else with them."""
+"""Check that the minimum versions in pyproject.toml match those that the generated code requires.
+
+The generated code rejects older libraries at import time. ``make lowest`` tests everything else with the minimum
+versions.
+"""
 
 from __future__ import annotations
 

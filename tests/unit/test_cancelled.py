@@ -1,4 +1,4 @@
-"""A part that must not end, and who was cancelled."""
+"""Tests for tasks that must run until they are cancelled, and for detecting which task was cancelled."""
 
 from __future__ import annotations
 

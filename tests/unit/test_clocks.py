@@ -1,5 +1,8 @@
-"""The wall clock labels what people read, and decides only what they asked for by date or time of day: nobody but those
-named here looks at it."""
+"""Check that only the modules listed here read the wall clock.
+
+The wall clock provides timestamps for users. It drives a decision only where a user has asked for a date or a time of
+day.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which copies of a database may take over: the rules of the record."""
+"""Tests for the replica record, which determines the database replicas that may be promoted."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Which copies of a group's directories count, and who may change that."""
+"""Tests for the in-sync set of a group's directory replicas, and for the rules about which node may change it."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def test_begin_under_quorum_override_starts_new_timeline() -> None:
 
 def test_reported_offline_change_supersedes_late_store_change() -> None:
     offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
-    store = _apply(Add("n3", "c"))  # asked for before the majority was lost
+    store = _apply(Add("n3", "c"))  # Requested before quorum was lost.
     updated = apply_change(store, Report(offline, RECORD.begun), "n1", 4, offline.generation)
     assert set(updated.members) == {"n1"}
     assert updated.generation > offline.generation > store.generation

@@ -1,4 +1,4 @@
-"""The generator of disasters (``make disasters``): a seed is one schedule, and every act comes."""
+"""Tests for the schedule generator of ``make disasters``."""
 
 from __future__ import annotations
 

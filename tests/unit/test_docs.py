@@ -1,4 +1,4 @@
-"""The documents name only what exists."""
+"""Check that the tests, files, headings, commands and settings that the documentation mentions exist."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ SOURCE_PATH = re.compile(r"(?<![\w./-])((?:\w+/)+[\w-]+\.(?:py|proto|sh))\b")
 CODE_BLOCK = re.compile(r"^```\w*\n(.*?)^```", re.M | re.S)
 PAGES = sorted([ROOT / "README.md", ROOT / "witness" / "README.md", *(ROOT / "docs").rglob("*.md")])
 COMMAND_PAGES = [page for page in PAGES if page.parent.name != "decisions"]
-"""Decisions also name commands that were decided against."""
+"""The pages whose commands are checked. Decision records are excluded because they also mention rejected commands."""
 
 
 def _function_names(path: Path) -> set[str]:
@@ -62,7 +62,7 @@ def test_linked_files_exist(page: Path) -> None:
 
 
 def _anchors(page: Path) -> set[str]:
-    """What GitHub makes of the headings of a page, and what stands there as ``<a name>``."""
+    """Return the anchors that GitHub generates for the headings of a page, and the explicit ``<a name>`` anchors."""
     text = CODE_BLOCK.sub("", page.read_text("utf-8"))
     headings = re.findall(r"^#+ (.+)$", text, re.M)
     generated = {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
@@ -77,7 +77,7 @@ def test_linked_headings_exist(page: Path) -> None:
 
 
 def _code_snippets(page: Path) -> Iterator[str]:
-    """What a page tells its reader to type: each line of a fenced block, and what stands between backticks."""
+    """Yield each line of the fenced code blocks of a page, and each inline code span."""
     text = page.read_text("utf-8")
     for block in CODE_BLOCK.findall(text):
         yield from block.replace("\\\n", " ").splitlines()
@@ -85,7 +85,7 @@ def _code_snippets(page: Path) -> Iterator[str]:
 
 
 def _first_unknown_argument(args: list[str]) -> str:
-    """The first of these words after ``hasys`` that is no command or option; empty: all are."""
+    """Return the first argument after ``hasys`` that is not a valid command or option, or ``""`` if all are valid."""
     command: click.Command = app
     while isinstance(command, click.Group) and args and args[0][0].islower():
         subcommands = [
@@ -143,7 +143,7 @@ def test_functions_in_apply_walkthrough_exist() -> None:
 
 
 def _qualified_names(scope: ast.AST, prefix: str = "") -> Iterator[str]:
-    """``decide``, ``Machine.apply``."""
+    """Yield the qualified name of every function and class in ``scope``, such as ``decide`` or ``Class.method``."""
     for node in ast.iter_child_nodes(scope):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
             yield prefix + node.name

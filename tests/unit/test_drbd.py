@@ -1,4 +1,4 @@
-"""B2, C6: what DRBD says is understood, or refused in one way; what may be started on it."""
+"""Tests for parsing DRBD status and for the conditions under which a group may start on a volume (B2, C6)."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ srcversion: 96ED19D4C144624490A9AB1
  2: cs:WFConnection ro:Primary/Unknown ds:UpToDate/DUnknown C r-----
     ns:0 nr:0 dw:4 dr:1 al:1 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:4
 """
-"""As DRBD 8.4.11 of Debian 12's kernel writes it."""
+"""The content of /proc/drbd, as written by DRBD 8.4.11 in the Debian 12 kernel."""
 
 STATES = st.sampled_from(
     ["UpToDate", "Inconsistent", "Outdated", "Diskless", "DUnknown", "Connected", "StandAlone", "SyncTarget", "Off"]
@@ -45,7 +45,7 @@ VOLUMES = st.builds(Volume, ROLES, STATES, AMOUNTS, PEERS.map(tuple))
 
 
 def status_json(volume: Volume, minor: int) -> str:
-    """As drbdsetup of DRBD 9 writes it."""
+    """Return the status of ``volume`` in the JSON format of ``drbdsetup`` from DRBD 9."""
     connections: list[dict[str, Any]] = []
     for peer in volume.peers:
         peer_device: dict[str, Any] = {"volume": 1, "replication-state": peer.state, "peer-disk-state": peer.disk}
@@ -105,6 +105,7 @@ def test_malformed_status_raises_only_status_parse_error(text: str) -> None:
 
 @given(VOLUMES)
 def test_sync_percentage_is_in_range_and_startable_volume_is_safe_to_promote(v: Volume) -> None:
+    """A volume may start only if it is up to date, no connected peer is Primary, and no replica is StandAlone."""
     assert 0.0 <= v.percent_in_sync <= 100.0
     assert (v.percent_in_sync == 100.0) <= (v.out_of_sync == 0 or v.size > 0)
     if not v.start_blocker():
@@ -150,7 +151,7 @@ def test_b2_start_is_refused_when_data_may_be_stale(status: Volume, refusal: str
     assert bool(status.start_blocker()) == bool(refusal)
 
 
-# ---------------------------------------------------------------- a machine
+# ---------------------------------------------------------------- DrbdAdmin on a node
 pytestmark = pytest.mark.anyio
 
 
@@ -231,14 +232,13 @@ async def test_unresponsive_tool_is_killed_and_reported() -> None:
 
 async def test_commands_are_refused_while_earlier_command_is_hung_in_kernel() -> None:
     admin = DrbdAdmin()
-    hung_process = admin._runner.hung[""] = await anyio.open_process(
-        ("sleep", "600")
-    )  # as one that SIGKILL does not end
+    # Stands in for a process that survives SIGKILL.
+    hung_process = admin._runner.hung[""] = await anyio.open_process(("sleep", "600"))
     with pytest.raises(HasysError, match=f"process {hung_process.pid}"):
         await admin._run(("true",))
     other = await anyio.open_process(("true",), stdout=None, stderr=None)
     await other.wait()
-    await admin._runner._kill_and_close(other, "")  # it was asked before, and answers after
+    await admin._runner._kill_and_close(other, "")  # This command started before the hang and exits after it.
     with pytest.raises(HasysError, match=f"process {hung_process.pid}"):
         await admin._run(("true",))
     hung_process.kill()
@@ -249,7 +249,9 @@ async def test_commands_are_refused_while_earlier_command_is_hung_in_kernel() ->
 @proves("B2")
 @pytest.mark.parametrize("protocol", ["A", "B"])
 def test_asynchronous_protocol_replica_is_not_in_sync(protocol: str) -> None:
-    """It lacks the last writes when its partner burns: only an operator may let the group go on there."""
+    """Such a replica lacks the last writes if the primary is destroyed, so only an operator may start the group on
+    it.
+    """
     template = " 0: cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate {} r-----\n    ns:0 oos:0\n"
     asynchronous, synchronous = (drbd.from_proc(template.format(letter), 0, 4) for letter in (protocol, "C"))
     assert asynchronous is not None

@@ -1,4 +1,4 @@
-"""Text as people save it: what is read, and that nothing is guessed where it could be something else."""
+"""Tests for decoding text files saved by users. An ambiguous encoding is rejected rather than guessed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The catalogue of events: what the code can record is in it, and nothing else is."""
+"""Check that the event catalog contains exactly the reasons that the code can record."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ REASON_ARGUMENT_INDEX = {
     "group_event": 1, "node_event": 1, "deleted_event": 9, "cluster_event": 0, "event": 0, "record": 0, "Record": 0,
     "text": 0, "reason": 0,
 }  # fmt: skip
-"""Functions that take the name of a reason, and at which place."""
+"""The functions that take an event reason, each with the position of that argument."""
 
 
 def parsed_sources() -> Iterator[tuple[Path, ast.Module]]:
@@ -36,7 +36,10 @@ def is_reason(text: str) -> bool:
 
 
 def reasons_in_call(call: ast.Call, tables: dict[str, set[str]]) -> set[str]:
-    """The reasons that this call may record, as far as its text says: a constant, a choice of two, a row of a table."""
+    """Return the reasons that ``call`` can record, as far as static analysis shows.
+
+    The argument may be a constant, a conditional expression, or a lookup in one of ``tables``.
+    """
     function = call.func
     name = function.attr if isinstance(function, ast.Attribute) else getattr(function, "id", "")
     index = REASON_ARGUMENT_INDEX.get(name)

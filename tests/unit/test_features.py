@@ -1,4 +1,4 @@
-"""docs/features.md is complete, and says no more than its examples and tests show."""
+"""Check that docs/features.md is complete and claims no more than its examples and tests demonstrate."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files are replaced whole or not at all."""
+"""Tests for atomic file replacement and for reading settings files."""
 
 from __future__ import annotations
 

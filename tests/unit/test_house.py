@@ -1,4 +1,4 @@
-"""The source has no deep class hierarchies."""
+"""Check that the source has no deep class hierarchies."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def test_only_errors_inherit_more_than_one_level_of_project_classes() -> None:
 
 
 def _bases(file: str, text: str) -> dict[str, list[str]]:
-    """Of each class of a module, by whole names."""
+    """Return the base classes of each class in a module. All names are fully qualified."""
     module, body = file.removesuffix(".py").removesuffix("/__init__").replace("/", "."), ast.parse(text).body
     imports = (node for node in body if isinstance(node, ast.ImportFrom))
     imported = {alias.asname or alias.name: f"{node.module}.{alias.name}" for node in imports for alias in node.names}

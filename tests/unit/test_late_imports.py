@@ -1,4 +1,4 @@
-"""Processes that outlive an upgrade import nothing later: the files of the version that they are may be replaced."""
+"""Check that long-running processes import nothing after startup, because an upgrade may replace their files."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ STARTUP_IMPORTERS = {
 
 
 def _lazy_imports(source: Path) -> set[str]:
-    """Modules outside of the standard library that a function of the module imports when it is called."""
+    """Return the modules outside the standard library that are imported inside the functions of ``source``."""
     tree = ast.parse(source.read_text("utf-8"))
     functions = [node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
     modules = set()

@@ -1,4 +1,4 @@
-"""``log`` of node.yaml: form and bounds of what the processes write about themselves."""
+"""Tests for the ``log`` section of node.yaml, which sets the format and size limits of the process logs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The event loops of the tests themselves."""
+"""Tests for the event loop class that the test suite uses."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.loops import GrpcTolerantLoop
 
 
 def closed_loop() -> asyncio.AbstractEventLoop:
-    """As every loop of a test is made, and left behind."""
+    """Return a loop that was created and closed in the same way as the loop of any test."""
     loop = asyncio.new_event_loop()
     loop.close()
     return loop
@@ -22,7 +22,7 @@ def test_new_event_loop_uses_test_loop_class() -> None:
 
 
 def test_grpc_callback_on_closed_loop_is_dropped() -> None:
-    """By gRPC's own function: another name there would let its errors through again."""
+    """Use the real gRPC function, because its errors would reappear if gRPC renamed it."""
     assert closed_loop().call_soon_threadsafe(cygrpc._handle_callback_wrapper, None, 1).cancelled()
 
 

@@ -1,4 +1,4 @@
-"""The failover matrix is complete, and says no more than its tests show."""
+"""Check that the failover matrix is complete and claims no more than its tests demonstrate."""
 
 from __future__ import annotations
 

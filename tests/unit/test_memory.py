@@ -1,4 +1,4 @@
-"""What a process keeps in memory, and what its collector looks at."""
+"""Tests for freezing long-lived objects so that the garbage collector does not scan them repeatedly."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from tests.proofs import proves
 
 
 class LongLived:
-    """Something that is stored for long."""
+    """An object that stays in memory for a long time."""
 
 
 @pytest.fixture
 def busy(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[bool]]:
-    """Whether the process is busy; it counts as large."""
+    """Freeze survivors as for a large heap, and yield a list whose last item determines whether the process is busy."""
     monkeypatch.setattr(memory, "SMALL_HEAP_OBJECTS", 0)
     states = [True]
     with memory.freeze_survivors(lambda: states[-1]):
@@ -26,7 +26,7 @@ def busy(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[bool]]:
 
 
 def make_cycle() -> weakref.ref[LongLived]:
-    """Something that only a collection finds."""
+    """Create a reference cycle that only the garbage collector can free, and return a weak reference to it."""
     instance = LongLived()
     instance.itself = instance  # type: ignore[attr-defined]
     return weakref.ref(instance)

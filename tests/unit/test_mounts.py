@@ -1,4 +1,4 @@
-"""The kernel's table of mounts."""
+"""Tests for parsing and querying the kernel's mount table."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Netlink against a kernel that is written down here: lists that change while they are read, changes that fail."""
+"""Tests for the netlink client against a fake kernel, including interrupted dumps and failed requests."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def pack_message(kind: int, flags: int, sequence: int, body: bytes = b"") -> byt
 
 
 class FakeKernel:
-    """Answers lists from ``dumps``, one after the other, and refuses changes whose body is in ``refused``."""
+    """A netlink peer that answers dumps from ``dumps`` in order and rejects requests whose body is in ``refused``."""
 
     def __init__(self) -> None:
         client_socket, self._socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -80,7 +80,9 @@ def test_dump_that_is_always_interrupted_raises_instead_of_returning_partial_lis
 
 
 def test_each_request_in_batch_gets_its_own_result(kernel: FakeKernel) -> None:
-    """Also the last of a message, which alone is answered when it is well, and what is so already."""
+    """Also cover the last request of a datagram, the only one acknowledged on success, and a change already in
+    effect.
+    """
     bodies = [f"{number:04}".encode() for number in range(200)]
     failures = {3: errno.EPERM, 63: errno.EINVAL, 199: errno.ENODEV}
     kernel.refused = {bodies[n]: code for n, code in {**failures, 7: errno.EEXIST}.items()}

@@ -1,4 +1,4 @@
-"""What a process tells systemd: over a real socket, never blocking, never failing."""
+"""Tests for systemd notifications over a real socket. Sending must never block or fail."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_missing_listener_is_not_an_error(tmp_path: Path) -> None:
 
 def test_send_does_not_block_when_listener_does_not_read(listener: socket.socket) -> None:
     notifier = Notifier(listener.getsockname())
-    for _ in range(100_000):  # more than any queue holds
+    for _ in range(100_000):  # More than any socket queue can hold.
         notifier.send(ALIVE)
     assert listener.recv(100) == b"WATCHDOG=1"
     notifier.close()
@@ -94,7 +94,9 @@ def test_named_descriptor_is_added_to_and_removed_from_fd_store(listener: socket
 
 
 def test_descriptor_is_not_sent_without_fd_store(listener: socket.socket) -> None:
-    """systemd before 254 says nothing about it, and complains in its log of each one that it has no room for."""
+    """systemd before 254 does not announce its descriptor store, and logs a warning for each descriptor it cannot
+    keep.
+    """
     notifier = Notifier.from_environment({"NOTIFY_SOCKET": listener.getsockname()})
     notifier.send(READY, watchdog=0)
     message, descriptors, _, _ = socket.recv_fds(listener, 100, 4)
@@ -109,6 +111,7 @@ def test_descriptors_stored_for_another_process_are_not_inherited(environment: d
 
 
 def test_default_period_applies_when_watchdog_is_disabled(listener: socket.socket) -> None:
+    """The periodic message ensures that a listener without a watchdog still learns that the process is ready."""
     notifier = Notifier.from_environment({"NOTIFY_SOCKET": listener.getsockname()})
     assert notifier.period == 10.0
     notifier.close()

@@ -1,4 +1,4 @@
-"""What the packages carry is made of the product itself, and their scripts are sound."""
+"""Check that the contents of the distribution packages are derived from the product and that their scripts work."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_files_shared_between_python_versions_are_packaged_once(tmp_path: Path) 
 
 @dataclass(frozen=True, slots=True)
 class FakeRoot:
-    """What the scripts see below a folder of its own."""
+    """A temporary directory that the package scripts see as the root file system."""
 
     root: Path
 
@@ -62,7 +62,7 @@ class FakeRoot:
 
 @pytest.fixture
 def fake_root(tmp_path: Path) -> FakeRoot:
-    """The package is unpacked, for Python 3.11 and 3.13."""
+    """Return a root directory in which the package is unpacked for Python 3.11 and 3.13."""
     for version in ("3.11", "3.13"):
         (tmp_path / "usr/lib/hasys/lib" / f"python{version}").mkdir(parents=True)
     return FakeRoot(tmp_path)
@@ -73,9 +73,9 @@ def fake_root(tmp_path: Path) -> FakeRoot:
     [
         ("3.11", ("3.11",), "3.11"),
         ("3.11", ("3.11", "3.13"), "3.11"),
-        ("3.13", ("3.11", "3.13"), "3.13"),  # after an upgrade of the distribution
-        ("3.9", ("3.9", "3.11"), "3.11"),  # too old, or somebody led it elsewhere
-        ("3.13", ("3.11",), "3.11"),  # of no package
+        ("3.13", ("3.11", "3.13"), "3.13"),  # After a distribution upgrade.
+        ("3.9", ("3.9", "3.11"), "3.11"),  # python3 is too old, or a user has repointed it.
+        ("3.13", ("3.11",), "3.11"),  # python3 was not installed by a package.
     ],
 )
 def test_python_is_linked_by_version_so_that_repointing_python3_has_no_effect(
@@ -109,7 +109,7 @@ def test_purge_removes_systemd_overrides_of_removed_units(fake_root: FakeRoot) -
     units = "etc/systemd/system"
     fake_root.add_file(f"{units}/hasys-shop-n1.service.d/override.conf")
     fake_root.add_file(f"{units}/hasys-own-n1.service.d/override.conf")
-    fake_root.add_file(f"{units}/hasys-own-n1.service")  # of an installation by pip
+    fake_root.add_file(f"{units}/hasys-own-n1.service")  # Belongs to a pip installation.
     assert fake_root.run("debian/postrm", "purge").returncode == 0
     remaining = {path.name for path in (fake_root.root / units).iterdir()}
     assert remaining == {"hasys-own-n1.service", "hasys-own-n1.service.d"}
@@ -141,7 +141,7 @@ def test_every_command_has_man_page_and_every_shell_has_completion(tmp_path: Pat
 
 
 def test_data_files_are_patterns_so_that_pip_can_build_fresh_clone() -> None:
-    """setuptools refuses a build that lacks a file, and takes a pattern without a match."""
+    """A fresh clone has no generated files. setuptools rejects a missing file but accepts a pattern with no match."""
     project = tomllib.loads(Path("pyproject.toml").read_text("utf-8"))
     files = [file for files in project["tool"]["setuptools"]["data-files"].values() for file in files]
     assert [file for file in files if "*" not in file] == []

@@ -1,4 +1,4 @@
-"""The quarantine keeps data whole through crashes, full disks and damaged records."""
+"""Check that the quarantine preserves data through crashes, full disks and corrupt records."""
 
 from __future__ import annotations
 
@@ -181,7 +181,7 @@ async def test_entry_emits_one_event_across_store_outages_and_agent_restarts(qua
 @pytest.mark.anyio
 @pytest.mark.parametrize("anyio_backend", ["asyncio"])
 async def test_event_is_emitted_again_after_another_site_takes_over(quarantine, data):
-    """A returning site still accepts events for some seconds before it abandons its log."""
+    """A returning site still accepts events for a few seconds before it abandons its log."""
     accepted, cache = [], SimpleNamespace(synced=True, stale=False, history=0)
 
     async def report(request):

@@ -1,4 +1,4 @@
-"""Not yet is not no."""
+"""Tests for distinguishing a service that is not ready yet from one that has failed."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_starting_or_recovering_service_is_classified_as_not_ready(command: list
         (["/opt/ask"], None, "rejecting connections"),
         (["/opt/ask"], -9, ""),
         ([PG_ISREADY, "-q"], 2, ""),
-        (["sh", "-c", f"{PG_ISREADY} -q || exit 1"], 1, ""),  # what is not there ends with 1 too
+        (["sh", "-c", f"{PG_ISREADY} -q || exit 1"], 1, ""),  # A missing server also exits with 1 here.
         (["systemctl", "is-active", "web"], 3, "inactive\n"),
         (["docker", "start", "web"], 1, "Error response from daemon: error while starting container process"),
     ],

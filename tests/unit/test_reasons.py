@@ -1,4 +1,4 @@
-"""The line that says why."""
+"""Tests for selecting the line of a program's output that explains its failure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""node.yaml and client.yaml as people save them."""
+"""Tests for reading node.yaml and client.yaml in the encodings that editors save them in."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``make setup`` finds a Python, and says what is wrong with the one that was named."""
+"""Tests for the scripts of ``make setup``, which find a Python interpreter or explain why the given one is unusable."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ LAUNCHER_ONLY_SCRIPT = "echo 'not installed: this is only its launcher' >&2; exi
 
 @pytest.fixture
 def bin_dir(tmp_path: Path) -> Path:
-    """A machine without any Python."""
+    """Return a directory for ``PATH`` that contains basic shell tools but no Python."""
     for program in ("sh", "dirname", "sed"):
         location = shutil.which(program)
         assert location is not None

@@ -1,4 +1,4 @@
-"""The generator of faults (``make chaos``): a seed is one schedule; what is expected of a broken cluster is right."""
+"""Tests for the fault schedule generator of ``make chaos`` and for its model of when a damaged cluster must serve."""
 
 from __future__ import annotations
 

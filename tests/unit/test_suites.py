@@ -1,4 +1,6 @@
-"""``make test`` and ``make test-all`` together run every test, and ``make test`` covers every feature."""
+"""Check that ``make test`` and ``make test-all`` together run every test, and that ``make test`` covers every
+feature.
+"""
 
 from __future__ import annotations
 
@@ -16,13 +18,15 @@ from tests.makefile import ROOT, dry_run, pytest_runs
 from tests.proofs import proofs
 
 VM_ONLY_CLAIMS = {"row-32"}
-"""The claims that only a guest can show, so that ``make test`` has no test for them. row-32 pauses a whole machine."""
+"""The claims that can be tested only in a VM, so ``make test`` has no test for them. row-32 pauses an entire
+machine.
+"""
 NON_SUITE_TARGETS = {
     "help", "setup", "demo", "page", "proto", "korean", "lock", "packages", "pictures", "clean", "test", "test-all",
     "bench", "bench-store", "bench-databases",
 }  # fmt: skip
 SUBSET_TARGETS = {"etcd", "many-groups", "matrix", "modules-drbd", "observers", "postgresql", "two-nodes", "upgrade"}
-"""The targets that only select tests which other targets run too."""
+"""The targets that only select a subset of the tests that other targets run."""
 
 
 def possible_marks(directory: Path) -> set[str]:
@@ -55,7 +59,7 @@ def test_every_test_target_is_part_of_make_test_or_make_test_all() -> None:
         ["make", "--dry-run", "--always-make", "--trace", "test", "test-all"],
         cwd=ROOT, env={"PATH": os.environ["PATH"], "LC_ALL": "C"}, capture_output=True, text=True, check=True,
     ).stdout  # fmt: skip
-    run = set(re.findall(r"target '([a-z-]+)'", traced)) | {"check"}  # check has prerequisites only
+    run = set(re.findall(r"target '([a-z-]+)'", traced)) | {"check"}  # The check target has only prerequisites.
     assert {"lint", "types", "layers", "proto-check"} <= run
     assert documented - run - NON_SUITE_TARGETS - SUBSET_TARGETS == set()
 
@@ -68,7 +72,10 @@ def test_every_randomized_test_program_is_started_by_make_test_all() -> None:
 
 @pytest.mark.timeout(600)
 def test_make_test_covers_every_proven_claim() -> None:
-    """Collect what ``make test`` really selects. Those tests cannot be skipped, so a green run has shown each claim."""
+    """Collect the tests that ``make test`` selects.
+
+    They cannot be skipped, so a passing run demonstrates each claim.
+    """
     tests_by_claim = {id: [proof.node_id() for proof in claim_proofs] for id, claim_proofs in proofs().items()}
     files = {name.partition("::")[0] for name in itertools.chain(smoke.NODE_IDS, *tests_by_claim.values())}
     collected = {id for run in pytest_runs("test") for id in run.collect(files)}
@@ -104,7 +111,10 @@ def test_unexpected_skip_fails_strict_run(tmp_path: Path, strict: str, status: i
 
 @pytest.mark.parametrize("target", ["test", "test-all"])
 def test_both_targets_enable_strict_skips(target: str, tmp_path: Path) -> None:
-    """A stand-in for the recursive make prints the setting. A dry run executes only the lines that call make."""
+    """Replace the recursive make with a stub that prints the setting.
+
+    A dry run executes only the lines that call make.
+    """
     stub = tmp_path / "make"
     stub.write_text('#!/bin/sh\necho "strict=$HASYS_STRICT_SKIPS"\n')
     stub.chmod(0o755)

@@ -1,4 +1,4 @@
-"""hasys runs with a Python that was built with the headers of an older system, as conda's is."""
+"""Check that hasys runs on a Python that was built against old system headers, as conda's is."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from hasys import syscalls
 
 PACKAGE = Path(syscalls.__file__).parent
 NEEDS_NEW_HEADERS = {"posix_spawn", "pidfd_open", "pidfd_send_signal", "P_PIDFD", "memfd_create", "TCP_NOTSENT_LOWAT"}
-"""What such a Python's os, signal and socket are without, or have only in part."""
+"""The names that are missing or incomplete in the ``os``, ``signal`` and ``socket`` modules of such a Python."""
 
 
 @pytest.fixture(params=["as it is", "old headers"], autouse=True)

@@ -1,4 +1,4 @@
-"""``telemetry`` of node.yaml: what it may ask for, and refusals that name the field and the mend."""
+"""Tests for the ``telemetry`` section of node.yaml. Each error names the field and the fix."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from hasys.model.telemetry import PROMETHEUS_PORT, TelemetryConfig, parse_teleme
 
 
 class Refused(Exception):
-    """Field: why."""
+    """An invalid setting. The message has the form ``field: reason``."""
 
 
 def refuse(field: str, reason: str) -> Any:

@@ -1,4 +1,4 @@
-"""What a profile's name means, what may be chosen, and what was stored before: over every version the same."""
+"""Check that timing profiles and previously stored timings keep their meaning across versions."""
 
 from __future__ import annotations
 
@@ -22,7 +22,11 @@ ORIGINAL_PROFILES = {
     "fast": Timing(0.5, 0.04, 0.06, 0.13, 0.15, 0.24, 0.005, 0.01, 0.05),
     "wan": Timing(5.0, 0.4, 0.6, 1.4, 1.6, 2.6, 0.3, 0.1, 0.25),
 }
-"""Never to be changed: clusters have these names stored without figures, and members of other versions read them so."""
+"""These values must never change.
+
+Clusters store these profile names without explicit values, and members that run other versions interpret the names this
+way.
+"""
 BASE_CONFIG = "cluster: c\nclusterId: c1\nnode: n1\nmembers:\n- {name: n1, addresses: [127.0.0.1]}\n"
 
 
@@ -34,7 +38,7 @@ def load_config(directory: Path, yaml_text: str) -> NodeConfig:
 
 
 def make_spec(profile: str, **overrides: int) -> pb.ClusterSpec:
-    """Own figures in milliseconds."""
+    """Return a cluster spec for ``profile`` with the given timing overrides, in milliseconds."""
     cluster_spec = pb.ClusterSpec(profile=profile)
     for name, value in overrides.items():
         getattr(cluster_spec.timing, name).FromMilliseconds(value)

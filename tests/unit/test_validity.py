@@ -1,4 +1,4 @@
-"""Begin and end of a certificate, as the library of certificates reads them."""
+"""Check that the validity period read from a certificate matches the one that ``cryptography`` wrote."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One version, said in two places."""
+"""Check that the two places that declare the version agree."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``watchdog`` of node.yaml, and what ``hasys doctor`` says of it."""
+"""Tests for the ``watchdog`` section of node.yaml and for the watchdog check of ``hasys doctor``."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def test_doctor_accepts_missing_device_when_guard_loads_driver(tmp_path: Path) -
 
 @pytest.mark.parametrize(("holder", "state"), [("systemd", BAD), ("hasys", GOOD)])
 def test_doctor_names_process_that_holds_device(monkeypatch: pytest.MonkeyPatch, holder: str, state: str) -> None:
-    monkeypatch.setattr(machine, "_WATCHDOG_CLASS_DIR", Path("/dev"))  # where "null" is
+    monkeypatch.setattr(machine, "_WATCHDOG_CLASS_DIR", Path("/dev"))  # This directory has a "null" entry.
     monkeypatch.setattr(machine, "_device_holders", lambda _device: [f"{holder} (process 1)"])
     finding = machine.check_watchdog(WatchdogConfig("required", Path("/dev/null")))
     assert finding.state == state
@@ -96,7 +96,7 @@ def test_doctor_names_process_that_holds_device(monkeypatch: pytest.MonkeyPatch,
 
 
 def test_doctor_does_not_arm_existing_watchdog() -> None:
-    """Any device will do: it is looked at, never opened."""
+    """Any device works for this test, because the check inspects the device but never opens it."""
     finding = machine.check_watchdog(WatchdogConfig("required", Path("/dev/null")))
     assert finding.state == GOOD
     assert finding.detail == "required: a watchdog at /dev/null, 10 s"

@@ -1,4 +1,4 @@
-"""The witness program refuses, in one line, what it cannot run."""
+"""Check that the witness program rejects invalid invocations with a one-line error."""
 
 from __future__ import annotations
 

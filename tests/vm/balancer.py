@@ -1,9 +1,13 @@
-"""The driver of a LoadBalancer in a guest, a step of tests/vm/steps.py:
-``balancer run | stop ADDRESS PORT SERVER[:PORT]...``, and ``balancer conform``: what IPVS of its kernel keeps.
+"""A guest step (tests/vm/steps.py) that runs the LoadBalancer driver.
 
-``forwarding=NAT`` and ``protocol=UDP`` among the servers set these fields; ``out=SERVER``: it was left out before;
-``spec=JSON``: the whole of it.
-``run`` goes on until it is killed; what it made stays, as when an agent is killed. ``stop`` is another agent's.
+The usage is ``balancer run | stop ADDRESS PORT SERVER[:PORT]...``, or ``balancer conform`` to run the IPVS conformance
+checks against the guest's kernel. These settings may appear among the servers:
+
+- ``forwarding=NAT`` and ``protocol=UDP`` set those fields of the spec.
+- ``out=SERVER`` marks a server as previously excluded.
+- ``spec=JSON`` supplies the whole spec.
+
+``run`` continues until it is killed. Its rules then remain, as when an agent is killed. ``stop`` acts as a later agent.
 """
 
 from __future__ import annotations
@@ -31,7 +35,7 @@ def print_line(*args: object) -> None:
 
 
 def create_driver(on_ready: Callable[[], None], address: str, port: str, *servers: str) -> LoadBalancerDriver:
-    """``on_ready`` is called as soon as it runs."""
+    """Create the driver from the arguments of the step. ``on_ready`` is called as soon as the driver is running."""
     balancer = pb.LoadBalancer(metadata=pb.Metadata(name="balancer", group="web"))
     balancer.spec.address, balancer.spec.port = address, int(port)
     excluded: dict[str, str] = {}
@@ -48,7 +52,7 @@ def create_driver(on_ready: Callable[[], None], address: str, port: str, *server
             continue
         server, _, server_port = arg.partition(":")
         balancer.spec.servers.add(address=server, port=int(server_port or 0))
-    balancer.spec.check.timeout.FromSeconds(60)  # emulation is slow, and no server of the tests hangs
+    balancer.spec.check.timeout.FromSeconds(60)  # Emulation is slow, and no server in these tests hangs.
     create_probe = BackendChecker(Cgroup(Path("/run/balancer")), "guest").create_probe
     drivers: list[LoadBalancerDriver] = []
 
@@ -72,6 +76,7 @@ async def stop(*args: str) -> None:
 
 
 def step(verb: str, *args: str) -> None:
+    """Run the step. tests/vm/steps.py calls this function by name."""
     if verb == "conform":
         anyio.run(ipvs.main)
     elif verb == "stop":

@@ -1,4 +1,4 @@
-"""Guests with systemd, whose /etc and /var outlive a power cut: a volume comes back by itself there."""
+"""Guests that run systemd and keep /etc and /var across a power cut, so that a volume comes back automatically."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.vm.test_drbd import DrbdEnv
 
 INIT_PROGRAM = "/vml/systemd-init"
 AGENT_START_MARKER = 'echo "VML-INIT'
-"""From here on the light guest's first process does what systemd does instead."""
+"""The line of the minimal init script from which systemd takes over."""
 MASKED_UNITS = (
     "keepalived.service getty.target timers.target systemd-logind.service dbus.service dbus.socket"
     " e2scrub_reap.service systemd-pstore.service systemd-journal-flush.service systemd-update-utmp.service"
@@ -20,7 +20,7 @@ MASKED_UNITS = (
     " lvm2-monitor.service blk-availability.service"
     " systemd-udevd.service systemd-udev-trigger.service systemd-udevd-control.socket systemd-udevd-kernel.socket"
 )
-"""What a guest does without, to boot sooner."""
+"""The units that are masked to make a guest boot faster."""
 SYSTEMD_SCRIPT = f"""for place in etc var; do
   mkdir -p /state/$place /state/work/$place
   mount -t overlay -o lowerdir=/$place,upperdir=/state/$place,workdir=/state/work/$place $place /$place
@@ -45,7 +45,7 @@ exec /lib/systemd/systemd
 
 
 def install_systemd_init(root: Path) -> None:
-    """Put that first process into the guests' tree."""
+    """Write the init script that starts systemd into the root file system of the guests."""
     minimal_init = (root / "vml/guest-init").read_text()
     temporary = root / f"vml/.{os.getpid()}"
     temporary.write_text(minimal_init[: minimal_init.index(AGENT_START_MARKER)] + SYSTEMD_SCRIPT)
@@ -54,6 +54,8 @@ def install_systemd_init(root: Path) -> None:
 
 
 class SystemdEnv(DrbdEnv):
+    """Two DRBD guests that boot with systemd."""
+
     INIT_PROGRAM = INIT_PROGRAM
 
     def __init__(self, directory: Path) -> None:
@@ -61,7 +63,7 @@ class SystemdEnv(DrbdEnv):
         install_systemd_init(IMAGE_DIR / "root")
 
     def wait_boot(self, name: str) -> float:
-        """Until systemd has started everything."""
+        """Wait until systemd has started all units."""
         booted_at = super().wait_boot(name)
         self.guests[name].sh("systemctl is-system-running --wait", timeout=SLOW_TIMEOUT, check=False)
         return booted_at

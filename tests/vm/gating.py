@@ -1,6 +1,7 @@
-"""What Debian's User Mode Linux leaves out of nftables: the tables that gate an address.
+"""Build the nftables modules that the address filter needs and that Debian's User Mode Linux omits.
 
-They are modules, so those of Debian's source of the same version fit: it takes a compiler and a minute, once.
+Modules built from Debian's kernel source of the same version are compatible. The build needs a compiler, takes about a
+minute, and runs only once.
 """
 
 from __future__ import annotations
@@ -30,12 +31,12 @@ EXCLUDED_SOURCES = (
     "*.dtsi",
     "*/testing/*",
 )
-"""Most of the source; no module here is made of it."""
+"""The parts of the source that are not unpacked. They make up most of it, and these modules do not need them."""
 BUILD_TIMEOUT_SECONDS = 900.0
 
 
 def build(kernel: Path, root: Path) -> None:
-    """Puts the modules into the tree that guests boot from."""
+    """Build the modules and install them in the root file system of the guests."""
     version = run(str(kernel), "--version").strip()
     package = f"linux-source-{version.rpartition('.')[0]}"
     revisions = [line.split("|")[1].strip() for line in run("apt-cache", "madison", package).splitlines()]

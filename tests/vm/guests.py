@@ -1,8 +1,9 @@
-"""Two real guests with hasys inside, a witness beside them, and somebody who asks who holds the address.
+"""Two virtual machines that run hasys, a witness on the host, and an observer that probes the address.
 
-QEMU runs them by emulation where the machine has no KVM (it then burns whole processors, and everything in the guests
-is about ten times slower than outside), so: profile ``wan``, bounds that say so, and the witness, the client and the
-observer run on the host. Guests, witness and observer share one bridge in a network namespace of this process.
+Without KVM, QEMU emulates the guests. It then uses entire CPUs, and the guests are about ten times slower than the
+host. The cluster therefore uses the ``wan`` profile, the tests have generous bounds, and the witness, the client and
+the observer run on the host. The guests, the witness and the observer share a bridge in a network namespace of this
+process.
 """
 
 from __future__ import annotations
@@ -40,14 +41,16 @@ NET = "10.99.0"
 HOST, VIP = f"{NET}.254", f"{NET}.100"
 NODES = ("n1", "n2")
 MEMORY_MIB = 512
-"""MiB of a guest."""
+"""The memory of each guest."""
 WATCHDOG_SECONDS = 10
-"""Seconds: the shortest that profile wan allows."""
+"""The shortest watchdog timeout that the ``wan`` profile allows."""
 BOOT_TIMEOUT = float(os.environ.get("HASYS_VM_BOOT", "240"))
 READY_TIMEOUT = 300.0
-"""Seconds for what takes 15 and 40 on an idle machine of two processors without KVM."""
+"""Timeouts in seconds. Without KVM, an idle host with two CPUs needs 15 s to boot a guest and 40 s until it is
+ready.
+"""
 SLOW_TIMEOUT = BOOT_TIMEOUT
-"""Seconds for what takes a few on a machine with KVM."""
+"""The timeout in seconds for operations that take a few seconds with KVM."""
 _ETH_P_ARP = 0x0806
 _CLONE_NEWNET = 0x40000000
 _PDEATHSIG = 1
@@ -55,12 +58,12 @@ _LIBC = ctypes.CDLL(None, use_errno=True)
 
 REBOOT_CONFIG = """reboot: {command: [sh, -c, "sync; echo b >/proc/sysrq-trigger; sleep 60"], timeout: 90s}
 """
-"""Of node.yaml: how a node reboots itself where systemd is not process 1."""
+"""The section of node.yaml that lets a node reboot itself when systemd is not PID 1."""
 
 FIREWALL_RULES = """flush ruleset
 table inet filter { chain input { type filter hook input priority 0; policy accept; }; }
 """
-"""What a firewall's service loads: before hasys at each boot, and again when it is restarted."""
+"""The ruleset that a firewall service loads before hasys at each boot, and again when the service is restarted."""
 
 MANIFEST = f"""apiVersion: hasys/v1
 kind: Group
@@ -82,7 +85,7 @@ spec:
 
 
 def missing_prerequisite() -> str:
-    """Why this machine cannot run guests; empty: it can."""
+    """Return the reason why this host cannot run guests, or an empty string if it can."""
     if os.geteuid() != 0:
         return "guests need root (a network namespace, taps)"
     if not shutil.which("qemu-system-x86_64"):
@@ -97,7 +100,10 @@ def missing_prerequisite() -> str:
 
 
 def prepare_guest_process() -> None:
-    """In a new process: a session of its own, for the kernel shares processors between sessions; it ends with us."""
+    """Set up the process of a guest before exec, so that it dies with this process.
+
+    It gets its own session with a higher priority, because the kernel divides CPU time among sessions.
+    """
     os.setsid()
     uml.raise_priority(os.getpid())
     _LIBC.prctl(_PDEATHSIG, signal.SIGKILL)
@@ -107,13 +113,14 @@ def build_image() -> None:
     """Build the image that guests boot from. The first call needs access to a Debian mirror."""
     image.ensure(IMAGE_DIR)
     uml.build(IMAGE_DIR)
-    compile_dir(ROOT / "hasys", quiet=2)  # guests see it read-only, and would compile it at every start
+    # The guests mount the source read-only, and would otherwise compile it at every start.
+    compile_dir(ROOT / "hasys", quiet=2)
 
 
 @cache
 def accelerator() -> str:
-    """``kvm``, or ``tcg`` where QEMU emulates processors."""
-    cache_file = IMAGE_DIR / "accel"  # looking costs 8 s where KVM is there and does not work
+    """Return ``kvm``, or ``tcg`` if QEMU has to emulate the CPU."""
+    cache_file = IMAGE_DIR / "accel"  # Probing takes 8 s on a host where KVM exists but does not work.
     if not cache_file.exists():
         cache_file.write_text(qemu.probe(IMAGE_DIR))
     return cache_file.read_text()
@@ -122,8 +129,12 @@ def accelerator() -> str:
 def create_guest(
     name: str, taps: Mapping[str, str], disks: Sequence[str], memory: int, directory: Path, init: str, *, use_uml: bool
 ) -> Any:
-    """One that is off. ``taps``: its address with prefix at each tap; ``folder / "cluster"`` is its /cluster;
-    ``use_uml``: its kernel is a process of this machine."""
+    """Create a guest that is powered off.
+
+    :param taps: the guest's address, with its prefix length, for each tap device.
+    :param directory: its subdirectory ``cluster`` is mounted at /cluster in the guest.
+    :param use_uml: run the guest under User Mode Linux instead of QEMU.
+    """
     shares = [(str(ROOT), str(ROOT)), (str(directory / "cluster"), "/cluster")]
     base = str(Path(sys.base_prefix).resolve())
     if not base.startswith("/usr"):
@@ -138,20 +149,20 @@ def create_guest(
 
 
 def restore_netns(fd: int) -> None:
-    """Back to the network namespace of that descriptor, which is closed."""
+    """Return to the network namespace of a descriptor, and close the descriptor."""
     _LIBC.setns(fd, _CLONE_NEWNET)
     os.close(fd)
 
 
 class AddressObserver:
-    """Asks each guest by its MAC address whether it holds the address, again and again; never stops."""
+    """Sends ARP requests for the address to the MAC address of each guest, until the process exits."""
 
     INTERVAL_SECONDS = 0.02
 
     def __init__(self, macs: dict[str, str]) -> None:
         self._macs = {bytes.fromhex(mac.replace(":", "")): name for name, mac in macs.items()}
         self.replies: list[tuple[float, float, str]] = []
-        """(asked, answered, guest), monotonic seconds."""
+        """Each reply as (request time, reply time, guest), in monotonic seconds."""
         self._link = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.htons(_ETH_P_ARP))
         self._link.bind(("br0", _ETH_P_ARP))
         own_mac = self._link.getsockname()[4]
@@ -186,7 +197,7 @@ class AddressObserver:
                 self.replies.append((sent_at, time.monotonic(), self._macs[frame[6:12]]))
 
     def last_reply(self, guest: str, since: float = 0.0) -> float | None:
-        """When the guest last answered a question asked after ``since``."""
+        """Return the time of the guest's last reply to a request that was sent after ``since``."""
         return max(
             (received_at for sent_at, received_at, name in self.replies if name == guest and sent_at >= since),
             default=None,
@@ -203,7 +214,7 @@ class AddressObserver:
         return {name for sent_at, _, name in list(self.replies)[-500:] if sent_at >= now - within}
 
     def overlaps(self, since: float) -> list[str]:
-        """Where one guest answered what it was asked after another had begun to, and before that one had ended."""
+        """Describe each case in which one guest answered between two replies of another guest."""
         overlaps, replies = [], sorted(s for s in list(self.replies) if s[0] >= since)
         for (sent_at, received_at, name), (other_sent_at, _, other), (_, resumed_at, next_name) in zip(
             replies, replies[1:], replies[2:], strict=False
@@ -214,20 +225,23 @@ class AddressObserver:
 
 
 class VmEnv:
-    """The cluster: guests n1 and n2, the witness w, the observer."""
+    """A cluster of the guests n1 and n2 and the witness w, with an address observer."""
 
     INIT_PROGRAM = "/vml/guest-init"
-    """The first process of a guest."""
+    """The init program of each guest."""
     PRELOADED_MODULES: tuple[str, ...] = ()
-    """What its steps (tests/vm/steps.py) have loaded."""
+    """The modules that the step server (tests/vm/steps.py) imports in advance."""
     LONG_TIMEOUTS = False
-    """Members wait long for each other (tests/vm/patient.py): for what claims no times."""
+    """Whether the members use long connection timeouts (tests/vm/patient.py), for tests that assert no timing."""
     PREFER_UML = False
-    """Without KVM their kernel is a process of this machine: tests/vm/uml.py. No watchdog, no group with an address."""
+    """Whether to use User Mode Linux (tests/vm/uml.py) on a host without KVM.
+
+    Such guests support neither a watchdog nor a group with an address.
+    """
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        build_image()  # before this process has no network but its own
+        build_image()  # This needs the host's network, which the process is about to leave.
         self.uses_uml = self.PREFER_UML and accelerator() != "kvm"
         self._create_network()
         self.client = directory / "cluster" / "client" / "client.yaml"
@@ -236,16 +250,16 @@ class VmEnv:
         self.guests = {name: self._create_guest(name, number) for number, name in enumerate(NODES, 1)}
         self.boot_counts = dict.fromkeys(NODES, 0)
         self.watchdog_conformance = ""
-        """What the guest's watchdog was found to keep, before anything else used it."""
+        """The output of the watchdog conformance checks, which run before anything else uses the device."""
         self.witness: subprocess.Popen[bytes] | None = None
 
     @cached_property
     def observer(self) -> AddressObserver:
-        """Who holds the address, from the first look on."""
+        """The observer of the address. It starts at the first access."""
         return AddressObserver({name: qemu.mac(name, 0) for name in NODES})
 
     def _configure_members(self, directory: Path) -> None:
-        """What an administrator gives each machine."""
+        """Write the configuration of each member, as an administrator would."""
         run(
             *hasys_command(), "init", "--cluster", "vm", "--profile", "wan", "--out", str(directory),
             "--node", f"n1={NET}.1", "--node", f"n2={NET}.2", "--witness", f"w={HOST}", *self._start_store(),
@@ -259,7 +273,7 @@ class VmEnv:
             file.write(f"runDir: {directory.parent}/w\n")
 
     def _start_store(self) -> list[str]:
-        """Words for ``hasys init``. A server of etcd runs beside the witness."""
+        """Start etcd next to the witness if the tests use it, and return the store options for ``hasys init``."""
         if self._etcd is None:
             return []
         asyncio.run(self._etcd.start())
@@ -268,7 +282,7 @@ class VmEnv:
         return ["--store=etcd", f"--etcd={self._etcd.endpoint}", *tls]
 
     def _create_network(self) -> None:
-        """A network namespace of this thread, and of what it starts."""
+        """Move this thread and its future children into a new network namespace with the bridge and the tap devices."""
         self._original_netns = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
         if _LIBC.unshare(_CLONE_NEWNET):
             raise OSError(ctypes.get_errno(), "unshare")
@@ -287,16 +301,17 @@ class VmEnv:
         )  # fmt: skip
 
     def _create_disks(self, name: str) -> list[str]:
-        """Images of a guest's disks, as /dev/vda and so on; the first one holds its state."""
+        """Create the disk images of a guest, for /dev/vda and so on. The first one holds its state."""
         disk = self.directory / f"{name}.img"
         with disk.open("wb") as file:
             file.truncate(96 << 20)
-        run("mkfs.ext4", "-q", "-F", str(disk))  # with a journal: the note and the log must survive a power cut
+        # The file system needs a journal, because the crash note and the log must survive a power cut.
+        run("mkfs.ext4", "-q", "-F", str(disk))
         return [str(disk)]
 
-    # ------------------------------------------------------------ life
+    # ------------------------------------------------------------ Power and startup
     def power_on(self, *names: str) -> None:
-        """Boot, then start the node as a service would."""
+        """Boot the guests, then start hasys in each as a service would."""
         for name in names:
             self.guests[name].start()
             self.boot_counts[name] = 0
@@ -304,20 +319,23 @@ class VmEnv:
             self.start_after_boot(name)
 
     def start_after_boot(self, name: str) -> float:
-        """Wait for the next boot of a guest and start hasys in it; returns when the boot was over (monotonic)."""
+        """Wait for the next boot of a guest and start hasys in it.
+
+        Return the monotonic time at which the boot ended.
+        """
         booted_at = self.wait_boot(name)
         self.run_node(name)
         return booted_at
 
     def wait_boot(self, name: str) -> float:
-        """Wait for the next boot of a guest; returns when it was over (monotonic)."""
+        """Wait for the next boot of a guest, and return the monotonic time at which it ended."""
         guest = self.guests[name]
         self.boot_counts[name] += 1
         guest.wait_boot(self.boot_counts[name], BOOT_TIMEOUT)
         return time.monotonic()
 
     def run_node(self, name: str) -> None:
-        """Start hasys, after what a machine has at its boot."""
+        """Set up the configuration, watchdog and firewall as a boot would, then start hasys."""
         guest = self.guests[name]
         guest.sh(f"mkdir -p /state/{name}; cp -n /cluster/{name}/* /state/{name}/; chmod 600 /state/{name}/*")
         if not self.uses_uml:
@@ -333,7 +351,7 @@ class VmEnv:
         guest.sh(f"cd {ROOT}; setsid {command} >>/state/log 2>&1 </dev/null & echo started")
 
     def start_witness(self) -> None:
-        """The store alone, which is all that a witness is: without a supervisor that would outlive or restart it."""
+        """Start only the store process of the witness, without a supervisor that would outlive or restart it."""
         log = (self.directory / "w.log").open("ab")
         hasys = [sys.executable, "-m", "tests.vm.patient"] if self.LONG_TIMEOUTS else hasys_command()
         self.witness = subprocess.Popen(
@@ -342,7 +360,7 @@ class VmEnv:
         )  # fmt: skip
 
     def stop_witness(self) -> None:
-        """Without a word, as when its power goes."""
+        """Kill the witness without warning, as a power loss would."""
         assert self.witness is not None
         self.witness.kill()
         self.witness.wait()
@@ -356,27 +374,27 @@ class VmEnv:
             asyncio.run(self._etcd.stop())
         restore_netns(self._original_netns)
 
-    # ------------------------------------------------------------ in a guest
+    # ------------------------------------------------------------ Commands in a guest
     def sh(self, name: str, command: str, stdin: str = "") -> str:
         return str(self.guests[name].sh(command, timeout=SLOW_TIMEOUT, stdin=stdin)).strip()
 
     def start_step_server(self, name: str) -> None:
-        """Begin to load hasys there for steps, once in a boot."""
+        """Start the step server in a guest, in the background. Call this once after each boot."""
         command = " ".join([sys.executable, "-m", "tests.vm.steps", *self.PRELOADED_MODULES])
         self.sh(name, f"cd {ROOT}; setsid {command} >/run/steps.log 2>&1 </dev/null &")
 
     def run_step(self, name: str, *args: str) -> tuple[str, int]:
-        """What the step printed, and its exit status."""
+        """Run a step in a guest, and return its output and exit status."""
         command = f"socat -t{SLOW_TIMEOUT:g} - UNIX-CONNECT:{SOCKET},retry={SLOW_TIMEOUT:g},interval=1"
         output, _, status = self.sh(name, command, stdin=json.dumps(args) + "\n").rpartition("\n")
         return output.strip(), int(status)
 
-    # ------------------------------------------------------------ looking
+    # ------------------------------------------------------------ Observation
     def hasys(self, *argv: str, timeout: float = 60.0) -> str:
         return run(*hasys_command(), "--context", str(self.client), *argv, timeout=timeout)
 
     def status(self) -> dict[str, Any]:
-        """Empty while no server answers."""
+        """Return the cluster status, or an empty dictionary while no server answers."""
         try:
             status: dict[str, Any] = json.loads(self.hasys("status", "-o", "json"))
         except Exception:
@@ -384,10 +402,10 @@ class VmEnv:
         return status if status.get("groups") else {}
 
     def settle(self) -> str:
-        """Wait until both nodes are ready with their watchdog armed, and the group runs; returns its Active.
+        """Wait until both nodes are ready with an armed watchdog and the group is running. Return the Active.
 
-        After a cold start the status shows what was stored before it until the agent reports, which emulation makes
-        long: that the address answers is waited for as long as everything else.
+        After a cold start, the status shows stale data until the agent reports, which takes long under emulation. The
+        wait for the address therefore has the same timeout as the rest.
         """
 
         def find_active() -> str:
@@ -416,7 +434,7 @@ class VmEnv:
         until(is_active, timeout, f"group {group} on {name}", every=0.5)
 
     def wait_for_event(self, reason: str, *fragments: str, timeout: float = 60.0) -> str:
-        """Wait for an event; returns its text."""
+        """Wait for an event with this reason whose message contains all ``fragments``, and return the message."""
 
         def message() -> str:
             events = json.loads(self.hasys("events", "--limit", "200", "-o", "json"))

@@ -1,7 +1,7 @@
-"""A guard that holds something, gets no grant, and is killed a second after it has armed the watchdog; again and again.
+"""A crash-looping guard that holds a resource, gets no grant, and dies one second after it has armed the watchdog.
 
-``python -m tests.vm.holder FOLDER``: under the supervisor of ``hasys node run``. ``... FOLDER alone``: under nobody who
-keeps the device open. FOLDER/deaths has a letter for each of its lives.
+``python -m tests.vm.holder DIRECTORY`` runs it under the supervisor of ``hasys node run``. With ``alone`` as a further
+argument, no supervisor keeps the watchdog device open. Each incarnation appends one character to DIRECTORY/deaths.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from hasys.guard.watchdog import WatchdogManager
 from hasys.notify import READY, Notifier, inherited_fds
 
 WATCHDOG_SECONDS = int(os.environ.get("HASYS_VM_WATCHDOG", "30"))
-"""Seconds: several lives of the guard, though emulation makes them long; more on a busy machine."""
+"""The watchdog timeout. It spans several incarnations of the guard even under emulation; raise it on a busy host."""
 
 
 def run_guard(directory: Path) -> None:

@@ -1,4 +1,4 @@
-"""The life-cycle test (tests/lab/lifecycle) on a DRBD volume, with guests as nodes and a witness beside them."""
+"""The life-cycle test (tests/lab/lifecycle) on a DRBD volume, with guests as nodes and a witness on the host."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from tests.vm.servers import GuestCluster, GuestLab
 
 TOPOLOGY = Topology("guests", profile="wan")
 VOLUME_BYTES = 32 << 20
-"""Bytes. DRBD resyncs all of a small volume after a crash, and each split brain leaves an image of it."""
+"""The volume is small, because DRBD resyncs all of it after a crash and each split brain leaves an image of it."""
 UNSUPPORTED_STEPS = frozenset({"shutdown", "kill-process", "delete-and-apply"})
 
 
 class GuestWorld(World):
-    """Commands run on the client and ask one member only, because they take several seconds to start in a guest."""
+    """A world whose commands run on the client against a single member, because they start slowly in a guest."""
 
     def _run(self, node: str, *argv: str, timeout: float = 120.0, feed: str | None = None) -> CommandResult:
         if argv[0] == "quarantine":

@@ -1,7 +1,7 @@
-"""``hasys node run`` in a guest: ``python -m tests.vm.node CONFIG ROOM [patient]``.
+"""Run ``hasys node run`` in a guest: ``python -m tests.vm.node CONFIG PADDING [patient]``.
 
-Its processes are forked from one that has loaded hasys, for without KVM that takes half a minute of a processor.
-``ROOM`` is there for their command lines.
+The processes of the node are forked from one that has already imported hasys, because the import takes half a minute of
+CPU time without KVM. ``PADDING`` reserves space for their command lines.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""Members that give each other a minute to connect: without KVM, beside other work, a guest takes so long to encrypt.
+"""Extend the connection timeouts of members to one minute.
 
-``python -m tests.vm.patient WORDS...`` is ``hasys WORDS...`` with that patience.
+Without KVM and on a busy host, a TLS handshake in a guest can take that long. ``python -m tests.vm.patient ARGS...``
+runs ``hasys ARGS...`` with these timeouts.
 """
 
 from __future__ import annotations

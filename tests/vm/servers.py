@@ -1,6 +1,6 @@
-"""Servers of a lab (hasys.lab) that are guests: with systemd, DRBD, and disks that outlive a power cut.
+"""A lab (hasys.lab) whose nodes are guests, with systemd, DRBD, and disks that survive a power cut.
 
-Witness, client and everybody else of the lab are machines of namespaces, as ever.
+The witness, the client and all other machines are ordinary namespace machines.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any
 
 from hasys.lab import cluster
 from hasys.lab.feed import Status
-from hasys.lab.lab import Lab  # noqa: TID251  what judges processes sees none of a guest
+from hasys.lab.lab import Lab  # noqa: TID251  # The process tracker cannot see into a guest.
 from hasys.lab.machine import Spec
 from hasys.lab.shell import LabError, enter_netns, run
 from hasys.lab.switch import NETWORKS, port_name
@@ -23,20 +23,19 @@ from tests.vm.booted import INIT_PROGRAM, install_systemd_init
 from tests.vm.guests import BOOT_TIMEOUT, IMAGE_DIR, NODES, accelerator, build_image, create_guest, restore_netns
 
 STATE_DISK_BYTES = 1 << 30
-"""Bytes of the disk with all that a server keeps; few are written."""
+"""The size of the disk that holds the persistent state of a server. Little of it is written."""
 VOLUME_BYTES = 400 << 20
-"""Bytes of the empty disk, /dev/vdb: a new MariaDB has 150 MB."""
+"""The size of the empty disk /dev/vdb. A new MariaDB needs 150 MB."""
 MEMORY_MIB = 768
-"""MiB."""
+"""The memory of each guest."""
 MARIADB_CONFIG = """[mariadbd]
 innodb_buffer_pool_size_max = 256M
 """
-"""By default MariaDB reserves 8 TiB of them, and a process of User Mode Linux has less."""
+"""By default, MariaDB reserves 8 TiB of address space, which is more than a User Mode Linux process has."""
 
 
 def install_packages(packages: Sequence[str]) -> None:
-    """As ``apt install`` on each server, before there is one: into the tree that they boot from. Nothing of it runs by
-    itself."""
+    """Install packages into the root file system that the guests will boot from, without enabling their services."""
     build_image()
     root = IMAGE_DIR / "root"
     dpkg_info = root / "var/lib/dpkg/info"
@@ -61,7 +60,7 @@ def install_packages(packages: Sequence[str]) -> None:
 
 
 class GuestMachine:
-    """A guest in the place of a :class:`hasys.lab.machine.Machine`."""
+    """A guest that substitutes for a :class:`hasys.lab.machine.Machine`."""
 
     def __init__(self, lab: GuestLab, spec: Spec) -> None:
         self.spec, self.name = spec, spec.name
@@ -91,7 +90,7 @@ class GuestMachine:
         return self._guest.proc is not None and self._guest.proc.poll() is None
 
     def power_on(self) -> None:
-        """Returns when systemd has started everything."""
+        """Boot the guest, and wait until systemd has started all units."""
         with _in_netns(self._switch.netns):
             self._guest.start()
         self._guest.wait_boot(1, BOOT_TIMEOUT)
@@ -102,21 +101,24 @@ class GuestMachine:
         self._guest.power_cut()
 
     def reap(self) -> None:
-        """The lab is over."""
+        """Stop the guest when the lab is closed."""
         self._guest.stop()
 
     def cable(self, plugged: bool) -> None:
         self._switch.carrier(self.ports, up=plugged)
 
     def run(self, *argv: str, feed: str | None = None, timeout: float = 60.0) -> str:
-        """Raises :class:`LabError`."""
+        """Run a command in the guest and return its output. Raises :class:`LabError`."""
         code, output = self._guest.sh(shlex.join(argv), timeout=timeout, check=False, stdin=feed or "")
         if code:
             raise LabError(f"{self.name}: {shlex.join(argv)[:300]}: exit {code}: {output.strip()[-3000:]}")
         return str(output)
 
     def kill(self, role: str) -> None:
-        """Every process of a program, or with a title that begins so. Raises :class:`LabError` if none runs."""
+        """Kill every process of a program, or whose title starts with ``role``.
+
+        Raises :class:`LabError` if none runs.
+        """
         name = re.escape(role)
         self.run("pkill", "-KILL", "-f", f"^{name}" if " " in role else f"^([^ ]*/)?{name}( |$)")
 
@@ -148,8 +150,8 @@ class GuestLab(Lab):
         return server
 
 
-class GuestCluster(cluster.Cluster):  # noqa: TID251  as above
-    """Its nodes take their time to boot."""
+class GuestCluster(cluster.Cluster):  # noqa: TID251  # The process tracker cannot see into a guest.
+    """A cluster that allows its nodes the boot time of a guest."""
 
     def wait_ready(self, timeout: float = BOOT_TIMEOUT) -> Status:
         return super().wait_ready(max(timeout, BOOT_TIMEOUT))
@@ -157,7 +159,7 @@ class GuestCluster(cluster.Cluster):  # noqa: TID251  as above
 
 @contextmanager
 def _in_netns(netns: str) -> Iterator[None]:
-    """What starts meanwhile is in that network namespace."""
+    """Enter a network namespace for the duration of the block, so that new processes start in it."""
     original_netns = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     enter_netns(netns)
     try:

@@ -1,6 +1,6 @@
-"""The driver of a Share in a guest, a step of tests/vm/steps.py: ``share start | stop PATH CLIENTS``.
+"""A guest step (tests/vm/steps.py) that runs the Share driver: ``share start | stop PATH CLIENTS``.
 
-What ``start`` offers stays offered, as when an agent is killed; ``stop`` is another agent's.
+The export remains after ``start``, as when an agent is killed. ``stop`` acts as a later agent.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ def create_driver(path: str, clients: str) -> ShareDriver:
 async def start(share: ShareDriver) -> None:
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(share.run)
-        while share.condition.state not in (State.RUNNING, State.FAILED):  # noqa: ASYNC110  nobody tells
+        # There is no event to wait for.
+        while share.condition.state not in (State.RUNNING, State.FAILED):  # noqa: ASYNC110
             await anyio.sleep(0.1)
         tasks.cancel_scope.cancel()
 
@@ -37,6 +38,7 @@ async def stop(share: ShareDriver) -> None:
 
 
 def step(verb: str, *args: str) -> None:
+    """Run the step. tests/vm/steps.py calls this function by name."""
     share = create_driver(*args)
     anyio.run({"start": start, "stop": stop}[verb], share)
     print(share.condition.message, end="")

@@ -1,8 +1,10 @@
-"""Steps in a guest, by hasys's commands or by drivers of tests/vm: ``python -m tests.vm.steps MODULE...``.
+"""A server that runs steps in a guest: ``python -m tests.vm.steps MODULE...``.
 
-Without KVM a Python process takes seconds to load hasys. Here one has, with these modules, and each step is forked from
-it. A connection sends the words of one step as JSON: ``hasys`` and those of a command, or the name of a module here and
-those of its ``step``. It gets what the step prints, then its exit status in a line of its own.
+A step is a hasys command or the ``step`` function of a module in tests/vm. Without KVM, a Python process needs seconds
+to import hasys. The server therefore imports the given modules once, and forks for each step.
+
+A client sends one step as a JSON list: ``hasys`` or a module name, followed by the arguments. It receives the output of
+the step, and then the exit status on a separate line.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ SOCKET = Path("/run/steps")
 
 
 def run_step(argv: list[str]) -> int:
-    """Do it in this process; returns the exit status."""
+    """Run a step in this process, and return its exit status."""
     if argv[0] != "hasys":
         import_module(f"tests.vm.{argv[0]}").step(*argv[1:])
         return 0
@@ -34,7 +36,10 @@ def run_step(argv: list[str]) -> int:
 
 
 def run_as_daemon(work: Callable[[Callable[[], None]], None], log: Path, pid_file: Path) -> None:
-    """Go on in a process that somebody has to kill; the step ends when ``work`` calls what it gets."""
+    """Run ``work`` in a background process that continues until it is killed.
+
+    ``work`` receives a callback. The step ends when ``work`` calls it.
+    """
     read_fd, write_fd = os.pipe()
     if os.fork():
         os.close(write_fd)
@@ -53,7 +58,7 @@ def run_as_daemon(work: Callable[[Callable[[], None]], None], log: Path, pid_fil
 
 
 def handle_request(connection: socket.socket) -> int:
-    """Another process does what the caller asks for, and speaks to it. Returns its exit status."""
+    """Run the requested step in a child process that writes to the connection. Return its exit status."""
     with connection.makefile("r") as request:
         argv = json.loads(request.readline())
     child = os.fork()

@@ -1,6 +1,6 @@
-"""B2 with DRBD 8.4 of a real kernel: two guests, a volume replicated between them, the driver on either side.
+"""B2 on DRBD 8.4 in a real kernel: two guests with a replicated volume, and the driver on either side.
 
-``make vm-test``. No cluster is on top: who may have the volume is a grant's business and is shown elsewhere.
+Run with ``make vm-test``. There is no cluster: grants decide which node may use the volume, and other tests cover them.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ resource r0 {{ protocol C; device /dev/drbd0; disk /dev/vdb; meta-disk internal;
 
 
 class DrbdEnv(VmEnv):
-    """With a second disk in each guest, below DRBD; without hasys."""
+    """Two guests that each have a second disk as the DRBD backing device. No hasys node runs in them."""
 
     PRELOADED_MODULES = ("hasys.cli.run", "hasys.cli.volume.here", "tests.vm.volume")
     PREFER_UML = True
@@ -49,12 +49,12 @@ class DrbdEnv(VmEnv):
         return [*super()._create_disks(name), str(disk)]
 
     def create_resource(self, name: str) -> None:
-        """What an administrator does once, and the service of drbd-utils at boot."""
+        """Create the resource as an administrator does, and bring it up as the drbd-utils service does at boot."""
         self.sh(name, "cat >/etc/drbd.d/r0.res; : >/etc/drbd.d/global_common.conf; modprobe drbd", stdin=RESOURCE_FILE)
         self.sh(name, "drbdadm create-md --force r0 2>&1 && drbdadm up r0 2>&1")
 
     def cut_replication(self, name: str) -> None:
-        """The network of the replication is down."""
+        """Make the replication peer unreachable from a guest."""
         self.sh(name, f"ip route add unreachable {self._peer_address(name)}")
 
     def restore_replication(self, name: str) -> None:
@@ -64,7 +64,7 @@ class DrbdEnv(VmEnv):
         return f"{NET}.{NODES.index(self.other(name)) + 1}"
 
     def run_driver(self, name: str, verb: str) -> dict[str, Any]:
-        """What the driver there comes to."""
+        """Start or stop the volume driver in a guest, and return its resulting state and message."""
         output, status = self.run_step(name, "volume", verb)
         assert status == 0, output
         condition: dict[str, Any] = json.loads(output.splitlines()[-1])
@@ -75,7 +75,7 @@ class DrbdEnv(VmEnv):
         return self.sh(name, "drbdadm role all").partition("/")[0] + (" and mounted" if mounted else "")
 
     def wait_disks(self, name: str, states: str) -> None:
-        """As the kernel says it: ``drbdadm dstate`` fails while two nodes are getting to know each other."""
+        """Wait for these disk states in /proc/drbd. ``drbdadm dstate`` would fail during the handshake of the nodes."""
         until(lambda: f"ds:{states}" in self.sh(name, "cat /proc/drbd"), SLOW_TIMEOUT, states, every=0.5)
 
 
@@ -109,7 +109,7 @@ def test_b2_volume_moves_with_its_data_and_starts_only_when_up_to_date(env: Drbd
     env.cut_replication("n2")
     env.create_resource("n2")
 
-    refused = env.run_driver("n2", "start")  # its disk is empty, and it cannot reach the other one
+    refused = env.run_driver("n2", "start")  # Its disk is empty, and it cannot reach its peer.
     assert (refused["state"], env.role("n2")) == ("Failed", "Secondary")
     assert refused["message"].startswith("r0 is not promoted: the local disk is Inconsistent, not UpToDate")
 
@@ -120,7 +120,7 @@ def test_b2_volume_moves_with_its_data_and_starts_only_when_up_to_date(env: Drbd
     env.restore_replication("n2")
     env.wait_disks("n1", "UpToDate/UpToDate")
 
-    blocked = env.run_driver("n2", "start")  # in step, and the other one is Primary
+    blocked = env.run_driver("n2", "start")  # It is in sync, but its peer is Primary.
     assert blocked["message"].startswith("r0 is not promoted: the other node is Primary")
 
     env.run_driver("n1", "stop")

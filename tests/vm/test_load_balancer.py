@@ -1,8 +1,8 @@
-"""E3: real servers behind an address, by IPVS of real kernels. ``make vm-test``.
+"""E3: load balancing to real servers with IPVS in real kernels. Run with ``make vm-test``.
 
-The directors are guests, in which the driver runs without a cluster: the test itself moves the address. Clients and the
-two servers run here. The servers have network namespaces of their own on the guests' bridge, with the address on
-``lo``, as the manual prepares them.
+The directors are guests in which the driver runs without a cluster, so the test moves the address itself. The clients
+and the two real servers run on the host. Each server has its own network namespace on the guests' bridge, with the
+address on ``lo``, as the manual describes.
 """
 
 from __future__ import annotations
@@ -54,14 +54,14 @@ class Server(socketserver.ThreadingTCPServer):
 
 
 class RealServer:
-    """A machine of its own on the bridge."""
+    """A backend server in its own network namespace on the bridge."""
 
     def __init__(
         self, name: str, address: str, handler: type[socketserver.BaseRequestHandler] = NameHandler, gateway: str = ""
     ) -> None:
-        """``gateway``: for NAT; else it has the clients' address too."""
+        """Create the namespace. Pass ``gateway`` for NAT; without it, the server also gets the virtual address."""
         self.name, self._handler = name, handler
-        number = next(_SERVER_IDS)  # what listened in an earlier one may keep it for a while
+        number = next(_SERVER_IDS)  # An earlier listener can keep its namespace alive for a while.
         self.netns, self._port = f"hasys-vm-{os.getpid()}-{number}", f"server{number}"
         run("ip", "netns", "add", self.netns)
         run("ip", "link", "add", self._port, "type", "veth", "peer", "name", "eth0", "netns", self.netns)
@@ -88,7 +88,7 @@ class RealServer:
         threading.Thread(target=self._server.serve_forever, args=(0.05,), daemon=True).start()
 
     def stop(self) -> None:
-        """It takes no connection any more; those that are open stay."""
+        """Stop accepting connections. Open connections remain."""
         assert self._server is not None
         self._server.shutdown()
         self._server.server_close()
@@ -99,16 +99,16 @@ class RealServer:
 
 
 class Client:
-    """One connection to the address."""
+    """One connection to the virtual address."""
 
     def __init__(self, port: int = 0) -> None:
-        """``port``: its own; 0: any."""
+        """Connect from the source port ``port``, or from any port if it is 0."""
         self._socket = socket.create_connection((VIP, PORT), timeout=SLOW_TIMEOUT, source_address=("", port))
         self._lines = self._socket.makefile("r")
         self.server = self.request()
 
     def request(self) -> str:
-        """The server that answers now; empty: the connection was cut."""
+        """Return the name of the server that answers, or an empty string if the connection is broken."""
         try:
             self._socket.sendall(b"who\n")
             return self._lines.readline().strip()
@@ -119,7 +119,7 @@ class Client:
         self._socket.close()
 
     def lose_power(self) -> None:
-        """Nobody hears of it."""
+        """Close the connection without letting any packet reach the server."""
         rules = "add table ip lost; add chain ip lost out { type filter hook output priority 0; }"
         run("nft", f"{rules}; add rule ip lost out tcp flags & (fin|rst) != 0 drop")
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
@@ -129,7 +129,7 @@ class Client:
 
 
 class DirectorEnv(VmEnv):
-    """Guests without a node of hasys."""
+    """Guests that act as IPVS directors. No hasys node runs in them."""
 
     PRELOADED_MODULES = ("tests.vm.balancer", "pyroute2")
     PREFER_UML = True
@@ -141,16 +141,17 @@ class DirectorEnv(VmEnv):
         return self.sh(name, "ipvsadm -Ln 2>/dev/null | tail -n +4")
 
     def start_director(self, name: str, *servers: str) -> None:
-        """It becomes the director: first the rules, then the address."""
+        """Make a guest the director: install the rules first, then add the address."""
         assert self.run_step(name, "balancer", "run", VIP, str(PORT), *servers) == ("", 0)
         assert self.rules(name).count("->") == sum("=" not in arg for arg in servers)
         self.sh(name, f"ip address add {VIP}/24 dev eth0; arping -q -U -c 2 -I eth0 {VIP}")
 
     def stop_director(self, name: str, *servers: str) -> None:
-        """As a later agent does."""
+        """Remove the rules, as a later agent would."""
         assert self.run_step(name, "balancer", "stop", VIP, str(PORT), *servers) == ("", 0)
 
     def wait_for_event(self, name: str, text: str) -> None:  # type: ignore[override]
+        """Wait until the driver in a guest has logged this text."""
         until(lambda: text in self.sh(name, "cat /run/told"), SLOW_TIMEOUT, text, every=0.5)
 
 
@@ -181,7 +182,7 @@ def env(tmp_path_factory: pytest.TempPathFactory, servers: list[RealServer]) -> 
 
 
 def count_by_server(count: int = 20) -> Counter[str]:
-    """Who answers so many new connections."""
+    """Open ``count`` new connections, and count them by the server that answered."""
     clients = [Client() for _ in range(count)]
     for client in clients:
         client.close()
@@ -222,7 +223,7 @@ def test_open_connections_survive_power_loss_of_director(env: DirectorEnv) -> No
 
 
 def test_connections_survive_failover_while_one_server_is_down(env: DirectorEnv, servers: list[RealServer]) -> None:
-    """The next director does not wait until it has found out by itself."""
+    """The new director excludes the dead server at once, without waiting for its own checks."""
     dead = servers[0]
     dead.stop()
     env.wait_for_event("n2", f"ServerLeftOut {NET}.11 port {PORT} takes no connection")
@@ -231,7 +232,7 @@ def test_connections_survive_failover_while_one_server_is_down(env: DirectorEnv,
     run("ip", "netns", "exec", dead.netns, "nft", rules)
     env.sh("n2", "kill $(cat /run/pid)")
     env.stop_director("n2", *SERVERS)
-    env.sh("n2", "modprobe -r ip_vs_mh ip_vs")  # now its kernel knows as much as that of another node
+    env.sh("n2", "modprobe -r ip_vs_mh ip_vs")  # Its kernel now has no IPVS state, like that of another node.
     env.start_director("n2", *SERVERS, f"out={NET}.11")
     assert {client.request() for client in clients} == {"s2"}
 

@@ -1,4 +1,7 @@
-"""The same with a whole cluster: two nodes in guests, a witness, the gate. ``make vm-test``."""
+"""Load balancing in a full cluster: two nodes in guests, a witness and the address filter.
+
+Run with ``make vm-test``.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ pytestmark = [
 ]
 
 TIMEOUT_SECONDS = 1200.0
-"""Seconds for what a cluster without KVM does in two minutes on idle processors."""
+"""The timeout for operations that take two minutes without KVM on an idle host."""
 MANIFEST = f"""apiVersion: hasys/v1
 kind: Group
 metadata: {{name: web}}
@@ -45,7 +48,7 @@ TIMING = """timing: {ttl: 60s, heartbeat: 2s, keepalive: 3s, leaderFallback: 14s
 
 
 class SlowTimingEnv(VmEnv):
-    """No time is looked at: nodes that emulation holds up for seconds are not taken for lost."""
+    """A cluster with very long timeouts, so that a node which emulation stalls for seconds is not considered lost."""
 
     LONG_TIMEOUTS = True
 
@@ -84,7 +87,7 @@ def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[VmEnv]:
 
 
 def count_ipvs_servers(env: VmEnv, name: str) -> int:
-    """Servers that IPVS knows there."""
+    """Return the number of real servers in the IPVS table of a guest."""
     return str(env.guests[name].sh("ipvsadm -Ln 2>/dev/null", check=False)[1]).count("Route")
 
 

@@ -1,5 +1,7 @@
-"""What operators of LVS do every day, and balancers get wrong: their keepalived.conf, imported, on a real kernel.
-``make vm-test``."""
+"""Routine LVS operations that load balancers often get wrong, using an imported keepalived.conf on a real kernel.
+
+Run with ``make vm-test``.
+"""
 
 from __future__ import annotations
 
@@ -28,14 +30,14 @@ pytestmark = [
 ]
 
 NAT_NET = "10.97.0"
-"""Network of the servers behind NAT."""
+"""The network of the servers behind NAT."""
 HTTP_CHECK = "HTTP_GET { url { path /ping } }"
 UNHEALTHY: set[str] = set()
-"""Servers whose page says 404."""
+"""The servers whose health page returns 404."""
 
 
 class HealthHandler(socketserver.StreamRequestHandler):
-    """Answers each line with the name of its server, and a GET with how it is."""
+    """Answers a GET request with the health of its server, and any other line with the server's name."""
 
     def handle(self) -> None:
         name = self.server.name  # type: ignore[attr-defined]
@@ -60,7 +62,7 @@ def virtual_server(*lines: str, forwarding: str = "DR", scheduler: str = "wrr") 
 
 
 class Operator:
-    """Of one director and two servers."""
+    """Manages one director and two real servers, and cleans up after the test."""
 
     def __init__(self, env: DirectorEnv, cleanup: ExitStack) -> None:
         self.env, self._cleanup = env, cleanup
@@ -75,7 +77,10 @@ class Operator:
         return servers
 
     def load(self, text: str) -> list[str]:
-        """As an apply does it: the rules stay, and other drivers go on. Returns what the importer left out."""
+        """Import and apply a configuration. Return the directives that the importer skipped.
+
+        As with ``hasys apply``, the rules remain and new drivers take them over.
+        """
         translation = keepalived.translate(text, ["n1", "n2"])
         assert validation_errors(translation) == []
         self._kill_drivers()
@@ -94,7 +99,7 @@ class Operator:
             self.env.stop_director("n1", spec_arg)
 
     def wait_for_weights(self, **weights: int) -> None:
-        """Until the kernel has these servers, and no others."""
+        """Wait until the kernel has exactly these servers, with these weights."""
 
         def read_weights() -> dict[str, int]:
             lines = (line.split() for line in self.env.rules("n1").splitlines() if "->" in line)
@@ -103,7 +108,7 @@ class Operator:
         until(lambda: read_weights() == weights, 60, f"the weights {weights}", every=0.5)
 
     def serve_udp(self, server: RealServer, address: str = VIP) -> socket.socket:
-        """The server answers them until this is shut."""
+        """Make a server answer datagrams until the returned socket is closed."""
 
         def bind_socket() -> socket.socket:
             sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -121,7 +126,7 @@ class Operator:
         return sock
 
     def create_udp_clients(self) -> list[socket.socket]:
-        """Clients that keep their port, as those of syslog and NetFlow do."""
+        """Return clients that keep their source port, as syslog and NetFlow senders do."""
         clients = [self._cleanup.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) for _ in range(6)]
         for sock in clients:
             sock.settimeout(2)
@@ -130,7 +135,10 @@ class Operator:
 
 
 def udp_responders(senders: list[socket.socket]) -> set[str]:
-    """Who answers them. The datagram by which IPVS finds that a server is gone is lost."""
+    """Return the servers that answer these clients.
+
+    Each client tries twice, because IPVS drops the datagram with which it discovers that a server is gone.
+    """
 
     def query(sock: socket.socket) -> str:
         for _ in range(2):
@@ -162,7 +170,7 @@ def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DirectorEnv]:
 @pytest.fixture
 def operator(env: DirectorEnv) -> Iterator[Operator]:
     UNHEALTHY.clear()
-    env.sh("n1", "ip neigh flush all")  # the servers of the last test had these addresses
+    env.sh("n1", "ip neigh flush all")  # The servers of the previous test had the same addresses.
     with ExitStack() as cleanup:
         yield Operator(env, cleanup)
 

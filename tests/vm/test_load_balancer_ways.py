@@ -1,4 +1,4 @@
-"""The other ways to a real server, as the manual prepares it: NAT, a tunnel, and UDP. ``make vm-test``."""
+"""Load balancing with NAT, tunneling and UDP, set up as the manual describes. Run with ``make vm-test``."""
 
 from __future__ import annotations
 
@@ -23,12 +23,14 @@ pytestmark = [
 ]
 
 NAT_NET = "10.97.0"
-"""Network of the servers that know no client."""
+"""The network of the servers behind NAT, which have no direct route to the clients."""
 
 
 @pytest.fixture(scope="module")
 def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DirectorEnv]:
-    """n1 balances; n2 is a server behind a tunnel, for it has a kernel with tunnels."""
+    """Yield two guests: n1 is the director, and n2 is the server behind a tunnel, because its kernel supports
+    tunnels.
+    """
     if unmet := missing_prerequisite():
         pytest.skip(unmet)
     env = DirectorEnv(tmp_path_factory.mktemp("ways"))
@@ -85,7 +87,7 @@ def test_tunneled_server_answers_client_directly(env: DirectorEnv) -> None:
 def test_datagram_gets_one_reply_from_virtual_address(env: DirectorEnv, servers: list[RealServer]) -> None:
     def serve_udp(server: RealServer) -> None:
         sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        sock.bind((VIP, PORT))  # at 0.0.0.0 the answer would come from the server's own address
+        sock.bind((VIP, PORT))  # Bound to 0.0.0.0, it would reply from the server's own address.
 
         def reply_loop() -> None:
             while True:
@@ -102,7 +104,7 @@ def test_datagram_gets_one_reply_from_virtual_address(env: DirectorEnv, servers:
     for _ in range(60):
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
             client.settimeout(SLOW_TIMEOUT)
-            client.connect((VIP, PORT))  # from now on it hears this address alone
+            client.connect((VIP, PORT))  # The socket now receives only from this address.
             client.send(b"who")
             counts[client.recv(100).decode()] += 1
             client.setblocking(False)

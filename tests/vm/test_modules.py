@@ -1,8 +1,8 @@
-"""B4, D1: modules whose data lie on DRBD: installed by one command, then killed, moved, without power while a client
-writes.
+"""B4, D1: modules with data on DRBD. One command installs a module, which then suffers faults while a client writes.
 
-``make modules-drbd``. Two guests with systemd, DRBD 8.4 and Debian's programs have the place of the lab's servers
-(tests/vm/servers.py); module, client and faults are those of ``make modules``.
+Run with ``make modules-drbd``. The faults are a kill, a move and a power loss. Two guests with systemd, DRBD 8.4 and
+Debian's packages replace the servers of the lab (tests/vm/servers.py). The module, the client and the faults are those
+of ``make modules``.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Rows of docs/matrix.md that namespaces cannot play: real boots, a watchdog that resets, power cuts, a paused machine.
+"""The rows of docs/matrix.md that need virtual machines: real boots, watchdog resets, power cuts and a paused machine.
 
-``make vm-test``. One cluster for all of them, in this order; what a row leaves behind is the next one's to cope with.
+Run with ``make vm-test``. The tests run in this order on one cluster, so each inherits the effects of the previous one.
 """
 
 from __future__ import annotations
@@ -36,18 +36,20 @@ pytestmark = [
 
 TTL = PROFILES["wan"].ttl
 SLACK_SECONDS = 3.0
-"""Seconds that emulation may cost between an event in a guest and what is seen of it outside."""
+"""The delay that emulation may add between an event in a guest and its observation on the host."""
 _FIND_PIDS = """pids=; for p in /proc/[0-9]*; do case "$(readlink $p/exe)" in */python3*)
   case "$(tr '\\0' ' ' <$p/cmdline)" in *guest-agent*) ;; {}) pids="$pids ${{p#/proc/}}";; esac;; esac; done"""
-"""Sets ``pids`` to the matching processes of hasys. In an emulated guest the search can outlast the watchdog, so no
-signal is sent before it is over."""
+"""A script that sets ``pids`` to the matching hasys processes.
+
+In an emulated guest, the search can outlast the watchdog timeout, so no signal is sent until it has finished.
+"""
 FREEZE_COMMAND = _FIND_PIDS.format("*") + "; kill -STOP $pids; true"
-"""Every process of hasys in a guest, and of no one else."""
+"""A command that freezes every hasys process in a guest, and no other process."""
 KILL_GUARD_COMMAND = "; ".join((
     _FIND_PIDS.format('*" node run "*'), "supervisor=$pids",
     _FIND_PIDS.format('*" guard run "*'), "kill -STOP $supervisor; kill -9 $pids; true",
 ))  # fmt: skip
-"""Its supervisor frozen, its guard killed."""
+"""A command that freezes the supervisor and kills the guard."""
 GUARD_STATUS_COMMAND = (
     "python3 -c 'import socket; s = socket.socket(socket.AF_UNIX);"
     ' s.connect("/run/hasys/vm-{name}/guard.sock"); s.sendall(b"{{\\"id\\":1,\\"op\\":\\"status\\"}}\\n");'
@@ -69,7 +71,7 @@ spec:
   restart: {{retries: 1, backoff: 100ms}}
 """
 FAILOVER_TIMEOUT = WATCHDOG_SECONDS + 0.5 + 2 * TTL + 60
-"""Seconds until the group runs elsewhere: watchdog, lease, and the start of everything by emulation."""
+"""Seconds until the group must run on the other node: the watchdog, the lease, and the startup under emulation."""
 
 
 @pytest.fixture(scope="module")
@@ -196,7 +198,7 @@ def test_row_25_acknowledged_writes_survive_power_loss_of_all_members(env: VmEnv
 
 @proves("S1b", "row-35")
 def test_row_35_watchdog_resets_node_without_guard_supervisor_or_network(env: VmEnv) -> None:
-    """The supervisor is frozen, its guard killed, the cable pulled: only kernel and watchdog are left."""
+    """The supervisor is frozen, the guard is killed and the link is down. Only the kernel and the watchdog remain."""
     active = env.settle()
     other, began = env.other(active), time.monotonic()
     guest, resets_before = env.guests[active], count_watchdog_resets(env, active)
@@ -243,7 +245,7 @@ def test_a18_node_reboots_once_after_application_failover_and_can_host_group_aga
     env.wait_active(other, FAILOVER_TIMEOUT, "shop")
     guest, resets_before = env.guests[other], count_watchdog_resets(env, other)
     old_boot_id = guest.sh(BOOT_ID_COMMAND)
-    guest.sh("touch /run/broken && pkill -f '[s]leep 4718'")  # the file is gone with the boot
+    guest.sh("touch /run/broken && pkill -f '[s]leep 4718'")  # The reboot removes the file.
     fault_at = time.monotonic()
     env.wait_active(active, FAILOVER_TIMEOUT, "shop")
     env.start_after_boot(other)
@@ -260,5 +262,5 @@ def test_a18_node_reboots_once_after_application_failover_and_can_host_group_aga
 
 
 def count_watchdog_resets(env: VmEnv, name: str) -> int:
-    """How often softdog has reset the guest since its power was switched on."""
+    """Return how often softdog has reset a guest since it was powered on."""
     return (env.directory / "run" / f"{name}.console").read_text(errors="replace").count("Initiating system reboot")

@@ -1,7 +1,8 @@
-"""D9: files of the kernel's NFS server go to the other node, and a client has them open. ``make vm-test``.
+"""D9: an export of the kernel's NFS server moves to the other node while a client has files open.
 
-The servers are guests that reach the same disk, in which the driver runs without a cluster: the test itself moves disk
-and address. The client is a guest too: a kernel that mounts what it offers itself can wait for itself for ever.
+Run with ``make vm-test``. The servers are guests that share a disk. The driver runs in them without a cluster, so the
+test moves the disk and the address itself. The client is a separate guest, because a kernel that mounts its own export
+can deadlock.
 """
 
 from __future__ import annotations
@@ -39,12 +40,12 @@ pytestmark = [
 EXPORT_DIR = "/srv/data"
 CLIENT = "c3"
 START_SERVER = (LIBRARY_DIR / "nfs/scripts/start.sh").read_text()
-"""Of the module's server."""
+"""The script with which the ``nfs`` module starts its server."""
 STOP_SERVER = "rpc.nfsd 0; kill $(pidof nfsdcld rpc.mountd); while pidof nfsdcld; do sleep 0.5; done"
 SETUP_SCRIPT = """mount --make-rshared /; mkdir -p /state/srv/data; mount --bind /state/srv /srv
 mkdir -p /etc/nfs.conf.d; printf '[exports]\\nrootdir=/state\\n' >/etc/nfs.conf.d/guest.conf
 """
-"""NFS cannot offer the root of a guest, an overlay: the servers take the disk of its state for the root."""
+"""NFS cannot export the overlay root of a guest, so the servers use the state disk as their root directory."""
 WRITER_SCRIPT = """
 import fcntl, os, sys
 journal = os.open("/mnt/" + sys.argv[1], os.O_CREAT | os.O_WRONLY)
@@ -57,11 +58,11 @@ while True:
     print(number, flush=True)
     number += 1
 """
-"""Opens one file, and never again; says what the server has confirmed."""
+"""A client that opens one file once, and prints each number that the server has acknowledged."""
 
 
 class NfsEnv(VmEnv):
-    """Each guest has the shared disk as /dev/vdb; a third one is the client."""
+    """Two server guests that have the shared disk as /dev/vdb, and a third guest as the client."""
 
     PRELOADED_MODULES = ("tests.vm.share",)
 
@@ -101,7 +102,11 @@ class NfsEnv(VmEnv):
         assert self.run_step(name, "share", verb, EXPORT_DIR, f"{NET}.0/24") == ("", 0)
 
     def start_group(self, name: str, *, module_server: bool) -> None:
-        """The group starts there. ``module_server``: with the server of the module, else with one that runs on each node."""
+        """Start the group in a guest.
+
+        With ``module_server``, the NFS server of the module starts with it. Otherwise a server already runs on each
+        node.
+        """
         self.sh(name, f"mount /dev/vdb {EXPORT_DIR}")
         if module_server:
             self.sh(name, f"sh -s files {EXPORT_DIR}", stdin=START_SERVER)
@@ -109,7 +114,7 @@ class NfsEnv(VmEnv):
         self.sh(name, f"ip address add {VIP}/24 dev eth0; arping -q -U -c 2 -I eth0 {VIP}")
 
     def stop_group(self, name: str, *, module_server: bool) -> None:
-        """The group stops there, in the same order backwards."""
+        """Stop the group in a guest, in reverse order."""
         self.sh(name, f"ip address del {VIP}/24 dev eth0")
         self.run_driver(name, "stop")
         if module_server:
@@ -121,22 +126,22 @@ class NfsEnv(VmEnv):
         self.wait_for_progress(file)
 
     def wait_for_progress(self, file: str) -> None:
-        """The client writes on without an error."""
+        """Wait until the client has made further writes without an error."""
         before = self.last_acknowledged(file)
         until(lambda: self.last_acknowledged(file) > before + 5, SLOW_TIMEOUT, f"{file} to go on", every=2.0)
 
     def last_acknowledged(self, file: str) -> int:
-        """How many numbers the server has; all before the last are there."""
+        """Return the last number that the server has acknowledged, or -1. All earlier numbers were acknowledged too."""
         output = self.sh(CLIENT, f"tail -n 3 /run/{file}")
         assert "Error" not in output, output
         return int(output.split()[-1]) if output else -1
 
     def count_locks(self, name: str) -> int:
-        """That clients have from the server there."""
+        """Return the number of locks that clients hold on the server in a guest."""
         return self.sh(name, "cat /proc/fs/nfsd/clients/*/states").count("type: lock")
 
     def assert_file_complete(self, name: str, file: str) -> None:
-        """What was confirmed is on the disk, once and in order."""
+        """Assert that every acknowledged number is on the disk exactly once and in order."""
         before = self.last_acknowledged(file)
         lines = self.sh(name, f"cat {EXPORT_DIR}/{file}").split()
         assert lines == [str(number) for number in range(len(lines))]
@@ -156,7 +161,7 @@ def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NfsEnv]:
 
 
 def test_d9_share_stops_despite_open_files_and_clients_continue_on_other_node(env: NfsEnv) -> None:
-    """On a server that runs on every node and stays. (It does not know locks of the other one.)"""
+    """Each node runs a permanent NFS server, which does not know the locks of the other one."""
     for name in NODES:
         env.sh(name, "modprobe nfsd; mount -t nfsd nfsd /proc/fs/nfsd; mkdir -p /run/rpc_pipefs")
         env.sh(name, "mount -t rpc_pipefs sunrpc /run/rpc_pipefs; nfsdcld; rpc.mountd -N 3; rpc.nfsd -N 3 8")

@@ -1,6 +1,6 @@
-"""D1: a replicated volume without homework: from bare disks, larger, compared, and taken apart.
+"""D1: ``hasys volume`` creates a replicated volume from bare disks, grows it and verifies it.
 
-``make vm-test``; tests/vm/wired.py says how.
+Run with ``make vm-test``. tests/vm/wired.py describes the setup.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ pytestmark = [
 
 
 class ResizableEnv(DrbdEnv):
-    """Their disks become larger while they run."""
+    """Guests whose disks can grow while they run."""
 
     PREFER_UML = False
 

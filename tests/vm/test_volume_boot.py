@@ -1,6 +1,6 @@
-"""D1: the service that brings a volume up at boot, under systemd, on one node whose partner is off.
+"""D1: the systemd service that brings a volume up at boot, on one node whose peer is off.
 
-``make vm-test``; tests/vm/booted.py says how.
+Run with ``make vm-test``. tests/vm/booted.py describes the setup.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""D1: a replicated volume of a whole cluster: real nodes, a witness, DRBD 8.4, power cuts.
+"""D1: a replicated volume in a full cluster, with real nodes, a witness, DRBD 8.4 and power cuts.
 
-``make vm-test``. The guests have no systemd, which would take them minutes to boot: the test does what the volume's
-service does at boot (tests/vm/test_volume_boot.py has the service itself).
+Run with ``make vm-test``. The guests have no systemd, because it would take minutes to boot. The test performs the boot
+steps of the volume's service instead. tests/vm/test_volume_boot.py covers the service itself.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ PERSIST_DRBD_CONFIG = (
 
 
 class DrbdClusterEnv(DrbdEnv):
-    """Both: a node of hasys in each guest, and a disk below DRBD."""
+    """Two guests that each run a hasys node and have a DRBD backing disk."""
 
     _configure_members = VmEnv._configure_members
 
@@ -62,7 +62,7 @@ def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrbdClusterEnv]:
 
 
 def status_json(env: DrbdClusterEnv) -> str:
-    """The status as JSON; "" while no server answers."""
+    """Return the status as JSON, or an empty string while no server answers."""
     try:
         return env.hasys("status", "-o", "json")
     except Exception:
@@ -76,13 +76,13 @@ def ready_nodes(env: DrbdClusterEnv) -> set[str]:
 
 
 def sync_standby(env: DrbdClusterEnv) -> str:
-    """The node that has everything, beside the Active."""
+    """Return the node other than the Active whose replica is in sync, or an empty string."""
     replicas = json.loads(env.hasys("get", "group", "shop", "-o", "json"))["status"].get("copies", {})
     return str(replicas.get("data", {}).get("partner", ""))
 
 
 def wait_in_sync(env: DrbdClusterEnv) -> None:
-    """Wait until either node may be lost."""
+    """Wait until both replicas are in sync and both nodes are ready, so that either node may be lost."""
     for name in NODES:
         env.sh(name, "drbdsetup disk-options 0 --c-plan-ahead=0 --resync-rate=200M")
     until(lambda: sync_standby(env) in NODES, SLOW_TIMEOUT, "two copies", every=1.0)

@@ -1,6 +1,6 @@
-"""D1: a replicated volume that loses its power, and one that both nodes wrote to.
+"""D1: a replicated volume after a power loss and after a split brain, and its removal.
 
-``make vm-test``; tests/vm/wired.py says how.
+Run with ``make vm-test``. tests/vm/wired.py describes the setup.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""B4: a MariaDB on a replicated volume, made by the lines of the manual: after a power cut every row is there.
+"""B4: MariaDB on a replicated volume, set up with the commands from the manual, keeps every row after a power cut.
 
-``make vm-test``. MariaDB is installed into the guests' tree, from where this machine has its packages.
+Run with ``make vm-test``. MariaDB is installed into the root file system of the guests, from the host's package
+sources.
 """
 
 from __future__ import annotations
@@ -23,16 +24,16 @@ pytestmark = [
 ]
 
 DISK_BYTES = 400 << 20
-"""Bytes of each disk: an empty MariaDB has 150 MB."""
+"""The size of each disk. An empty MariaDB needs 150 MB."""
 # In an emulated guest, a TLS handshake takes longer than the second that the command allows a server.
 HASYS = f"HOME=/root PYTHONPATH={ROOT} {sys.executable} -m tests.vm.patient --context /cluster/client/client.yaml"
 
 
 class MariaDbEnv(DrbdClusterEnv):
-    """Each guest has the server's programs, and room for its data."""
+    """A cluster whose guests have MariaDB installed and enough disk space for its data."""
 
     LONG_TIMEOUTS = True
-    PREFER_UML = False  # a new MariaDB reserves more addresses than a process of User Mode Linux has
+    PREFER_UML = False  # A new MariaDB reserves more address space than a User Mode Linux process has.
 
     def _create_disks(self, name: str) -> list[str]:
         *others, data = super()._create_disks(name)

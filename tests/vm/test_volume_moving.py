@@ -1,6 +1,6 @@
-"""D1: what a module does when it makes a volume of an empty disk: the data of the server lie on it afterwards.
+"""D1: a module that creates a volume on an empty disk copies the existing data of its server onto the volume.
 
-``make vm-test``; tests/vm/wired.py says how.
+Run with ``make vm-test``. tests/vm/wired.py describes the setup.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def test_d1_service_files_are_copied_to_new_volume_and_survive_power_loss(env: D
 
 @proves("D1")
 def test_d1_files_on_volume_are_never_replaced_by_older_ones(env: DrbdEnv) -> None:
-    """As when somebody removes a group and installs its module anew."""
+    """This happens when a user removes a group and installs its module again."""
     env.run_driver("n2", "stop")
     env.sh("n2", f"mkdir -p {DATA_DIR}; echo older >{DATA_DIR}/rows")
     plan = env.sh("n2", "sed -n 's/^# plan: //p' /etc/drbd.d/r0.res")

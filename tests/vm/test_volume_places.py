@@ -1,6 +1,6 @@
-"""D1: a replicated volume on logical volumes, and one in files, which the commands make larger themselves.
+"""D1: replicated volumes that are backed by files or logical volumes, which ``hasys volume grow`` enlarges itself.
 
-``make vm-test``; tests/vm/wired.py says how.
+Run with ``make vm-test``. tests/vm/wired.py describes the setup.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def size_mib(env: DrbdEnv) -> int:
 @proves("D1")
 def test_d1_file_backed_volume_grows_with_one_command_and_erase_leaves_nothing(env: DrbdEnv) -> None:
     for name in NODES:
-        env.sh(name, "modprobe loop")  # elsewhere udev does it
+        env.sh(name, "modprobe loop")  # On a real system, udev does this.
     create_volume(env, "--size", "20M")
     before = size_mib(env)
     grown = run_volume_command("grow", "r0", "--size", "32M")

@@ -1,6 +1,6 @@
-"""softdog in a real kernel, and a guard that dies again and again: its deaths must not put the reset off.
+"""softdog in a real kernel: a crash-looping guard must not postpone the watchdog reset.
 
-``make vm-test``. One guest, without a cluster; the guard of ``tests/vm/holder.py``.
+Run with ``make vm-test``. The tests use one guest without a cluster, and the guard of ``tests/vm/holder.py``.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ pytestmark = [
 ]
 
 SLACK_SECONDS = 3.0
-"""Seconds that emulation may cost between an event in a guest and what is seen of it outside."""
+"""The delay that emulation may add between an event in a guest and its observation on the host."""
 
 
 @pytest.fixture
@@ -65,7 +65,7 @@ def guest(tmp_path: Path) -> Iterator[Any]:
 
 
 def start_crash_loop(guest: Any, directory: str, *mode: str) -> float:
-    """Start the guard that dies; returns when it had armed the watchdog."""
+    """Start the crash-looping guard, and return the monotonic time at which it had armed the watchdog."""
     command = " ".join(
         [f"env HASYS_VM_WATCHDOG={WATCHDOG_SECONDS}", sys.executable, "-m", "tests.vm.holder", directory, *mode]
     )
@@ -83,7 +83,7 @@ def was_reset(guest: Any) -> bool:
 
 
 def test_kernel_pets_watchdog_at_each_crash_when_no_process_keeps_it_open(guest: Any) -> None:
-    """What the next test would be worth nothing without."""
+    """This is the control case, without which the next test would prove nothing."""
     armed_at = start_crash_loop(guest, "/run/alone", "alone")
     until(
         lambda: time.monotonic() > armed_at + 1.5 * WATCHDOG_SECONDS,
@@ -99,7 +99,7 @@ def test_crash_looping_guard_does_not_postpone_reset(guest: Any) -> None:
     death_count = 0
     while not was_reset(guest):
         assert time.monotonic() < armed_at + WATCHDOG_SECONDS + SLACK_SECONDS, f"no reset after {death_count} deaths"
-        with suppress(TimeoutError):  # it has just been reset
+        with suppress(TimeoutError):  # The guest has just been reset.
             death_count = max(death_count, count_deaths(guest, "/run/kept"))
         time.sleep(0.2)
     elapsed = time.monotonic() - armed_at

@@ -1,7 +1,8 @@
-"""A guest whose kernel is a process of this machine: Debian's User Mode Linux, which has DRBD 8.4 like any other.
+"""Guests under Debian's User Mode Linux, a kernel that runs as a host process and includes DRBD 8.4.
 
-Programs in it run on the real processor, ten times faster than where QEMU emulates one. It is used as a guest of the
-lab (``vmlab.qemu.Guest``) and boots from the same tree. Its disks are files that keep their size. It has no watchdog.
+Programs in such a guest run on the real CPU, ten times faster than under QEMU's emulation. The guest has the interface
+of ``vmlab.qemu.Guest`` and boots from the same root file system. Its disks are files of fixed size, and it has no
+watchdog.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ exec "$first"
 
 
 def build(image_dir: Path) -> None:
-    """The kernel, and its modules in the tree: also those that Debian leaves out."""
+    """Unpack the kernel, and install its modules in the root file system, including those that Debian omits."""
     if not (image_dir / KERNEL).exists():
         _unpack(image_dir)
     if not (image_dir / "gating").exists():
@@ -69,18 +70,26 @@ def _unpack(image_dir: Path) -> None:
 
 
 def raise_priority(pid: int) -> None:
-    """hasys comes first on its server. This machine sees one session of a guest: that comes first, too."""
+    """Raise the scheduling priority of a guest's session.
+
+    hasys has priority on its server, but the host sees only the session of the guest, so that needs priority too.
+    """
     Path(f"/proc/{pid}/autogroup").write_text("-10")
 
 
 class Guest:
-    """As ``vmlab.qemu.Guest``, as far as tests of DRBD need it."""
+    """A substitute for ``vmlab.qemu.Guest``, with the features that the DRBD tests need."""
 
     def __init__(
         self, image_dir: Path, name: str, taps: Mapping[str, str], disks: Sequence[str], memory: int, directory: Path,
         shares: Sequence[tuple[str, str]], guest_init: str, preexec: Callable[[], None],
     ) -> None:  # fmt: skip
-        """``taps``: its address at each tap; ``guest_init``: its first process; ``preexec``: called in the new process."""
+        """Describe the guest.
+
+        :param taps: the guest's address for each tap device.
+        :param guest_init: the init program of the guest.
+        :param preexec: is called in the new process before the kernel starts.
+        """
         directory.mkdir(parents=True, exist_ok=True)
         init = image_dir / "root" / INIT_PATH
         temporary = init.with_name(f".{os.getpid()}-{name}")
@@ -107,7 +116,7 @@ class Guest:
         self._request_count = 0
 
     def start(self) -> None:
-        """Power on."""
+        """Power the guest on."""
         self._boot_times = []
         self._serial, guest_end = socket.socketpair()
         with guest_end, self._console.open("ab") as console:
@@ -117,7 +126,7 @@ class Guest:
             )  # fmt: skip
         threading.Thread(target=self._read_replies, args=(self._serial,), daemon=True).start()
         (kernel,) = until(self._children, 30, f"the kernel of {self.name}")
-        until(lambda: os.getsid(kernel) == kernel, 30, f"{self.name} to begin")  # it makes a session of its own
+        until(lambda: os.getsid(kernel) == kernel, 30, f"{self.name} to begin")  # The kernel creates its own session.
         raise_priority(kernel)
 
     def _children(self) -> list[int]:
@@ -139,7 +148,7 @@ class Guest:
                     self._changed.notify_all()
 
     def wait_boot(self, number: int = 1, timeout: float = 90) -> None:
-        """Until it has booted so often since it was switched on."""
+        """Wait until the guest has booted this many times since it was powered on."""
         with self._changed:
             if not self._changed.wait_for(lambda: len(self._boot_times) >= number, timeout):
                 raise TimeoutError(f"{self.name}: {self._console.read_text(errors='replace')[-2000:]}")
@@ -160,7 +169,7 @@ class Guest:
         return reply["out"] if check else (reply["rc"], reply["out"])
 
     def power_cut(self) -> None:
-        """Everything of it has ended when this returns."""
+        """Kill the guest. All its processes have exited when this returns."""
         assert self.proc is not None
         for child in self._children():
             os.kill(child, signal.SIGKILL)

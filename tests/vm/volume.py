@@ -1,6 +1,7 @@
-"""The driver of a ReplicatedVolume in a guest, a step of tests/vm/steps.py: ``volume start | stop``.
+"""A guest step (tests/vm/steps.py) that runs the ReplicatedVolume driver: ``volume start | stop``.
 
-Prints one line of JSON. What ``start`` mounted stays mounted, as when an agent is killed; ``stop`` is another agent's.
+It prints one line of JSON. The volume stays mounted after ``start``, as when an agent is killed. ``stop`` acts as a
+later agent.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from hasys.v1 import objects_pb2 as pb
 
 RESOURCE, DEVICE, MOUNT_POINT = "r0", "/dev/drbd0", "/srv/data"
 START_TIMEOUT_SECONDS = 240.0
-"""Seconds for a start, in a guest without KVM."""
+"""The timeout of a start, which allows for a guest without KVM."""
 
 
 def create_driver() -> SharedDiskDriver:
@@ -48,7 +49,8 @@ async def start(volume: SharedDiskDriver) -> None:
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(volume.run)
         with anyio.fail_after(START_TIMEOUT_SECONDS):
-            while volume.condition.state not in (State.RUNNING, State.FAILED):  # noqa: ASYNC110  nobody tells
+            # There is no event to wait for.
+            while volume.condition.state not in (State.RUNNING, State.FAILED):  # noqa: ASYNC110
                 await anyio.sleep(0.1)
         tasks.cancel_scope.cancel()
 
@@ -66,4 +68,5 @@ async def main(verb: str) -> None:
 
 
 def step(verb: str) -> None:
+    """Run the step. tests/vm/steps.py calls this function by name."""
     anyio.run(main, verb)

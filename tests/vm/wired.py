@@ -1,6 +1,7 @@
-"""``hasys volume`` on DRBD 8.4 of a real kernel: its commands run here, and their steps in two guests.
+"""A harness for ``hasys volume`` on DRBD 8.4 in a real kernel.
 
-The steps run as agents would run them; the driver of a ReplicatedVolume (tests/vm/volume.py) has the place of a group.
+The commands run on the host, and their steps run in two guests as agents would run them. The ReplicatedVolume driver
+(tests/vm/volume.py) substitutes for a group.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from tests.vm.test_drbd import PORT, DrbdEnv
 
 
 class GuestBackedCluster(FakeCluster):
-    """A cluster whose nodes are the guests: an operation is over when it is asked for."""
+    """A fake cluster whose nodes are the guests. An operation has finished when the request for it returns."""
 
     def __init__(self, env: DrbdEnv) -> None:
         super().__init__()
@@ -64,7 +65,7 @@ class GuestBackedCluster(FakeCluster):
 
 @contextmanager
 def two_guests(directory: Path, env_class: type[DrbdEnv] = DrbdEnv) -> Iterator[DrbdEnv]:
-    """With an empty disk each; every command speaks to them."""
+    """Yield two guests that each have an empty disk. Every hasys command in the block operates on them."""
     if unmet := missing_prerequisite():
         pytest.skip(unmet)
     env = env_class(directory)
@@ -87,7 +88,7 @@ def run_volume_command(*argv: str) -> Result:
 
 
 def create_volume(env: DrbdEnv, *backing_options: str) -> None:
-    """The volume r0 of the group db, whole on both nodes; n1 has it."""
+    """Create the volume r0 of the group db with ``hasys volume create``, wait for the resync, and start it on n1."""
     result = run_volume_command(
         "create", "r0", "-g", "db", "--mount", "/srv/data", *(backing_options or ("--disk", "/dev/vdb"))
     )
@@ -100,7 +101,10 @@ def create_volume(env: DrbdEnv, *backing_options: str) -> None:
 
 
 def set_up_volume(env: DrbdEnv) -> None:
-    """The same, from the files that ``create`` writes, but without a first copy: both disks are called equal."""
+    """Set up the same volume as :func:`create_volume`, from the files that the command would write.
+
+    The initial resync is skipped by declaring both disks identical.
+    """
     replicas = tuple(ReplicaPlan(name, name, f"{NET}.{number}", "/dev/vdb") for number, name in enumerate(NODES, 1))
     text = render_resource_file(VolumePlan("r0", 0, PORT, "ext4", 2, 8, 0, replicas))
     for name in NODES:
@@ -116,17 +120,17 @@ def set_up_volume(env: DrbdEnv) -> None:
         group.spec.nodes.add(name=name, priority=100 - number)
     volume = pb.ReplicatedVolume(metadata=pb.Metadata(name="r0", group="db"))
     volume.spec.drbd_resource, volume.spec.device, volume.spec.mount_point = "r0", "/dev/drbd0", "/srv/data"
-    session.connect().put(group, volume)  # type: ignore[attr-defined]  # the fixture's cluster
+    session.connect().put(group, volume)  # type: ignore[attr-defined]  # This is the fake cluster of the fixture.
     assert env.run_driver("n1", "start")["state"] == "Running"
 
 
 def speed_up_resync(env: DrbdEnv, name: str) -> None:
-    """Copy at once what differs; by itself DRBD begins slowly, and nothing else waits for this disk."""
+    """Make DRBD resync at full speed. By default it starts slowly, but nothing else competes for this disk."""
     env.sh(name, "drbdsetup disk-options 0 --c-plan-ahead=0 --resync-rate=200M")
 
 
 def boot_with_volume(env: DrbdEnv, name: str) -> None:
-    """Start a guest with the files that its disk would have kept, and do what the volume's service does."""
+    """Start a guest, restore the resource file that its disk would have kept, and bring the volume up."""
     resource_file = env.sh(env.other(name), "cat /etc/drbd.d/r0.res")
     env.guests[name].start()
     env.boot_counts[name] = 0
@@ -138,7 +142,7 @@ def boot_with_volume(env: DrbdEnv, name: str) -> None:
 
 
 def bring_up_volume(env: DrbdEnv, name: str, volume: str) -> None:
-    """What the volume's service does at boot."""
+    """Run the commands that the service of the volume runs at boot."""
     plan = from_resource_file(env.sh(name, f"cat /etc/drbd.d/{volume}.res"))
     assert plan is not None
     for line in render_unit(plan, plan.replica_on(name)).splitlines():

@@ -1,4 +1,4 @@
-"""Ansible's way to a machine of the lab: into its namespaces, by no network."""
+"""An Ansible connection plugin that enters the namespaces of a lab machine instead of using the network."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ options:
 
 
 class Connection(ConnectionBase):
-    """One machine."""
+    """A connection to one lab machine."""
 
     transport = "lab"
     has_pipelining = True
@@ -34,7 +34,7 @@ class Connection(ConnectionBase):
         return self
 
     def exec_command(self, cmd: str, in_data: bytes | None = None, sudoable: bool = True) -> tuple[int, bytes, bytes]:
-        """As a shell of root there."""
+        """Run a command in a root shell on the machine."""
         return self._run(["sh", "-c", cmd], in_data)
 
     def put_file(self, in_path: str, out_path: str) -> None:
@@ -44,7 +44,7 @@ class Connection(ConnectionBase):
         Path(out_path).write_bytes(self._run(["cat", in_path], None, check=True)[1])
 
     def close(self) -> None:
-        """Nothing is open between two commands."""
+        """Do nothing, because no connection stays open between commands."""
 
     def _run(self, argv: list[str], stdin: bytes | None, **options: Any) -> tuple[int, bytes, bytes]:
         self._connect()

@@ -1,1 +1,1 @@
-"""Sites lose power, lines break, operators give their word: the promises hold (``make disasters``)."""
+"""The randomized disaster test (``make disasters``): site outages, WAN failures and operator commands."""

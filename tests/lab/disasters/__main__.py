@@ -1,7 +1,8 @@
-"""Disasters for as long as asked: ``python -m tests.lab.disasters [--minutes 30] [--seed 1] [--replay SEED]`` (root).
+"""Run the disaster test as root: ``python -m tests.lab.disasters [--minutes 30] [--seed 1] [--replay SEED]``.
 
-Each round has a seed of its own, counted up from ``--seed``; ``--replay`` plays the schedule of one round. The seed
-decides what happens when, not how processes interleave. At a violation the records are kept in ``out/disaster-SEED``.
+Each round has its own seed, counted up from ``--seed``. ``--replay`` runs the schedule of a single round. The seed
+decides the actions and their timing, not how processes interleave. After a violation, the logs are saved in
+``out/disaster-SEED``.
 """
 
 from __future__ import annotations
@@ -20,7 +21,6 @@ from tests.lab.disasters.stage import DisasterEnv, disaster_env
 
 
 def main() -> int:
-    """Command line."""
     parser = argparse.ArgumentParser(description="Sites without power, lines that break, words of operators.")
     parser.add_argument("--minutes", type=float, default=10.0)
     parser.add_argument("--seed", type=int, default=1)

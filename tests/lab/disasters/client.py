@@ -1,6 +1,6 @@
-"""A client that writes numbers and notes when each was answered: ``client.py ADDRESS FIRST FILE``.
+"""A client that writes consecutive numbers and logs the acknowledged ones: ``client.py ADDRESS FIRST FILE``.
 
-One line for each answer: the number, and the wall clock in seconds when it had been asked.
+Each line of FILE has a number and the wall-clock time of its request, in seconds.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import time
 
 
 def main() -> None:
-    """Until killed."""
+    """Write numbers until the process is killed."""
     address, number, file = sys.argv[1], int(sys.argv[2]), sys.argv[3]
     with open(file, "a", buffering=1) as ack_log:
         while True:

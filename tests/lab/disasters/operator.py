@@ -1,6 +1,7 @@
-"""What a person types who looks at ``hasys status``, knows who has power, and phones the other site.
+"""A simulated operator who reads ``hasys status``, knows which machines have power, and can phone the other site.
 
-The honest word ends what the cluster may not end by itself. The wrong one is that of somebody who did not phone.
+Correct commands resolve the situations that the cluster must not resolve by itself. A wrong confirmation is the mistake
+of an operator who did not phone first.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ AWAITING_CONFIRMATION = "may have taken over and does not answer"
 
 
 def respond(env: DisasterEnv) -> str:
-    """One look, and at most one word. Returns what was typed; empty: there was nothing to type."""
+    """Check the status and run at most one command. Return its transcript, or an empty string if none was needed."""
     remote, primary = env.status(REMOTE_NODE), _primary_site_status(env)
     if contested := next((s for s in (primary, remote) if s is not None and s["cluster"]["rival"]), None):
         node = _powered_primary_site_node(env) if contested is primary else REMOTE_NODE
@@ -53,7 +54,7 @@ def respond(env: DisasterEnv) -> str:
 
 
 def confirm_wrongly(env: DisasterEnv) -> str:
-    """Both sites serve from now on, if the one that was wrongly called off can be heard by nobody."""
+    """Declare that a running site is down, if it is unreachable. Both sites may serve from then on."""
     remote, primary = env.status(REMOTE_NODE), _primary_site_status(env)
     if _is_serving(primary) and remote is not None and not remote["cluster"]["quorum"]:
         env.begin_split_brain()
@@ -69,23 +70,24 @@ def confirm_wrongly(env: DisasterEnv) -> str:
 
 
 def move_to_primary_site(env: DisasterEnv) -> str:
-    """All is well, or the command says why not."""
+    """Run the command that moves all groups back to the primary site, and return its transcript."""
     return _run(env, REMOTE_NODE, *move_arguments("home"))
 
 
 def start_move(env: DisasterEnv, site: str) -> None:
-    """What else happens may happen in the middle of it."""
+    """Start a site move in the background, so that later actions can interrupt it."""
     if node := REMOTE_NODE if env.is_powered(REMOTE_NODE) else _powered_primary_site_node(env):
         machine = env.lab.machines[node]
         machine.spawn(*env.cluster.command(*move_arguments(site)))
 
 
 def move_arguments(site: str) -> tuple[str, ...]:
-    """The words of the command."""
+    """Return the arguments of the command that moves all groups to a site."""
     return "site", "move", REMOTE_SITE if site == "there" else "n1", "--yes", "--stop-time", "30s"
 
 
 def _recover(env: DisasterEnv, node: str) -> str:
+    """Run ``hasys site recover``, on another node if the command asks for that, and check the announced loss."""
     config = str(env.cluster.folder / node / "node.yaml")
     transcript = _run(env, node, "site", "recover", "--config", config, "--yes", "--others-are-off")
     if other := re.search(r"(\w+) is at this site too", transcript):
@@ -96,7 +98,7 @@ def _recover(env: DisasterEnv, node: str) -> str:
 
 
 def _run(env: DisasterEnv, node: str, *argv: str) -> str:
-    """What was typed, and what was said to it."""
+    """Run a command on a node. Return a transcript of the command and its output, and add it to the log."""
     if not node:
         return ""
     result = env.run_command(node, *argv, timeout=400.0)
@@ -106,7 +108,7 @@ def _run(env: DisasterEnv, node: str, *argv: str) -> str:
 
 
 def _primary_site_status(env: DisasterEnv) -> Status | None:
-    """As somebody there sees it; who has a majority is believed first."""
+    """Return the status as seen at the primary site, preferably by a member that has quorum."""
     statuses = [status for name in PRIMARY_SITE_MEMBERS if (status := env.status(name)) is not None]
     return next((status for status in statuses if status["cluster"]["quorum"]), statuses[0] if statuses else None)
 

@@ -1,4 +1,4 @@
-"""One round: act as drawn, let everything come back, judge, and go home."""
+"""One round of the disaster test: run the schedule, wait for recovery, check, and return to the primary site."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ from tests.lab.disasters.schedule import Action
 from tests.lab.disasters.stage import DisasterEnv, Violation
 
 RECOVERY_TIMEOUT_SECONDS = 240.0
-"""Seconds from the moment when everything has power and reaches each other until all is well again."""
+"""The time within which the cluster must be healthy after all machines have power and can reach each other."""
 POLL_SECONDS = 5.0
-"""Seconds between two looks of the operator meanwhile."""
+"""The pause between two status checks of the operator during recovery."""
 _DIRECTIONS = {"both": Direction.BOTH, "in": Direction.IN, "out": Direction.OUT}
 
 Log = Callable[[str], None]
 
 
 def run_round(env: DisasterEnv, actions: Sequence[Action], log: Log) -> None:
-    """Raises :class:`Violation`."""
+    """Run the actions of one round and check the guarantees. Raises :class:`Violation`."""
     began = time.monotonic()
     for action in actions:
         _sleep(action.delay)
@@ -43,7 +43,7 @@ def run_round(env: DisasterEnv, actions: Sequence[Action], log: Log) -> None:
 
 
 def wait_for_recovery(env: DisasterEnv, log: Log) -> str:
-    """The operator does what the status asks for. Returns where all serves."""
+    """Let the operator act on the status until the cluster is healthy. Return the site that serves."""
     deadline = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
     while (site := env.settled_site()) is None:
         if time.monotonic() > deadline:
@@ -64,7 +64,7 @@ def _return_to_primary_site(env: DisasterEnv, log: Log) -> None:
 
 
 def _perform(env: DisasterEnv, action: Action) -> str:
-    """What cannot be done now is left out."""
+    """Perform an action, unless it is impossible in the current state. Return the suffix for its log line."""
     lab = env.lab
     match action.kind:
         case "home off" | "off":
@@ -77,7 +77,7 @@ def _perform(env: DisasterEnv, action: Action) -> str:
                 if not env.is_powered(name):
                     lab.power_on(name)
         case "kill":
-            with suppress(LabError):  # it does not run
+            with suppress(LabError):  # The process may not be running.
                 lab.machines[action.machines[0]].kill(action.detail if action.machines[0] != "w" else "store")
         case "cut":
             env.wan_link.cut(_DIRECTIONS[action.detail])

@@ -1,7 +1,8 @@
-"""What happens in a round, drawn from its seed beforehand: pure, so that a seed replays the schedule.
+"""The schedule of a round. It is a pure function of the seed, so that a seed replays it.
 
-It begins while all is well, with everything at home. What an operator types depends on what there is to see in that
-moment (:mod:`tests.lab.disasters.operator`); the schedule says when one looks, and when one errs.
+A round starts with a healthy cluster that serves at the primary site. The schedule only decides when the operator
+checks the status and when the operator makes a mistake. The commands depend on the status at that moment
+(:mod:`tests.lab.disasters.operator`).
 """
 
 from __future__ import annotations
@@ -15,15 +16,15 @@ REMOTE_NODE = "dr1"
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """One thing at one moment."""
+    """One scheduled fault, repair or operator action."""
 
     delay: float
-    """Seconds since the act before it."""
+    """Seconds since the previous action."""
     kind: str
     machines: tuple[str, ...] = ()
-    """Machines, in order."""
+    """The machines that the action applies to, in order."""
     detail: str = ""
-    """A direction as the other site sees it, a role of a process, a site."""
+    """A parameter of the action, such as a direction as seen from the remote site, a process role or a site."""
 
     def __str__(self) -> str:
         return f"+{self.delay:.1f}s {' '.join((self.kind, *self.machines, self.detail))}".rstrip()
@@ -46,7 +47,7 @@ LATER_ACTION_WEIGHTS = (
 
 
 def generate_schedule(seed: int) -> list[Action]:
-    """The acts of the round with this seed. The last one repairs everything, in an order of its own."""
+    """Return the actions of the round with this seed. The last action repairs everything, in random order."""
     rng = random.Random(seed)
     names = [
         _choose_kind(rng, FIRST_ACTION_WEIGHTS),
@@ -87,7 +88,7 @@ def _random_action(rng: random.Random, kind: str, *, first: bool) -> Action:
 
 
 def _restore_action(rng: random.Random) -> Action:
-    """Machines boot in any order, and the line comes back before, between or after them."""
+    """Return the action that boots all machines and restores the WAN link, in random order."""
     return Action(rng.uniform(1, 10), "all back", _shuffled(rng, (*PRIMARY_SITE_MEMBERS, REMOTE_NODE, "line")))
 
 

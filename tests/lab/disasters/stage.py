@@ -1,4 +1,4 @@
-"""Two sites, a group with a directory that both have, and a client for each address of it."""
+"""The environment of the disaster test: two sites, a directory replicated to both, and a client for each site."""
 
 from __future__ import annotations
 
@@ -28,27 +28,27 @@ from tests.lab.watched import Cluster, Lab
 
 GROUP = "shop"
 NUMBERS_PER_CLIENT = 10**9
-"""Between the numbers of the two clients."""
+"""The distance between the first numbers of the two clients."""
 _ANNOUNCED_LOSS = re.compile(r"shop starts here; lost is everything after (\S+ \S+) UTC")
 
 
 class Violation(AssertionError):
-    """A promise was broken."""
+    """hasys broke one of its guarantees."""
 
 
 @dataclass
 class DisasterEnv:
-    """It goes on from round to round."""
+    """The cluster and the records of the test. They carry over from one round to the next."""
 
     cluster: Cluster
     workload: DirectoryWorkload
     wan_link: Line
     ack_logs: dict[str, Path]
-    """By site: what its client was answered."""
+    """The file with the acknowledged writes of each site's client."""
     split_brains: list[list[float]] = field(default_factory=list)
-    """From when to when both sites could serve, since an operator's word was wrong."""
+    """The monotonic intervals in which a wrong confirmation allowed both sites to serve."""
     command_log: list[str] = field(default_factory=list)
-    """What operators typed, and what came of it."""
+    """The operator's commands and their results."""
 
     @property
     def lab(self) -> Lab:
@@ -58,7 +58,7 @@ class DisasterEnv:
         return self.lab.machines[name].on
 
     def status(self, member: str) -> Status | None:
-        """As the member there knows it; None: it has no answer."""
+        """Return the status as a member reports it, or None if the member does not answer."""
         if not self.is_powered(member):
             return None
         with suppress(TimeoutError, LabError, ValueError):
@@ -67,40 +67,40 @@ class DisasterEnv:
         return None
 
     def run_command(self, member: str, *argv: str, timeout: float = 90.0) -> CommandResult:
-        """An operator at that machine. Raises :class:`TimeoutError`, :class:`LabError`."""
+        """Run a hasys command on a member. Raises :class:`TimeoutError` or :class:`LabError`."""
         return run_hasys(
             self.lab.machines[member], ("--context", str(self.cluster.client_settings), *argv), timeout=timeout
         )
 
     def acknowledged(self, site: str) -> dict[int, float]:
-        """Number -> when it was asked, by the wall clock."""
+        """Return the acknowledged numbers of a site's client, each with the wall-clock time of its request."""
         lines = (line.split() for line in self.ack_logs[site].read_text().splitlines())
         return {int(parts[0]): float(parts[1]) for parts in lines if len(parts) == 2}
 
     def is_serving(self, site: str, within: float = 3.0) -> bool:
-        """Its client got an answer lately."""
+        """Return whether a site has acknowledged a write that was requested in the last ``within`` seconds."""
         return any(requested_at > time.time() - within for requested_at in self.acknowledged(site).values())
 
     def begin_split_brain(self) -> None:
-        """From now on, by a wrong word."""
+        """Record that a wrong confirmation allows both sites to serve from now on."""
         if not self.split_brains or self.split_brains[-1][1] != float("inf"):
             self.split_brains.append([time.monotonic(), float("inf")])
 
     def end_split_brain(self) -> None:
-        """The sites have met, and one of them has made room."""
+        """Record that the sites have reconnected and that one of them has yielded."""
         if self.split_brains:
             self.split_brains[-1][1] = min(self.split_brains[-1][1], time.monotonic())
 
-    # ------------------------------------------------------------ judging
+    # ------------------------------------------------------------ Checks
     def check_single_holder(self, since: float) -> None:
-        """No program of the group ran on two nodes, but by a wrong word."""
+        """Check that no program of the group ran on two nodes at once, unless a wrong confirmation allowed it."""
         self.lab.holders.wait_for_sample(time.monotonic())
         for resource, overlap in self.lab.holders.overlaps(since):
             if not any(begin <= overlap.start and overlap.end <= end for begin, end in self.split_brains):
                 raise Violation(f"{resource} on two nodes at once: {overlap}")
 
     def check_announced_loss(self, transcript: str) -> None:
-        """What the far copy has when it is taken: everything up to the moment that the command named."""
+        """Check that the remote replica has every write up to the time that ``hasys site recover`` announced."""
         announcement = _ANNOUNCED_LOSS.search(transcript)
         if announcement is None:
             return
@@ -117,7 +117,7 @@ class DisasterEnv:
             )
 
     def check_nothing_overwritten(self) -> None:
-        """Every answer of either site is in the copy that counts, or was set aside on some node."""
+        """Check that every acknowledged write of either site is in the Active's replica or in quarantine on a node."""
         numbers_by_site = {site: self.acknowledged(site).keys() for site in self.ack_logs}
         status = self.cluster.status()
         stored = (
@@ -140,12 +140,12 @@ class DisasterEnv:
 
     @staticmethod
     def read_journal(file: Path) -> set[int]:
-        """Of a journal; the last line may be half written."""
+        """Return the numbers in a journal file. An incomplete last line is ignored."""
         return {int(line) for line in file.read_bytes().split(b"\n")[:-1] if line.isdigit()} if file.exists() else set()
 
-    # ------------------------------------------------------------ rest
+    # ------------------------------------------------------------ Recovery
     def settled_site(self) -> str | None:
-        """Where all serves, if everybody agrees and every copy is as it should be; None: not yet."""
+        """Return the site that serves, or None until all members agree and every replica is in its expected state."""
         status = self.status(REMOTE_NODE)
         if status is None or not status["cluster"]["quorum"] or status["cluster"]["rival"] or status["cluster"]["heir"]:
             return None
@@ -164,7 +164,7 @@ class DisasterEnv:
 
 
 def replica_states(status: Status) -> dict[str, str]:
-    """Node -> state of its copy."""
+    """Return the state of each node's replica."""
     resources = group_of(status, GROUP)["resources"]
     replicas: list[Any] = next(entry for entry in resources if entry["kind"] == "ReplicatedDirectory").get("copies", [])
     return {entry["node"]: entry["state"] for entry in replicas}
@@ -172,7 +172,7 @@ def replica_states(status: Status) -> dict[str, str]:
 
 @contextmanager
 def disaster_env() -> Iterator[DisasterEnv]:
-    """All runs at home, and the other site has a whole state."""
+    """Yield an environment in which the primary site serves and the remote replica is consistent."""
     with Lab() as lab:
         cluster = start_two_sites(lab, SLOW_WAN)
         workload = start_shop(cluster)
@@ -181,6 +181,7 @@ def disaster_env() -> Iterator[DisasterEnv]:
             file = ack_logs[site] = lab.record.data / f"answered-{site}"
             file.touch()
             argv = (sys.executable, str(Path(client.__file__)), address, str(number * NUMBERS_PER_CLIENT), str(file))
-            lab.machines[OBSERVER].spawn(*argv)  # nothing keeps it from seeing who serves
+            # No fault affects the observer, so a client there reaches any site that serves.
+            lab.machines[OBSERVER].spawn(*argv)
         env = DisasterEnv(cluster, workload, lab.switch.lines[REMOTE_NODE], ack_logs)
         yield env

@@ -1,1 +1,1 @@
-"""No failover for nothing: minutes of overload of each kind, without a role change (``make endurance``)."""
+"""The endurance test (``make endurance``): minutes of each kind of overload must not cause a failover."""

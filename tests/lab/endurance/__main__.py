@@ -1,8 +1,9 @@
-"""Minutes of each load, and no role may change: ``python -m tests.lab.endurance [--minutes 10] [--only disk,store]``.
+"""Run the endurance test: ``python -m tests.lab.endurance [--minutes 10] [--only disk,store]``.
 
-One cluster of two nodes and a witness; the load strikes the Active. Judged: no other node answers for the address, no
-event tells of another epoch. Told besides: the longest time without an answer, and how often another member became
-Raft's leader (which nobody notices)."""
+The cluster has two nodes and a witness, and each load is applied to the Active. The test fails if another node answers
+for the address or an event reports a new epoch. It also prints the longest outage and the number of Raft elections,
+which clients do not notice.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +23,6 @@ from tests.matrix.clocks import build_clock_library
 
 
 def main() -> int:
-    """Command line."""
     parser = argparse.ArgumentParser(description="Overload, and nothing may move.")
     parser.add_argument("--minutes", type=float, default=10.0, help="of each load")
     parser.add_argument("--only", default=",".join(LOADS), help="loads, with commas between")
@@ -42,7 +42,7 @@ def main() -> int:
 
 
 def _run_load(name: str, options: argparse.Namespace, directory: Path) -> bool:
-    """A cluster of its own for each load; True: well, or not possible here."""
+    """Run one load on a new cluster. Return True if it passed or cannot run on this host."""
     library = build_clock_library(directory)
     if name == "clock" and library is None:
         _log(f"{name:<11} left out: needs a C compiler, to give each machine a wall clock of its own")

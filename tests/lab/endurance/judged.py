@@ -1,4 +1,4 @@
-"""One load for a while, and what is judged."""
+"""Apply one load for a given time, and collect the evidence of role changes."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from tests.lab.endurance.loads import LOADS, SHOP, LoadTarget
 from tests.lab.stage import GROUP, VIP, FailoverEnv, Scenario, pause
 
 POLL_SECONDS = 2.0
-"""Seconds between two looks at the load."""
+"""The pause between two checks that the load is still running."""
 
 
 @dataclass(frozen=True)
 class LoadResult:
-    """What one load did."""
+    """The effect of one load on the cluster."""
 
     name: str
     seconds: float
@@ -29,15 +29,18 @@ class LoadResult:
         return not self.move_events and not self.other_holders
 
     def summary(self) -> str:
-        """For people."""
+        """Return the line that the report shows for this load."""
         verdict = "no role change" if self.passed else f"FAILED: {self.move_events or self.other_holders}"
         outage = f"longest time without an answer {self.longest_outage * 1000:.0f} ms"
         return f"{self.name:<11} {self.seconds:5.0f} s  {verdict}; {outage}; elections {self.elections}"
 
 
 def run_load(env: FailoverEnv, name: str, cgroup: Path | None, seconds: float) -> LoadResult:
-    """Strike a settled stage's Active for so long. Raises ``AssertionError`` for two holders, ``LoadDied``, and
-    ``TimeoutError`` when the group does not run at the end."""
+    """Let the cluster settle, then apply a load to its Active for ``seconds``.
+
+    Raises ``AssertionError`` if an address had two holders, ``LoadDied`` if the load ended early, and ``TimeoutError``
+    if the group is not running at the end.
+    """
     active = env.settle()
     env.wait_holder(active)
     with LOADS[name](LoadTarget(env, active, cgroup)) as check_alive:

@@ -1,5 +1,8 @@
-"""The loads. Each is a context manager that begins one on a settled stage and ends it; ``alive`` raises when the load
-itself has died, for a load that is over proves nothing."""
+"""The loads of the endurance test.
+
+Each load is a context manager that starts it on a settled cluster and stops it afterwards. It yields a function that
+raises if the load has died, because a load that has ended proves nothing.
+"""
 
 from __future__ import annotations
 
@@ -21,14 +24,14 @@ from tests.lab.faraway import start_shop
 from tests.lab.stage import GROUP, FailoverEnv
 
 MEMORY_CONTROLLER = Path("/sys/fs/cgroup/memory")
-"""cgroup v1; where it is missing there is no memory load."""
+"""The memory controller of cgroup v1. The memory load is skipped on hosts without it."""
 HOUR = 3600
 SHOP, SHOP_ADDRESS = "shop", "10.77.0.105"
-"""A group with a replicated directory, and its address."""
+"""The name and the address of a group that has a replicated directory."""
 HOG_BYTES = 256 << 20
-"""Bytes that the load holds."""
+"""The memory that the memory load allocates."""
 PAGE_CACHE_BYTES = 48 << 20
-"""Bytes that all processes of all machines have left for the page cache."""
+"""The memory that remains for the page cache of all processes on all machines."""
 
 BUSY_SCRIPT = "while True: pass"
 FSYNC_SCRIPT = """
@@ -55,22 +58,24 @@ while True:
         while f.read(1 << 20):
             pass
 """
-"""Takes memory, then reads a file larger than what is left over and over: whatever can be thrown out of memory (file
-pages: programs, libraries) is."""
+"""A script that allocates memory, then repeatedly reads a file that is larger than the remaining memory.
+
+This evicts all file-backed pages, including those of programs and libraries.
+"""
 
 
 class LoadDied(Exception):
-    """The load is over before its time."""
+    """The load ended prematurely."""
 
 
 @dataclass
 class LoadTarget:
-    """Where the load strikes."""
+    """The cluster and the node to which a load is applied."""
 
     env: FailoverEnv
     active: str
     memory_cgroup: Path | None
-    """The memory cgroup of everything; None: there is no controller."""
+    """The memory cgroup of all machines, or None if the host has no memory controller."""
 
     @property
     def machine(self) -> Machine:
@@ -83,7 +88,7 @@ Load = Callable[[LoadTarget], AbstractContextManager[LivenessCheck]]
 
 @contextmanager
 def cpu_load(target: LoadTarget) -> Iterator[LivenessCheck]:
-    """Eight busy processes for each processor."""
+    """Run eight busy processes for each CPU."""
     count = 8 * (os.cpu_count() or 1)
     with _running(target.machine, [[sys.executable, "-c", BUSY_SCRIPT]] * count) as check_alive:
         yield check_alive
@@ -91,7 +96,7 @@ def cpu_load(target: LoadTarget) -> Iterator[LivenessCheck]:
 
 @contextmanager
 def disk_load(target: LoadTarget) -> Iterator[LivenessCheck]:
-    """Four writers that sync all the time, beside the journal of the Active."""
+    """Run four writers that call fsync continually, on the disk that holds the Active's journal."""
     files = [target.machine.disk / f"scratch-{number}" for number in range(4)]
     with _running(target.machine, [[sys.executable, "-c", FSYNC_SCRIPT, str(file)] for file in files]) as check_alive:
         yield check_alive
@@ -101,9 +106,9 @@ def disk_load(target: LoadTarget) -> Iterator[LivenessCheck]:
 
 @contextmanager
 def memory_load(target: LoadTarget) -> Iterator[LivenessCheck]:
-    """Memory of all machines is full, without swap, and file pages are thrown out all the time.
+    """Exhaust the memory of all machines, without swap, so that file-backed pages are evicted continually.
 
-    The file's pages are dropped once, so that they are charged to who reads them, inside.
+    The pages of the large file are dropped once, so that they are charged to the reader inside the cgroup.
     """
     cgroup, large_file = target.memory_cgroup, target.machine.disk / "big"
     assert cgroup is not None
@@ -129,7 +134,7 @@ def memory_load(target: LoadTarget) -> Iterator[LivenessCheck]:
 
 @contextmanager
 def store_load(target: LoadTarget) -> Iterator[LivenessCheck]:
-    """A store of 100,000 objects that is written to all the time, so that it compacts."""
+    """Fill the store with 100,000 objects and update them continually, so that the store compacts its log."""
     cluster = target.env.cluster
     command = [sys.executable, str(Path(writer.__file__)), str(cluster.client_settings), "100000"]
     with _running(target.env.lab.client, [command], wait_ready=True) as check_alive:
@@ -138,7 +143,7 @@ def store_load(target: LoadTarget) -> Iterator[LivenessCheck]:
 
 @contextmanager
 def process_scan_load(target: LoadTarget) -> Iterator[LivenessCheck]:
-    """Ten thousand processes, through which monitors look every second."""
+    """Start 10,000 processes, and monitors that scan the process list every second."""
     monitors = [
         {
             "apiVersion": "hasys/v1",
@@ -161,7 +166,7 @@ def process_scan_load(target: LoadTarget) -> Iterator[LivenessCheck]:
 
 @contextmanager
 def clock_jump_load(target: LoadTarget) -> Iterator[LivenessCheck]:
-    """The wall clocks of all machines jump by hours, each at another moment, both ways."""
+    """Step the wall clock of each machine forward and backward by hours, at different moments."""
     members, rng = list(target.env.cluster.members), random.Random(1)
 
     def jump() -> None:
@@ -178,7 +183,7 @@ def clock_jump_load(target: LoadTarget) -> Iterator[LivenessCheck]:
 
 @contextmanager
 def wan_load(target: LoadTarget) -> Iterator[LivenessCheck]:
-    """What a client writes goes to another site, over a line that is long and loses frames."""
+    """Replicate the writes of a client to a remote site, over a WAN link with delay and packet loss."""
     workload = start_shop(target.env.cluster, SHOP_ADDRESS)
     workload.start_client(SHOP_ADDRESS)
     acknowledged, progress_at = 0, time.monotonic()
@@ -198,7 +203,7 @@ def wan_load(target: LoadTarget) -> Iterator[LivenessCheck]:
 
 @contextmanager
 def no_load(target: LoadTarget) -> Iterator[LivenessCheck]:
-    """None: what else this computer does."""
+    """Apply no load, as a baseline for the background activity of the host."""
     yield lambda: None
 
 
@@ -216,7 +221,10 @@ LOADS: dict[str, Load] = {
 
 @contextmanager
 def _running(machine: Machine, commands: list[list[str]], *, wait_ready: bool = False) -> Iterator[LivenessCheck]:
-    """Programs inside for as long as the block; ``wait_ready``: the first is there when it has printed a line."""
+    """Run commands on a machine for the duration of the block.
+
+    With ``wait_ready``, enter the block only after the first command has printed a line.
+    """
     output = subprocess.PIPE if wait_ready else subprocess.DEVNULL
     before = set(machine.processes())
     processes = [machine.spawn(*command, output=output) for command in commands]
@@ -240,7 +248,7 @@ def _running(machine: Machine, commands: list[list[str]], *, wait_ready: bool = 
 
 
 def _kill_matching(machine: Machine, pattern: str, before: set[int]) -> None:
-    """SIGKILL what began in the block and has the word in its command line, until none is left."""
+    """Kill the processes whose command line contains ``pattern``, until only those in ``before`` are left."""
 
     def kill_and_check() -> bool:
         machine.kill_all(pattern)
@@ -251,7 +259,7 @@ def _kill_matching(machine: Machine, pattern: str, before: set[int]) -> None:
 
 @contextmanager
 def memory_cgroup() -> Iterator[Path | None]:
-    """A memory cgroup that this process and all it starts from now on are charged to."""
+    """Yield a memory cgroup that contains this process and its future children, or None without a controller."""
     if not MEMORY_CONTROLLER.is_dir():
         yield None
         return
@@ -266,12 +274,12 @@ def memory_cgroup() -> Iterator[Path | None]:
 
 
 def enter_cgroup(cgroup: Path) -> None:
-    """What this process starts from now on is charged to the box."""
+    """Move this process into the cgroup, so that its future children are charged to the cgroup."""
     (cgroup / "cgroup.procs").write_text(str(os.getpid()))
 
 
 def leave_cgroup(cgroup: Path | None) -> None:
-    """The judge itself is not to be short of memory."""
+    """Move this process to the root cgroup, so that the test itself does not run short of memory."""
     if cgroup is not None:
         (MEMORY_CONTROLLER / "cgroup.procs").write_text(str(os.getpid()))
 

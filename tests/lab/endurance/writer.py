@@ -1,6 +1,7 @@
-"""Fills the store with objects, says so, and changes them for ever: ``writer.py CONTEXT COUNT``.
+"""Fill the store with objects, print a line, then update them forever: ``writer.py CONTEXT COUNT``.
 
-Runs on the client machine of the lab."""
+This script runs on the client machine of the lab.
+"""
 
 from __future__ import annotations
 
@@ -13,13 +14,13 @@ from hasys.api.client import Client, load_context
 from hasys.v1 import objects_pb2 as pb
 
 GROUP_SIZE = 1_000
-"""As many members as one group may have."""
+"""The maximum number of resources in one group."""
 BATCH_SIZE = 200
-"""Objects of one write."""
+"""The number of objects in one write."""
 
 
 def build_group(group: int) -> pb.Object:
-    """A group that no node can take, for its address is on an interface that none has: it stays stopped."""
+    """Return a group that stays stopped, because its address is on an interface that no node has."""
     obj = pb.Object()
     obj.group.metadata.name = f"ballast{group}"
     obj.group.spec.nodes.add(name="n1", priority=10)
@@ -28,7 +29,7 @@ def build_group(group: int) -> pb.Object:
 
 
 def build_address(group: int) -> pb.Object:
-    """On that interface."""
+    """Return the address of a group, on an interface that does not exist."""
     obj = pb.Object()
     obj.virtual_ip.metadata.name, obj.virtual_ip.metadata.group = "nowhere", f"ballast{group}"
     obj.virtual_ip.spec.address = f"192.0.2.{group + 1}/32"
@@ -37,7 +38,7 @@ def build_address(group: int) -> pb.Object:
 
 
 def build_delays(group: int, first: int, last: int, generation: int) -> list[pb.Object]:
-    """One batch of objects."""
+    """Return one batch of Delay objects."""
     batch = []
     for number in range(first, last):
         obj = pb.Object()
@@ -48,7 +49,7 @@ def build_delays(group: int, first: int, last: int, generation: int) -> list[pb.
 
 
 async def main(context: Path, total: int) -> None:
-    """Never ends."""
+    """Write until the process is killed."""
     async with Client(load_context(context)) as client:
         for generation in count():
             for group in range(total // GROUP_SIZE):

@@ -1,4 +1,7 @@
-"""``python -m tests.lab.lifecycle [--minutes 10] [--seed 1] [--topology NAME] [--data KIND] [--steps A,B]`` (root)."""
+"""The command line of the life-cycle test, which needs root.
+
+``python -m tests.lab.lifecycle [--minutes 10] [--seed 1] [--topology NAME] [--data KIND] [--steps A,B]``
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What must hold after each step. The client's record is the truth; hasys's own reports are compared with it."""
+"""The invariants that must hold after each step. The reports of hasys are compared with the client's record."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from tests.lab.lifecycle.workloads import INITIAL, Workload, Write
 from tests.lab.lifecycle.world import AnnouncedLoss, World
 
 SETTLE_TIMEOUT_SECONDS = 120.0
-"""Seconds within which a step's effects must have ended, also on a busy machine."""
+"""The time within which the effects of a step must have ended, even on a busy machine."""
 OBSERVATION_SECONDS = 2.0
-"""Seconds for which the client is watched. A service that acknowledges no write for so long counts as down."""
+"""The time for which the client is observed. A service that acknowledges no write in this time counts as down."""
 _SERVING = ("Running", "Degraded")
 _IN_TRANSITION = ("Starting", "Stopping", "FailingOver")
 
 
 class Violation(AssertionError):
-    """hasys broke one of its promises."""
+    """hasys broke one of its guarantees."""
 
 
 def eventually(obstacle: Callable[[], str], description: str, timeout: float = SETTLE_TIMEOUT_SECONDS) -> None:
@@ -62,7 +62,7 @@ def status_error(group: str, statuses: Iterable[Status], is_served: bool) -> str
 
 
 def check_data(world: World, serving: Mapping[str, list[str]]) -> None:
-    """Every acknowledged write of a group that serves is served, is in quarantine, or was announced as lost."""
+    """Check that each acknowledged write of a serving group is readable, in quarantine, or announced as lost."""
     for workload in world.workloads:
         if serving[workload.name] and (
             missing := _describe_missing(world, workload, serving[workload.name], world.losses)
@@ -71,7 +71,10 @@ def check_data(world: World, serving: Mapping[str, list[str]]) -> None:
 
 
 def check_nothing_discarded(world: World) -> None:
-    """With every node back, even an announced loss is in quarantine, because no disk was destroyed."""
+    """Check that no write is lost.
+
+    With every node back, announced losses are in quarantine, as no disk was destroyed.
+    """
     for workload in world.workloads:
 
         def missing(workload: Workload = workload) -> str:
@@ -84,7 +87,7 @@ def check_nothing_discarded(world: World) -> None:
 
 
 def check_one_holder(world: World, since: float) -> None:
-    """No program and no disk was on two nodes at once, unless a mistaken command allowed it."""
+    """Check that no program or disk was on two nodes at once, unless a mistaken command allowed it."""
     if not any(workload.is_tracked for workload in world.workloads):
         return
     world.lab.holders.wait_for_sample(time.monotonic())
@@ -106,7 +109,7 @@ def unexcused(missing: Iterable[int], writes: Mapping[int, Write], losses: Itera
 def _describe_missing(
     world: World, workload: Workload, sites: Iterable[str], losses: Iterable[AnnouncedLoss], extra: Iterable[int] = ()
 ) -> str | None:
-    """Describe the writes that are nowhere. Returns None if the service stopped answering meanwhile."""
+    """Describe the writes that cannot be found anywhere. Return None if the service has stopped answering."""
     writes = workload.writes()
     missing = {*INITIAL, *writes, *extra}
     for site in sites:

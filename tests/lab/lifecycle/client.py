@@ -16,15 +16,17 @@ from dataclasses import dataclass
 from urllib.parse import urlsplit
 
 INTERVAL_SECONDS = 0.1
-"""Seconds between two writes."""
+"""The pause between two writes."""
 TIMEOUT_SECONDS = 1.0
-"""Seconds after which the client gives a connection up. This bounds the error of the downtime that it measures."""
+"""The time after which the client abandons a connection. It bounds the error of the measured downtime."""
 LIFETIME_SECONDS = 6 * 3600.0
-"""Seconds after which a client ends even if nothing has killed it."""
+"""The time after which a client exits even if nothing has killed it."""
 
 
 @dataclass(frozen=True)
 class Session:
+    """The operations on one open connection to the service."""
+
     write: Callable[[int], Awaitable[object]]
     read: Callable[[], Awaitable[list[int]]]
 

@@ -15,7 +15,7 @@ NUMBERS_PER_FILE = 100
 
 
 def stored_numbers(directory: Path) -> set[int]:
-    """Return the numbers in all journal files below a directory. A last line without a newline was never confirmed."""
+    """Return the numbers in all journal files below a directory. An incomplete last line was never acknowledged."""
     files = (file for file in directory.rglob("*journal*") if file.is_file())
     return {int(line) for file in files for line in file.read_bytes().split(b"\n")[:-1] if line.isdigit()}
 

@@ -1,4 +1,4 @@
-"""Compares the manager's alerts and its availability report with what the clients saw."""
+"""Compare the manager's alerts and availability report with the observations of the clients."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ CLUSTER = ""
 """The subject of alerts about the whole cluster."""
 CLUSTER_ALERT_SECONDS = 15.0
 GROUP_ALERT_SECONDS = 80.0
-"""Seconds. With a majority, the manager waits a minute before it reports a group that has raised no critical event."""
+"""With a majority, the manager waits a minute before it reports a group that has raised no critical event."""
 TOLERANCE_SECONDS = 2.0
-"""Seconds by which the reported length of an outage may differ from its real length."""
+"""The allowed difference between the reported and the real length of an outage."""
 CLIENT_ERROR_SECONDS = client.TIMEOUT_SECONDS + 2 * client.INTERVAL_SECONDS
-"""Seconds by which the client can overestimate an outage, because it first waits for its timeout."""
+"""The amount by which the client can overestimate an outage, because it first waits for its timeout."""
 _CLUSTER_ALERTS, _OBSERVED = ("MajorityLost", "ClusterSilent"), ("GroupDown", "GroupUnknown")
 _ENDED_BY = {
     "MajorityRestored": _CLUSTER_ALERTS,
@@ -49,14 +49,14 @@ def open_alerts(messages: Iterable[Alert]) -> set[str]:
 
 
 def expect_cluster_alert(world: World) -> None:
-    """The majority has just been lost."""
+    """Wait for the critical alert that must follow a loss of the majority."""
     began = time.monotonic()
     eventually(lambda: _unalerted(world, [CLUSTER]), "no critical alert arrived", CLUSTER_ALERT_SECONDS)
     world.log(f"    critical alert after {time.monotonic() - began:.1f} s")
 
 
 def check_alerts(world: World, serving: Mapping[str, list[str]]) -> None:
-    """Every group that is down, unless a user stopped it, has an open critical alert, or the cluster has one."""
+    """Check that an open critical alert covers each group that is down, unless a user stopped the group."""
     since, down = time.time(), [workload for workload in world.workloads if not serving[workload.name]]
     if down and (status := world.leading_status()):
         stopped = {group["name"] for group in status["groups"] if group["stopped"]}
@@ -69,7 +69,10 @@ def check_alerts(world: World, serving: Mapping[str, list[str]]) -> None:
 
 
 def check_downtime(world: World) -> None:
-    """All groups serve. Each outage since the last call is in the availability report, with its real length."""
+    """Check that the availability report has each outage since the last call, with its real length.
+
+    All groups must be serving when this is called.
+    """
     since, until = world.reported_until, time.time()
 
     def errors(workload: Workload) -> Iterable[str]:

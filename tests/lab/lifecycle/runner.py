@@ -1,4 +1,4 @@
-"""Runs steps on one cluster and applies the checks after each."""
+"""Run steps on one cluster, and apply the checks after each."""
 
 from __future__ import annotations
 

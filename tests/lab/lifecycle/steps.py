@@ -25,8 +25,11 @@ from tests.lab.lifecycle.workloads import Directory, PostgreSQL, Volume, Workloa
 from tests.lab.lifecycle.world import AnnouncedLoss, World
 
 BOOT_SECONDS = 2.0
-"""Seconds between a power-off and the first program of the next boot. A lab machine would need none, and hasys tells
-the changes of other programs from its own last ones by their time."""
+"""The time between a power-off and the first program of the next boot.
+
+A lab machine would need none, but hasys uses timestamps to distinguish the changes of other programs from its own last
+ones.
+"""
 _OFFLINE_NUMBERS = 9 * 10**9
 _ANNOUNCED = re.compile(r"(\w+) starts [^;\n]*; (?:lost is everything after (\S+ \S+) UTC|.*unknown amount)")
 _PROGRAMS = ("store", "agent", "guard", "hasys.directories", "postgres", fileserver.__file__)
@@ -35,6 +38,8 @@ _HEALTHY_REPLICAS = {"Primary", "Writing", "InStep", "Following"}
 
 @dataclass(frozen=True, slots=True)
 class Step:
+    """A named fault or command, with its weight in the random choice and its precondition."""
+
     name: str
     weight: int
     is_possible: Callable[[World], bool]
@@ -45,6 +50,8 @@ STEPS: dict[str, Step] = {}
 
 
 def _step(weight: int, when: Callable[[World], object] = lambda world: True) -> Callable:
+    """Register a function as a step. The name of the function, with hyphens, is the name that ``--steps`` accepts."""
+
     def register(function: Callable[[World, Random], None]) -> Callable[[World, Random], None]:
         name = function.__name__.replace("_", "-")
         STEPS[name] = Step(name, weight, lambda world: bool(when(world)), function)
@@ -105,7 +112,7 @@ def partition(world: World, rng: Random) -> None:
 
 @_step(1, _is_intact)
 def blackout(world: World, rng: Random) -> None:
-    """Every member loses power, and they return in any order."""
+    """Power off every member, then power them on in random order."""
     members = world.cluster.members
     _power_off(world, rng.sample(members, len(members)))
     reports.expect_cluster_alert(world)
@@ -158,7 +165,7 @@ def compare(world: World, rng: Random) -> None:
 
 @_step(2, lambda world: _has_terminal(world) and world.topology.witness)
 def forced_failover(world: World, rng: Random) -> None:
-    """Without ``--accept-loss`` the command announces no loss, so it must refuse a replica that is behind."""
+    """Force a failover. Without ``--accept-loss`` the command announces no loss, so it must refuse a stale replica."""
     workload, accepts_loss = rng.choice(world.workloads), rng.random() < 0.5
     target = rng.choice(workload.nodes)
     terminal = next((name for name, status in world.statuses().items() if status["cluster"]["quorum"]), "")
@@ -172,7 +179,7 @@ def forced_failover(world: World, rng: Random) -> None:
 
 @_step(2, lambda world: _is_intact(world) and not world.topology.witness)
 def manual_failover(world: World, rng: Random) -> None:
-    """Of two nodes one is lost, and the administrator moves its groups as the manual says."""
+    """Power off one of two nodes, and move its groups as the manual describes."""
     restore(world, rng)
     lost, survivor = rng.sample(world.cluster.nodes, 2)
     groups = [workload.name for workload in world.workloads if world.active(workload.name) == lost]
@@ -186,7 +193,7 @@ def manual_failover(world: World, rng: Random) -> None:
 
 @_step(1, _is_intact)
 def delete_and_apply(world: World, rng: Random) -> None:
-    """A group is deleted and created again, from the data of its last Active."""
+    """Delete a group and recreate it from the data of its last Active."""
     restore(world, rng)
     workload = rng.choice(world.workloads)
     if (active := world.active(workload.name)) in ("n1", "n2"):
@@ -196,12 +203,12 @@ def delete_and_apply(world: World, rng: Random) -> None:
         restore(world, rng)
 
 
-# Work that is done while hasys is stopped.
+# Changes made while hasys is stopped.
 
 
 @_step(3, lambda world: _is_intact(world) and world.workload(Directory.name))
 def offline_edit(world: World, rng: Random) -> None:
-    """A stray program overwrites an old file on a Standby, and the group then moves there."""
+    """Overwrite an old file on a Standby, as a stray program would, and then move the group there."""
     workload = world.workload(Directory.name)
     assert isinstance(workload, Directory)
     restore(world, rng)
@@ -218,7 +225,7 @@ def offline_edit(world: World, rng: Random) -> None:
 
 @_step(2, lambda world: _is_intact(world) and world.workload(PostgreSQL.name))
 def offline_promotion(world: World, rng: Random) -> None:
-    """A DBA stops hasys on a standby, promotes the server by hand and writes to it."""
+    """Stop hasys on a standby, promote the server manually and write to it, as a DBA might."""
     workload = world.workload(PostgreSQL.name)
     assert isinstance(workload, PostgreSQL)
     restore(world, rng)
@@ -240,7 +247,7 @@ def offline_promotion(world: World, rng: Random) -> None:
 
 @_step(2, lambda world: _is_intact(world) and world.workload(Volume.name))
 def offline_mount(world: World, rng: Random) -> None:
-    """An administrator stops hasys on a Standby that is cut off, mounts its DRBD replica by hand and writes to it."""
+    """Stop hasys on an isolated Standby, mount its DRBD replica manually and write to it."""
     workload = world.workload(Volume.name)
     assert isinstance(workload, Volume)
     restore(world, rng)
@@ -272,7 +279,7 @@ def site_move(world: World, rng: Random) -> None:
 
 @_step(4, _is_primary_site_serving)
 def disaster(world: World, rng: Random) -> None:
-    """The first site is lost and the DR site takes over. The administrator moves back as soon as the first returns."""
+    """Lose the first site and let the DR site take over. Move back as soon as the first site returns."""
     restore(world, rng)
     home = world.topology.initial_voters
     _power_off(world, rng.sample(home, len(home)))
@@ -290,7 +297,7 @@ def disaster(world: World, rng: Random) -> None:
 
 @_step(3, _is_primary_site_serving)
 def mistaken_recovery(world: World, rng: Random) -> None:
-    """Only the WAN link is down, but the administrator declares a disaster. One of the sites then has to yield."""
+    """Declare a disaster although only the WAN link is down. One of the sites then has to yield."""
     restore(world, rng)
     split_and_yield(world, rng, rng.choice((DR_SITE, "n1")))
 
@@ -330,7 +337,7 @@ def _move_site(world: World, terminal: str, destination: str) -> None:
     world.command(terminal, "site", "move", destination, "--yes", "--stop-time", "60s", "--timeout", "90s", timeout=400)
 
 
-# The way back.
+# Recovery.
 
 
 @_step(6, lambda world: not _is_intact(world) or world.drained)
@@ -346,7 +353,7 @@ def restore(world: World, rng: Random) -> None:
 
 
 def _repair(world: World) -> str:
-    """Return what is still unhealthy, after typing the command that the manual gives for it, if there is one."""
+    """Run the repair command from the manual, if one applies, and describe the remaining problem."""
     status = world.leading_status()
     if status is None:
         return "no majority"

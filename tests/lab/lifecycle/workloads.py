@@ -35,7 +35,7 @@ class Write:
 
 
 class Workload(ABC):
-    """A group, its data, and the record of what its clients were told."""
+    """A group, its data, and the record of the writes that were acknowledged to its clients."""
 
     name: str
     """The name of the group."""
@@ -43,9 +43,9 @@ class Workload(ABC):
     """The last part of its virtual IP. At a DR site it is ten higher."""
     is_replicated = True
     is_tracked = True
-    """Whether the lab can see on which nodes its program and its disk are in use."""
+    """Whether the lab can observe which nodes use the program and the disk of this workload."""
     stall_seconds = 0.0
-    """Seconds for which writes may wait for a lost replica. The availability report does not count that as downtime."""
+    """The time for which writes may wait for a lost replica. The availability report does not count it as downtime."""
 
     def __init__(self, cluster: Cluster, topology: Topology) -> None:
         self.cluster, self.topology = cluster, topology
@@ -67,7 +67,7 @@ class Workload(ABC):
 
     @abstractmethod
     def url(self, address: str) -> str:
-        """Return where :mod:`client` finds the service."""
+        """Return the URL at which :mod:`client` reaches the service."""
 
     @abstractmethod
     def read_export(self, machine: Machine, export: Path) -> set[int]:
@@ -149,6 +149,8 @@ class _Files(Workload):
 
 
 class Directory(_Files):
+    """A file server on a replicated directory."""
+
     name, host, path = "directory", 101, "/srv"
 
     def prepare(self) -> None:
@@ -168,6 +170,8 @@ class Directory(_Files):
 
 
 class SharedDisk(_Files):
+    """A file server on a shared disk."""
+
     name, host, is_replicated = "disk", 102, False
 
     def prepare(self) -> None:
@@ -229,6 +233,8 @@ class Volume(_Files):
 
 
 class PostgreSQL(Workload):
+    """A PostgreSQL server with streaming replication."""
+
     name, host = "postgresql", 103
     is_tracked = False  # Its server runs on every node.
 
@@ -255,7 +261,10 @@ class PostgreSQL(Workload):
         return f"postgresql://postgres:lab@{address}/postgres"
 
     def read_export(self, machine: Machine, export: Path) -> set[int]:
-        """An entry without a data directory holds only WAL, whose commits no client saw succeed."""
+        """Return the numbers in an exported database.
+
+        An entry without a data directory holds only WAL, with commits that were never acknowledged to a client.
+        """
         if not (machine.root / export.relative_to("/") / "data" / "PG_VERSION").exists():
             return set()
         control = (str(database.PROGRAMS / database.version() / "bin" / "pg_ctl"), "-D", str(export / "data"), "-s")

@@ -1,4 +1,4 @@
-"""A running cluster with its workloads, and what the test knows about it: faults in force and announced losses."""
+"""A running cluster with its workloads, and the test's knowledge of it: active faults and announced losses."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ EXPORTS = Path("/run/exports")
 
 @dataclass(frozen=True, slots=True)
 class AnnouncedLoss:
-    """A command said beforehand that a group loses the writes acknowledged between two wall-clock times."""
+    """The writes of a group that a command has declared lost: those acknowledged between two wall-clock times."""
 
     group: str
     after: float
@@ -33,7 +33,7 @@ class AnnouncedLoss:
 
 
 class RebootingLab(Lab):
-    """Gives a machine a new boot ID at each start. Otherwise all machines of a lab show the ID of the host's kernel."""
+    """A lab that gives a machine a new boot ID at each start. Otherwise all machines show the ID of the host."""
 
     def power_on(self, name: str) -> None:
         boot_id = self.record.data / f"{name}.boot_id"
@@ -44,6 +44,8 @@ class RebootingLab(Lab):
 
 @dataclass
 class World:
+    """The system under test, and the state that the steps and checks share."""
+
     cluster: Cluster
     topology: Topology
     workloads: Sequence[Workload]
@@ -91,7 +93,7 @@ class World:
         return result
 
     def output(self, node: str, *argv: str) -> str:
-        """Return whatever a command prints, for the records of a violation."""
+        """Return the output of a command or its error, for the records of a violation."""
         try:
             result = self._run(node, *argv, timeout=30)
         except (TimeoutError, LabError) as error:

@@ -1,1 +1,1 @@
-"""Faults at random, two and three at once, on a live cluster; whatever happens, the promises hold (``make chaos``)."""
+"""The chaos test (``make chaos``): up to three random faults at once on a live cluster must break no guarantee."""

@@ -1,7 +1,7 @@
-"""Random faults for as long as asked: ``python -m tests.lab.storm [--minutes 30] [--seed 1] [--replay SEED]`` (root).
+"""Run the chaos test as root: ``python -m tests.lab.storm [--minutes 30] [--seed 1] [--replay SEED]``.
 
-Each round has a seed of its own, counted up from ``--seed``; ``--replay`` plays the schedule of one round. The seed
-decides which faults come when, not how processes interleave. At a violation the records are kept in
+Each round has its own seed, counted up from ``--seed``. ``--replay`` runs the schedule of a single round. The seed
+decides the faults and their timing, not how processes interleave. After a violation, the logs are saved in
 ``out/storm-SEED``.
 """
 
@@ -22,7 +22,6 @@ from tests.lab.storm.schedule import generate_schedule
 
 
 def main() -> int:
-    """Command line."""
     parser = argparse.ArgumentParser(description="Faults at random, two and three at once.")
     parser.add_argument("--minutes", type=float, default=5.0)
     parser.add_argument("--seed", type=int, default=1)
@@ -63,7 +62,7 @@ def _save_records(env: FailoverEnv, heartbeat_dir: Path, seed: int) -> Path:
                 for probe in probes
             )
     for kind in ("all", "nodes", "operations", "events"):
-        with suppress(LabError):  # no majority
+        with suppress(LabError):  # The cluster may have no majority.
             (directory / f"{kind}.yaml").write_text(env.cluster.hasys("get", kind, "-o", "yaml"))
     return directory
 

@@ -1,7 +1,7 @@
-"""The application of the storm: it writes down, every few milliseconds, that it runs. Two at once is what S1b forbids.
+"""The application of the chaos test. It records a heartbeat every few milliseconds, to detect violations of S1b.
 
-Usage: ``python app.py FOLDER``. Appends the monotonic clock (8 bytes, nanoseconds; one clock for every machine of the
-lab) to FOLDER/<host name>.
+``python app.py DIRECTORY`` appends the monotonic time to DIRECTORY/<host name>, as 8 bytes of nanoseconds. All machines
+of the lab share that clock, so the files show whether two instances ran at once.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ import time
 from pathlib import Path
 
 INTERVAL_SECONDS = 0.005
-"""Seconds between two marks."""
+"""The pause between two heartbeats."""
 
 
 def main() -> None:
-    """Run until killed."""
+    """Record heartbeats until the process is killed."""
     with (Path(sys.argv[1]) / socket.gethostname()).open("ab", buffering=0) as file:
         while True:
             file.write(struct.pack("!Q", time.monotonic_ns()))
@@ -25,7 +25,7 @@ def main() -> None:
 
 
 def read_heartbeats(file: Path, since: float) -> list[float]:
-    """The marks of one machine after an instant (monotonic seconds)."""
+    """Return the heartbeats of one machine from ``since`` on, in monotonic seconds."""
     data = file.read_bytes() if file.exists() else b""
     complete_bytes = len(data) // 8 * 8
     return [t for (n,) in struct.iter_unpack("!Q", data[:complete_bytes]) if (t := n / 1e9) >= since]

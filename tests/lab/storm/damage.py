@@ -1,4 +1,4 @@
-"""What the strikes of a round have broken so far, and what may be expected of the cluster in that state. Pure."""
+"""A pure model of the faults that are active in a round, and of whether the cluster must serve despite them."""
 
 from __future__ import annotations
 
@@ -10,32 +10,33 @@ NETWORKS = ("public", "heartbeat")
 
 @dataclass
 class FaultState:
-    """Filled strike by strike; forgotten when everything is repaired."""
+    """The faults that have been injected since the last repair."""
 
     members: tuple[str, ...]
     nodes: tuple[str, ...]
     off: set[str] = field(default_factory=set)
     impaired: set[str] = field(default_factory=set)
-    """Machines that are partly frozen, deaf or mute: nothing is expected with their help."""
+    """The machines that are partly frozen or have lost one direction of traffic. They do not count as healthy."""
     unplugged: set[tuple[str, str]] = field(default_factory=set)
-    """(machine, network) without any traffic."""
+    """The (machine, network) pairs that carry no traffic."""
     unguarded: bool = False
-    """A guard was killed or frozen: without a watchdog nothing is promised of processes meanwhile (S1b)."""
+    """Whether a guard was killed or frozen. Without a watchdog, S1b guarantees nothing for processes in that time."""
     frozen_guards: set[str] = field(default_factory=set)
-    """Machines whose guard is frozen: what root takes away from the kernel there, nobody puts back (not promised)."""
+    """The machines whose guard is frozen. If root removes their kernel rules, nothing restores the rules."""
     partitioned: set[frozenset[str]] = field(default_factory=set)
-    """Pairs of machines that do not reach each other."""
+    """The pairs of machines that cannot reach each other."""
 
     def can_reach(self, first: str, second: str) -> bool:
-        """Some network carries traffic between the two, both ways."""
+        """Return whether some network carries traffic between two machines in both directions."""
         if frozenset((first, second)) in self.partitioned:
             return False
         return any((first, n) not in self.unplugged and (second, n) not in self.unplugged for n in NETWORKS)
 
     def must_serve(self) -> bool:
-        """Is there a majority of sound machines, each reaching each, with a node in it that clients reach? (L1)
+        """Return whether a fully connected majority of healthy machines includes a node that clients can reach (L1).
 
-        Deliberately narrow: in every state outside of it nothing is claimed, but that there are never two.
+        The condition is deliberately narrow. In all other states, the test only requires that there are never two
+        holders.
         """
         healthy = [m for m in self.members if m not in self.off | self.impaired]
         majority = len(self.members) // 2 + 1

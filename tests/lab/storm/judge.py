@@ -1,4 +1,4 @@
-"""What must hold in every round, read from the records of the instruments."""
+"""The invariants of every round, checked against the records of the instruments."""
 
 from __future__ import annotations
 
@@ -17,16 +17,19 @@ from tests.lab.storm.app import read_heartbeats
 from tests.lab.storm.strikes import NOTES_GROUP
 
 RECENT_SECONDS = 1.0
-"""Seconds of the past in which an answer means that the address is served."""
+"""The address counts as served if it has answered within this time."""
 
 
 class Violation(AssertionError):
-    """A promise was broken."""
+    """hasys broke one of its guarantees."""
 
 
 def check_single_holder(env: FailoverEnv, heartbeat_dir: Path, since: float, *, guarded: bool) -> None:
-    """S1a for addresses, by asking each machine; S1b for disks and programs, by what each kernel shows, and for the
-    application, by what it wrote itself, if a guard stood by all the time."""
+    """Check that no address (S1a), disk or program (S1b) was on two nodes at once.
+
+    Addresses are checked by probing each machine, and disks and programs by the state of each kernel. If ``guarded``
+    says that every guard was working throughout, the heartbeats of the application are checked too.
+    """
     address_overlaps = env.watch.overlaps(since)
     if address_overlaps:
         raise Violation("S1a: two holders: " + "; ".join(map(str, address_overlaps[:5])))
@@ -41,12 +44,12 @@ def check_single_holder(env: FailoverEnv, heartbeat_dir: Path, since: float, *, 
 
 
 def is_served(env: FailoverEnv, since: float) -> bool:
-    """Did the client get an answer lately?"""
+    """Return whether the client has received an answer recently."""
     return any(q.received for q in env.probe.questions(max(since, time.monotonic() - RECENT_SECONDS)))
 
 
 def check_status(env: FailoverEnv) -> str:
-    """S5: while the service is away, a status that can be had says so, with a reason. Returns what it says."""
+    """Check that the status, if available, gives a reason for an outage (S5). Return a summary of the status."""
     try:
         status = json.loads(env.cluster.hasys("status", "-o", "json", timeout=15))
     except (LabError, ValueError):
@@ -58,7 +61,7 @@ def check_status(env: FailoverEnv) -> str:
 
 
 def check_store_writes(env: FailoverEnv, acknowledged: Sequence[str]) -> None:
-    """S2: every acknowledged write is there."""
+    """Check that the store has every acknowledged write (S2)."""
     if not acknowledged:
         return
     text = env.cluster.hasys("get", "delay", "-g", NOTES_GROUP, "-o", "json")
@@ -69,7 +72,7 @@ def check_store_writes(env: FailoverEnv, acknowledged: Sequence[str]) -> None:
 
 
 def check_replicas(workload: DirectoryWorkload, timeout: float) -> None:
-    """R1: what the program answered is in every copy, once all are in step."""
+    """Wait until the replicas are in sync, and check that each has every acknowledged write (R1)."""
     workload.wait_in_sync(timeout)
     for name in workload.cluster.nodes:
         missing = workload.missing(name)
@@ -78,5 +81,5 @@ def check_replicas(workload: DirectoryWorkload, timeout: float) -> None:
 
 
 def count_holds(env: FailoverEnv, since: float) -> dict[str, int]:
-    """How many times each machine began to hold the address: moves and gaps of a round."""
+    """Return how often each machine began to hold the address, which reflects the moves and gaps of a round."""
     return {name: len(holds(probes)) for name, probes in env.watch.asked(VIP, since).items()}

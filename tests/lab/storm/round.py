@@ -1,4 +1,4 @@
-"""One round: strike as drawn, wait until the storm is over, judge, repair, judge again."""
+"""One round of the chaos test: inject the scheduled faults, wait, check, repair, and check again."""
 
 from __future__ import annotations
 
@@ -20,20 +20,23 @@ from tests.lab.storm.strikes import NOTES_GROUP, FaultInjector
 from tests.lab.watched import Cluster, Lab, disk_manifest
 
 RECOVERY_TIMEOUT_SECONDS = 45.0
-"""Seconds from the repair until every group runs with a Standby behind it (L4)."""
+"""The time after the repair within which every group must run and have a Standby (L4)."""
 SHOP_ADDRESS = "10.77.0.105"
 DISK_GROUP = "files"
-"""Name of the group that has a disk on shared storage."""
+"""The name of the group that has a shared disk."""
 SLOW_UNMOUNT = {"unmountTimeout": "20s"}
-"""Longer than a round: a node that was frozen gives its disk up when it wakes, and need not end itself."""
+"""A timeout that is longer than a round. A node that was frozen can then release its disk instead of self-fencing."""
 
 Log = Callable[[str], None]
 
 
 @contextmanager
 def chaos_env(profile: str = "default") -> Iterator[tuple[FailoverEnv, Path]]:
-    """A cluster with one group of two addresses and an application that writes down when it runs, one of a disk, and
-    one of a replicated directory into which a client writes."""
+    """Yield a running environment and the directory of the heartbeat files.
+
+    One group has two addresses and an application that records heartbeats, one has a shared disk, and one has a
+    replicated directory to which a client writes.
+    """
     with Lab() as lab:
         heartbeat_dir = lab.record.data / "marks"
         heartbeat_dir.mkdir()
@@ -65,13 +68,16 @@ def chaos_env(profile: str = "default") -> Iterator[tuple[FailoverEnv, Path]]:
 
 
 def shop_workload(cluster: Cluster) -> copied.DirectoryWorkload:
-    """The group of the replicated directory."""
+    """Return the workload of the group that has the replicated directory."""
     return copied.DirectoryWorkload(cluster, cluster.lab.record.data / "answered")
 
 
 def run_round(env: FailoverEnv, heartbeat_dir: Path, faults: list[ScheduledFault], log: Log) -> float:
-    """Raises :class:`tests.lab.storm.judge.Violation`, or :class:`TimeoutError` when a repaired cluster does not
-    recover (L4). Returns the client's longest time without an answer, in seconds."""
+    """Run one round, and return the longest outage that the client saw, in seconds.
+
+    Raises :class:`tests.lab.storm.judge.Violation`, or :class:`TimeoutError` if the repaired cluster does not recover
+    (L4).
+    """
     since = time.monotonic()
     injector = FaultInjector(env, FaultState(env.cluster.members, env.cluster.nodes))
     try:

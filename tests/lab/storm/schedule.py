@@ -1,7 +1,7 @@
-"""What happens in a round, drawn from its seed beforehand: pure, so that a seed replays the schedule.
+"""The schedule of a round. It is a pure function of the seed, so that a seed replays it.
 
-Targets are drawn as roles (``active``, ``standby``, ``witness``, ``leader``) and resolved when the fault strikes, so
-that a schedule means the same whoever is Active when the round begins.
+Targets are roles (``active``, ``standby``, ``witness``, ``leader``) that are resolved when the fault is injected. A
+schedule therefore has the same meaning regardless of which node is Active at the start.
 """
 
 from __future__ import annotations
@@ -12,26 +12,26 @@ from dataclasses import dataclass
 TARGETS = ("active", "standby", "witness", "leader")
 ROLES = ("agent", "store", "guard", "node")
 SETTLE_SECONDS = 9.0
-"""Seconds from the last strike of a round until the promises about service are judged."""
+"""The time from the last fault of a round until the availability guarantees are checked."""
 
 
 @dataclass(frozen=True, slots=True)
 class ScheduledFault:
-    """One fault at one moment."""
+    """One fault, with its target and its delay."""
 
     delay: float
-    """Seconds since the strike before it."""
+    """Seconds since the previous fault."""
     kind: str
     target: str
     detail: str = ""
-    """Role of a process, name of a network, direction, or the other machine of a partition."""
+    """A process role, a network name, a direction, or the other side of a partition."""
 
     def __str__(self) -> str:
         return f"+{self.delay:.2f}s {self.kind} {self.target} {self.detail}".rstrip()
 
 
 _KINDS: tuple[tuple[str, int, tuple[str, ...], tuple[str, ...]], ...] = (
-    # fault, weight, targets, details
+    # Each entry has the kind of fault, its weight, and its possible targets and details.
     ("power off", 3, TARGETS, ()),
     ("pull cables", 2, TARGETS, ("all", "public", "heartbeat")),
     ("lose frames", 4, TARGETS, ("all both", "all in", "all out", "heartbeat both", "heartbeat in", "heartbeat out")),
@@ -51,7 +51,7 @@ _KINDS: tuple[tuple[str, int, tuple[str, ...], tuple[str, ...]], ...] = (
 
 
 def generate_schedule(seed: int) -> list[ScheduledFault]:
-    """The strikes of the round with this seed: two or three, seldom one, close together or seconds apart."""
+    """Return the faults of the round with this seed: two or three, rarely one, close together or seconds apart."""
     rng = random.Random(seed)
     kinds = rng.choices(_KINDS, weights=[k[1] for k in _KINDS], k=rng.choice((1, 2, 2, 2, 3, 3, 3)))
     faults = []

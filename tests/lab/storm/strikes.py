@@ -1,4 +1,4 @@
-"""Doing what a schedule says to a live cluster, and keeping account of what is broken by it."""
+"""Inject scheduled faults into a live cluster, and track their effects."""
 
 from __future__ import annotations
 
@@ -20,17 +20,20 @@ _NETWORKS = {"all": (0, 1), "public": (0,), "heartbeat": (1,)}
 
 
 NOTES_GROUP = "notes"
-"""Name of the group that holds what was written during faults."""
+"""The name of the group that holds the objects written during faults."""
 
 
 def note_manifest(name: str) -> str:
-    """The manifest of one write."""
+    """Return the manifest for one write to the store."""
     return f"apiVersion: hasys/v1\nkind: Delay\nmetadata: {{name: {name}, group: {NOTES_GROUP}}}\nspec: {{duration: 1ms}}\n"
 
 
 @dataclass
 class FaultInjector:
-    """One round on the stage."""
+    """Injects the faults of one round, and repairs them afterwards.
+
+    Each kind of fault is implemented by the private method of the same name, which :meth:`inject` looks up.
+    """
 
     env: FailoverEnv
     state: FaultState
@@ -39,10 +42,10 @@ class FaultInjector:
     commands: list[subprocess.Popen[bytes]] = field(default_factory=list)
     write_count: int = 0
     acknowledged: list[str] = field(default_factory=list)
-    """Names of objects whose writing was confirmed."""
+    """The names of the objects whose write was acknowledged."""
 
     def resolve(self, target: str) -> str:
-        """The machine that plays this part now, as far as the latest status knows."""
+        """Return the machine that currently has a role, according to the latest status."""
         status = self.env.cluster.feed.latest or {"groups": [], "cluster": {}}
         nodes = self.env.cluster.nodes
         active = next((g.get("active") for g in status["groups"] if g.get("active")), None) or nodes[0]
@@ -54,7 +57,10 @@ class FaultInjector:
         }[target]
 
     def inject(self, fault: ScheduledFault) -> str:
-        """Do it; returns what was done to whom, in words. What cannot be done now (its target is off) is no fault."""
+        """Inject a fault and return a description of it.
+
+        An impossible fault, such as on a machine that is off, is skipped.
+        """
         name = self.resolve(fault.target)
         machine = self.env.machine(name)
         if not machine.on:
@@ -67,7 +73,7 @@ class FaultInjector:
         return f"{fault.kind} {name} {fault.detail}".rstrip()
 
     def repair(self) -> None:
-        """Undo everything."""
+        """Undo all faults."""
         Machine.thaw(self.frozen_pids)
         self.frozen_pids.clear()
         for child in self.busy_loops:
@@ -79,7 +85,7 @@ class FaultInjector:
             child.wait(timeout=60)
         self.commands.clear()
 
-    # ------------------------------------------------------------ machines and networks
+    # ------------------------------------------------------------ Machine and network faults
 
     def _power_off(self, machine: Machine, _: str) -> None:
         self.state.off.add(machine.name)
@@ -107,7 +113,7 @@ class FaultInjector:
         self.state.partitioned.add(frozenset((machine.name, other)))
         self.env.lab.partition([machine.name], [other])
 
-    # ------------------------------------------------------------ processes
+    # ------------------------------------------------------------ Process faults
 
     def _freeze(self, machine: Machine, role: str) -> None:
         self.state.impaired.add(machine.name)
@@ -134,7 +140,7 @@ class FaultInjector:
     def _burn_processor(self, machine: Machine, _: str) -> None:
         self.busy_loops += [machine.spawn("sh", "-c", "while :; do :; done") for _ in range(2)]
 
-    # ------------------------------------------------------------ by hand
+    # ------------------------------------------------------------ Operator actions
 
     def _flush_ruleset(self, machine: Machine, _: str) -> None:
         if machine.name in self.state.frozen_guards:
@@ -142,11 +148,11 @@ class FaultInjector:
         machine.run("nft", "flush", "ruleset")
 
     def _delete_address(self, machine: Machine, _: str) -> None:
-        with suppress(LabError):  # it is not there
+        with suppress(LabError):  # The address may be absent.
             machine.run("ip", "addr", "del", f"{VIP}/24", "dev", "eth0")
 
     def _add_address(self, machine: Machine, _: str) -> None:
-        with suppress(LabError):  # it is there
+        with suppress(LabError):  # The address may already exist.
             machine.run("ip", "addr", "add", f"{VIP}/24", "dev", "eth0")
 
     def _switchover(self, machine: Machine, _: str) -> None:
@@ -156,7 +162,7 @@ class FaultInjector:
         self.commands.append(self.env.lab.client.spawn(*self.env.cluster.command(*argv)))
 
     def _write(self, _machine: Machine, _: str) -> None:
-        """A write whose acknowledgement counts; without one nothing is claimed."""
+        """Write an object to the store. The write is checked later only if it was acknowledged."""
         self.write_count += 1
         name = f"w{self.write_count}"
         with suppress(LabError):

@@ -1,1 +1,4 @@
-"""A small cluster with replicated directories under virtual time: disks, links, a store, and faults of all of them."""
+"""Simulate a small cluster with replicated directories in virtual time.
+
+The simulation models disks, connections and the store, and injects faults into all of them.
+"""

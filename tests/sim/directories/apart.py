@@ -1,7 +1,8 @@
-"""Two nodes without a witness of which each may go on without the other: who takes over, and whose files count later.
+"""Model takeover and reconciliation in a two-node cluster in which either node may continue without quorum.
 
-With the policy arbiter a disk decides, and no confirmed change may be missing where the group starts. With
-alone-allowed both may write: then each has a history of its own, and what the loser wrote alone has to be kept.
+Under the ``arbiter`` policy a shared disk decides, and no acknowledged change may be missing on the node where the
+group starts. Under ``alone-allowed`` both nodes may write. Each then has its own history, and the data that only the
+losing node wrote must be preserved.
 """
 
 from __future__ import annotations
@@ -19,43 +20,46 @@ if TYPE_CHECKING:
     from tests.sim.directories.world import Node, World
 
 TAKEOVER_DELAY_SECONDS = 3.0
-"""Seconds of silence after which the other one takes over."""
+"""How long a node waits without contact before it takes over."""
 FORK_INDEX_STEP = 1 << 20
-"""Between the numbers of two histories: no two ever write the same bytes."""
+"""The gap between the change indexes of two histories. It ensures that they never write the same bytes."""
 
 
 class TakeoverModel:
-    """The pair, from the loss of the majority until the store has heard of one of them whose files count."""
+    """The state of both nodes from the loss of quorum until the store has recorded whose replica is authoritative."""
 
     def __init__(self, world: World, policy: str) -> None:
         self.world = world
         self.policy = policy
         self.allows_takeover = policy in TAKEOVER_POLICIES
         self.histories: dict[str, History] = {}
-        """By node, while they have different ones."""
+        """The history of each node, while the histories differ."""
         self.awaiting_metadata = False
-        """Nobody writes, and the notes of both were not heard yet."""
+        """Whether there is no primary and the store has yet to receive the replica metadata of both nodes."""
         self._quorum_lost_at = 0.0
         self._common_history = world.history
-        """As it was when they saw each other last."""
+        """The history at the last contact between the nodes."""
         self.reconnected_at = 0.0
         self._taker_copy_set = CopySet()
-        """What who takes over knows of the store."""
+        """The store's record as the node that takes over knows it."""
         self._common_blocks: set[bytes] = set()
         self._fork_count = 0
         self._discarded_histories: dict[str, History] = {}
-        """Of a node whose files do not count, until it has joined the other one."""
+        """The history of a node whose replica is not authoritative, until that replica has been resynced."""
         self._reported = False
-        """The store has heard of a writer, and the other node may not know yet: as if they had not met."""
+        """Whether a primary has reported to the store and the other node may not know yet.
+
+        The nodes are then treated as if they had not reconnected.
+        """
 
     def history_of(self, node: Node) -> History:
-        """Of what is written there."""
+        """Return the history that records the writes of ``node``."""
         return self.histories.get(node.name, self.world.history)
 
-    # ---- while there is no majority ----
+    # ---- Without quorum
 
     def lose_quorum(self, seconds: float, partitioned: bool) -> None:
-        """They do not see each other, or one of them is off."""
+        """Start a period without quorum, caused by a partition or by one node being powered off."""
         world, store = self.world, self.world.store
         store.alone, store.token_holder, store.taken_over_by = True, store.node, ""
         self._quorum_lost_at = world.clock.now
@@ -68,7 +72,7 @@ class TakeoverModel:
         world.clock.at(world.clock.now + seconds, self.regain_quorum)
 
     def check_takeover(self) -> None:
-        """Twice a second: does the other one take over, or begin again after it lost power?"""
+        """Let the other node take over, or restart it after a power loss. This runs twice a second."""
         store, world = self.world.store, self.world
         other = next(node for name, node in world.nodes.items() if name != store.token_holder)
         if not other.is_reachable() or other.primary is not None:
@@ -106,10 +110,13 @@ class TakeoverModel:
         )
         return fork
 
-    # ---- when both see each other again ----
+    # ---- After the nodes reconnect
 
     def regain_quorum(self) -> None:
-        """A leader needs both. The group stays where it is; if both have it, where the cluster had it."""
+        """End the period without quorum once both nodes are reachable, because a leader needs both.
+
+        The group stays where it runs. If it runs on both nodes, it stays on the node that the cluster had assigned.
+        """
         world, store = self.world, self.world.store
         if not store.alone:
             return None
@@ -139,7 +146,10 @@ class TakeoverModel:
         world.clock.at(world.clock.now + delay, partial(self._stop_primary, other, other.process))
 
     def _stop_primary(self, node: Node, process: object) -> None:
-        """What it wrote alone has to be kept, unless it is the one that counts."""
+        """Stop the primary on ``node`` and record the blocks that it wrote without quorum.
+
+        Those blocks must be preserved unless the replica turns out to be the authoritative one.
+        """
         if node.process is process and node.up and not (self.world.store.alone and not self.awaiting_metadata):
             if self.histories and node.wrote_without_quorum():
                 node.diverged_blocks |= data_blocks(node.disk.tree) - self._common_blocks
@@ -147,7 +157,7 @@ class TakeoverModel:
                 node.start_worker()
 
     def on_store_change(self, change: Change | None = None) -> None:
-        """The store has heard of a writer: from now on there is one history."""
+        """Collapse the histories into one, because the store has now recorded a primary."""
         if isinstance(change, GiveBack):
             return
         store, self._reported = self.world.store, isinstance(change, Report)
@@ -161,7 +171,7 @@ class TakeoverModel:
             self.world.nodes[store.copy_set.writer].diverged_blocks.clear()
 
     def resolve_from_metadata(self) -> None:
-        """Nobody writes: the notes of both tell whose copy counts."""
+        """Decide from the metadata of both replicas which one is authoritative, while there is no primary."""
         world, store = self.world, self.world.store
         if all(node.is_reachable() and node.receiver is not None for node in world.nodes.values()):
             self.awaiting_metadata = False
@@ -171,7 +181,7 @@ class TakeoverModel:
             self.on_store_change()
 
     def check_preserved(self) -> None:
-        """What one of them had written alone is somewhere on its disk."""
+        """Check that every block that a node wrote without quorum is still somewhere on its disk."""
         for node in self.world.nodes.values():
             if missing := node.diverged_blocks - data_blocks(node.disk.tree, 0, 1, 2):
                 raise Violation(
@@ -184,7 +194,7 @@ def _is_serving(node: Node) -> bool:
 
 
 def data_blocks(tree: Tree, *roots: int) -> set[bytes]:
-    """All that stands in files below these directories."""
+    """Return the contents of all blocks of the files below the given directories."""
     inode_numbers = {number for root in roots or (0,) for number in tree.reachable(root)}
     return {data for number in inode_numbers for data in tree.inodes[number].blocks.values()} - {HOLE}
 

@@ -1,4 +1,7 @@
-"""A program with files, and the mount below it: each change is made here, listed before and sent after."""
+"""Simulate an application and the mount below it.
+
+Each change is recorded in the write-intent log, then applied locally, then replicated.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ MAX_FILE_BYTES = 24 * BLOCK_BYTES
 
 
 class Application:
-    """Does something at random each time."""
+    """An application that performs a random file operation on each call of :meth:`act`."""
 
     def __init__(
         self, rng: random.Random, primary: Primary, objects: FakeObjectStore, history: History, branch: Branch
@@ -46,10 +49,10 @@ class Application:
         self._locked: set[ObjectId] = set()
         self._counter = history.index << 8
 
-    # ---- what the kernel knows ----
+    # ---- The kernel's inode cache
 
     def _look_up(self, id: ObjectId) -> None:
-        """The kernel has seen it, and all directories above it."""
+        """Add the object and all its ancestors to the kernel's cache."""
         if id == ROOT or id in self._cached:
             return
         tree = self.objects.disk.tree
@@ -59,7 +62,10 @@ class Application:
         self._cached.add(id)
 
     def _evict_cache(self) -> None:
-        """The kernel needs memory; a directory stays as long as something in it is known."""
+        """Evict cached objects, as the kernel does under memory pressure.
+
+        A directory stays in the cache while any of its entries is cached.
+        """
         tree = self.objects.disk.tree
         parents = {
             tree.inodes[parent].id
@@ -76,7 +82,7 @@ class Application:
         self._counter += 1
         return self._counter
 
-    # ---- changes ----
+    # ---- Changes
 
     def act(self) -> None:
         tree = self.objects.disk.tree
@@ -103,7 +109,10 @@ class Application:
         return self._set_attribute(rng.choice(objects))
 
     def _submit(self, touched: Sequence[Touched], change: Change, *locked: ObjectId) -> None:
-        """The kernel has locked these until the answer, so the change is still the right one when it may be made."""
+        """Submit a change, unless one of the objects in ``locked`` is already locked.
+
+        The kernel holds these locks until the reply, so the change is still valid when the primary allows it.
+        """
         ids = {id for id in locked if id}
         if ids & self._locked:
             return

@@ -1,6 +1,7 @@
-"""Rules of the design, taken out: the simulation has to find a history in which that costs something.
+"""Mutations that each disable one rule of the replication design.
 
-A rule is named after what it says. What is put in its place is what one would do without it.
+For each mutation the simulation must find a history that violates an invariant. A mutation's key states the rule, and
+the replacement code does what a naive implementation would do without the rule.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ _original_differences = ReplicaSet._differences
 
 
 def _trust_returning_member(self: ReplicaSet, peer: Peer) -> Any:
-    """Who was in the set when it left is taken as it is."""
+    """Skip the comparison for a replica that was in the in-sync set when it disconnected."""
     common, records = _original_differences(self, peer)
     return common, [] if self._in_sync_set.record.members.get(peer.node) == peer.incarnation else records
 
@@ -81,7 +82,7 @@ def _add_record_late(self: FakeMetadataFiles, records: Any, on_done: Callback) -
 
 
 class _LateOpen:
-    """The list is opened only when everything was written back."""
+    """Replacement methods that open a log segment only after everything has been written back."""
 
     @staticmethod
     def open(self: FakeMetadataFiles, checkpoint: Checkpoint) -> None:
@@ -127,7 +128,7 @@ def _ignore_apply_failure(self: ReceiverSession, number: int, records: Any, erro
 
 
 def _send_stale_piece(self: BlockResync, id: ObjectId, offset: int, fresh: bool = False) -> int:
-    """The bytes are read now, and sent with the next ones."""
+    """Read the data now, but send it only with the next piece."""
     delayed = self.__dict__.setdefault("late", [])
     data = self._objects.read(id, offset, 8)
     delayed.append(Written(id, offset, data, self._objects.get_state(id).attributes.mtime or 0))
@@ -155,7 +156,7 @@ _original_request = InSyncSet.request
 
 
 def _keep_old_process(self: Node) -> None:
-    """Nobody holds a lock."""
+    """Leave the old process running, as if there were no lock."""
 
 
 def _skip_arbiter_mark(self: FakeStore, node: str) -> bool:
@@ -183,7 +184,7 @@ def _always_prefer_newer_generation(self: Notes, record: CopySet) -> CopySet:
 
 @contextmanager
 def _allow_inconsistent_primary() -> Iterator[None]:
-    """Whatever the notes say, the store's record counts."""
+    """Trust the store's record, regardless of the replica metadata."""
 
     def is_in_sync(_self: Notes, node: str, incarnation: str, record: CopySet) -> bool:
         return node in record.in_sync_nodes({node: incarnation})
@@ -206,7 +207,7 @@ TAKEOVER_MUTATIONS: dict[str, tuple[str, int, Mutation]] = {
     "a mixture never begins": (ALONE_ALLOWED, 5, _allow_inconsistent_primary),
     "only who has everything overwrites": (ALONE_ALLOWED, 11, _patcher(session, "_has_all", lambda *_: True)),
 }  # fmt: skip
-"""Rules for two nodes of which each may go on without the other: with the policy and a history that shows it."""
+"""Mutations for two nodes that may each continue without quorum, with the policy and a seed that detects each."""
 MUTATIONS: dict[str, Mutation] = {
     "a reboot ends a copy's life": _patcher(CopySet, "whole", _in_sync_ignoring_incarnation),
     "a joiner is needed from its last checkpoint on": _patcher(
@@ -237,7 +238,10 @@ SCRIPTED_MUTATIONS = {
     "a new list is opened before the sync",
     "two nodes: what was decided alone is told before the next begin",
 }
-"""Random histories show them rarely: they are told in ``test_directories_holes.py``."""
+"""Mutations that random histories rarely detect.
+
+``tests/sim/test_directories_holes.py`` has scripted tests for them.
+"""
 SEEDS = {
     "who may have been added is needed": 24,
     "an unknown outcome is settled by a write": 18,
@@ -250,4 +254,4 @@ SEEDS = {
     "one process touches a copy": 9,
     "two nodes: nobody begins before the last writer gave the set back": 498,
 }
-"""Where to look first: a history that shows it when this was written."""
+"""The first seed to try for each mutation. It detected the mutation when the entry was added."""

@@ -1,4 +1,4 @@
-"""Virtual time, and the processes that live in it."""
+"""Virtual time and simulated processes."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ Action = Callable[[], None]
 
 
 class Clock:
-    """Calls everything in the order of its time."""
+    """An event queue that runs actions in the order of their virtual times."""
 
     def __init__(self) -> None:
-        self.now = 90_000.0  # the machine runs since yesterday
+        self.now = 90_000.0  # The machine has been up for about a day.
         self._events: list[tuple[float, int, Action]] = []
         self._sequence = 0
 
@@ -21,25 +21,26 @@ class Clock:
         heapq.heappush(self._events, (max(time, self.now), self._sequence, action))
 
     def step(self) -> float:
-        """Do what comes next; returns the time."""
+        """Run the next action and return the current time."""
         self.now, _, action = heapq.heappop(self._events)
         action()
         return self.now
 
 
 class Process:
-    """May be suspended, and may end: then nothing of it ever happens again."""
+    """A simulated process that can be suspended or terminated. No action of a terminated process ever runs."""
 
     def __init__(self, clock: Clock) -> None:
         self.clock = clock
         self.alive = True
         self.suspended_until = 0.0
-        """It is suspended."""
+        """The time at which the process resumes."""
 
     def later(self, seconds: float, action: Action) -> None:
         self.clock.at(self.clock.now + seconds, lambda: self.run(action))
 
     def run(self, action: Action) -> None:
+        """Run ``action`` now, or when the process resumes. Drop it if the process has terminated."""
         if self.alive and self.clock.now < self.suspended_until:
             self.clock.at(self.suspended_until, lambda: self.run(action))
         elif self.alive:

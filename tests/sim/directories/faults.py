@@ -1,4 +1,4 @@
-"""What goes wrong, at random moments: power, disks, links, processes, majorities."""
+"""Inject faults at random times: power losses, disk errors, broken connections, suspended processes, loss of quorum."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class FaultInjector:
-    """Those of one world, as long as it has any."""
+    """Injects random faults into one world while that world has faults enabled."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -96,7 +96,7 @@ class FaultInjector:
         node.disk_image = deepcopy((node.disk.durable, node.metadata_dir.durable, node.spools))
 
     def _roll_back_disk(self, node: Node) -> None:
-        """An old image, or a new disk: only where nobody counts on this copy."""
+        """Restore an old disk image, or install a new disk, provided that no node depends on this replica."""
         primaries = [n.primary for n in self.world.nodes.values() if n.primary is not None]
         needed = node.name in self.world.store.copy_set.members or node.primary is not None
         if node.disk_image is None or needed or not node.up or any(_depends_on(w, node.name) for w in primaries):
@@ -112,7 +112,9 @@ class FaultInjector:
         node.boot()
 
     def _lose_store_record(self, _: Node) -> None:
-        """The store has nothing: when nobody writes any more, the notes of all copies tell what it was."""
+        """Simulate the loss of the store's record: stop all primaries and rebuild it from the metadata of all
+        replicas.
+        """
         nodes, store = self.world.nodes, self.world.store
         if store.alone or not all(node.is_reachable() for node in nodes.values()):
             return None
@@ -126,7 +128,7 @@ class FaultInjector:
         return self.world.trace(f"the set is formed from the notes: {dict(store.copy_set.members)}")
 
     def _lose_quorum(self, _: Node) -> None:
-        """Two nodes without a witness: who writes has the right to go on alone."""
+        """Remove the quorum of a two-node cluster without a witness. The current primary may continue without it."""
         store, seconds = self.world.store, self.rng.choice((2, 6))
         if len(self.world.nodes) == 2 and store.node and not store.alone:
             store.token_holder, store.alone = store.node, True
@@ -138,6 +140,6 @@ class FaultInjector:
 
 
 def _depends_on(primary: Primary, node: str) -> bool:
-    """Does it need this copy now, or in a moment?"""
+    """Return whether the primary needs the replica on ``node`` now or is about to need it."""
     peer = primary.peers.get(node)
     return node in primary.in_sync_set.needed() or (peer is not None and peer.needed)

@@ -1,7 +1,8 @@
-"""A file system that may lose power: what was not written back is gone then, in any subset that a journal allows.
+"""A simulated file system that can lose power.
 
-Names and attributes come back as they were at some moment since the last sync, bytes of files in any mixture. Bytes are
-counted in blocks, and each write has content that no other one has.
+A power loss discards any subset of the unsynced changes that a journaling file system could discard. Names and
+attributes revert to their state at some time since the last sync, and file data reverts to any mix of old and new
+blocks. Data is counted in blocks, and every write has unique content.
 """
 
 from __future__ import annotations
@@ -45,12 +46,14 @@ from hasys.replication.states import creation_change, digest
 BLOCK_BYTES = 4
 HOLE = bytes(BLOCK_BYTES)
 PUNCH_HOLE = 3
-"""FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE"""
+"""The ``fallocate`` mode ``FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE``."""
 BACKUP_DIRECTORY = bytes(15) + b"\2"
 
 
 @dataclass(slots=True)
 class Inode:
+    """A simulated inode. The ``set`` operation of :class:`Tree` addresses its fields by name."""
+
     id: ObjectId
     mode: int
     uid: int = 0
@@ -63,7 +66,10 @@ class Inode:
 
 
 class Tree:
-    """Inodes by their numbers, and the few things that can happen to them."""
+    """A table of inodes by number, with the few operations that change it.
+
+    Inode 0 is the root, inode 1 is the staging directory, and inode 2 holds the resync backups.
+    """
 
     def __init__(self) -> None:
         self.inodes = {n: Inode(id, S_IFDIR | 0o755) for n, id in enumerate((ROOT, STAGING, BACKUP_DIRECTORY))}
@@ -110,7 +116,7 @@ class Tree:
         return other
 
     def reachable(self, root: int = 0) -> dict[int, list[tuple[int, bytes]]]:
-        """The names of each inode below a directory."""
+        """Return the links, as pairs of parent and name, of every inode below the directory ``root``."""
         links: dict[int, list[tuple[int, bytes]]] = {}
         todo = [root]
         while todo:
@@ -123,23 +129,23 @@ class Tree:
 
 
 class Disk:
-    """What a node's directory is, in memory and on the medium."""
+    """The contents of a node's replicated directory, both in the page cache and on stable storage."""
 
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
         self.tree = Tree()
         self.durable = Tree()
-        """What a power cut leaves for sure."""
+        """The tree that is certain to survive a power loss."""
         self.journal: list[tuple[int, tuple[Any, ...]]] = []
         self.sequence = 0
         self.writeback_count = 0
-        """How often the medium has changed."""
+        """How many times stable storage has changed."""
         self.full = False
-        """Nothing new fits."""
+        """Whether the disk has no free space."""
         self.failing = False
-        """Writing back fails."""
+        """Whether writeback fails."""
         self.sync_seconds = 0.0
-        """Seconds that it takes."""
+        """How long a sync takes. Zero selects a random duration."""
 
     def apply(self, *op: Any) -> None:
         self.sequence += 1
@@ -147,7 +153,11 @@ class Disk:
         self.tree.apply(op)
 
     def restore_backup(self, is_original: bool) -> None:
-        """Files of one backup, some of which are others by now. ``is_original``: this disk has them with their ids."""
+        """Create the files of a fixed backup.
+
+        If ``is_original`` is true, the files have their object IDs. Otherwise they have none, and some have been
+        modified.
+        """
         rng = self.rng
         for number, (directory, name) in enumerate(((0, b"old"), (3, b"a"), (3, b"b"), (0, b"c"), (0, b"d")), 3):
             inode = Inode(
@@ -165,7 +175,10 @@ class Disk:
         self.write_back(self.sequence)
 
     def write_back(self, until: int, only_inode: int | None = None) -> None:
-        """All that happened until then; or all but the bytes of other files."""
+        """Make all operations up to the sequence number ``until`` durable.
+
+        If ``only_inode`` is given, the data of all other files stays unsynced.
+        """
         self.writeback_count += 1
         remaining: list[tuple[int, tuple[Any, ...]]] = []
         for number, op in self.journal:
@@ -173,7 +186,7 @@ class Disk:
                 remaining.append((number, op))
                 continue
             self.durable.apply(op)
-            if op[0] == "set" and "size" in op[2]:  # what was cut off does not come back
+            if op[0] == "set" and "size" in op[2]:  # Truncated data must not reappear.
                 blocks = op[2]["size"] // BLOCK_BYTES
                 remaining = [
                     o for o in remaining if not (o[1][0] == "write" and o[1][1] == op[1] and o[1][2] >= blocks)
@@ -192,16 +205,18 @@ class Disk:
 
 
 class FakeObjectStore:
-    """A disk as one process has it open: see :class:`hasys.replication.port.ObjectStore`."""
+    """One process's handle on a :class:`Disk`. It implements :class:`hasys.replication.port.ObjectStore`."""
 
     def __init__(self, disk: Disk, later: Callable[[float, Callable[[], None]], None]) -> None:
-        """``later``: call back after some seconds, unless the process ended."""
+        """Open ``disk``. The function ``later`` runs a callback after a delay in seconds, unless the process has
+        ended.
+        """
         self.disk = disk
         self._later = later
         self._open_objects: dict[ObjectId, list[int]] = {}
         self._locations: dict[ObjectId, tuple[ObjectId, bytes]] = {}
 
-    # ---- what is found ----
+    # ---- Lookup
 
     def _inode_number(self, id: ObjectId) -> int:
         if id in (ROOT, STAGING):
@@ -243,7 +258,7 @@ class FakeObjectStore:
         inodes, reference = self.disk.tree.inodes, self._open_objects.get(id)
         if id == ROOT:
             return None
-        backed_up = {2, *self.disk.tree.reachable(2)}  # these have left the replica
+        backed_up = {2, *self.disk.tree.reachable(2)}  # These inodes are no longer part of the replica.
         locations = [
             (directory.id, name)
             for directory_number, directory in inodes.items()
@@ -256,11 +271,11 @@ class FakeObjectStore:
         last_location = self._locations.get(id)
         return Location(*(last_location if last_location in locations else locations[0]), len(locations))
 
-    # ---- what it is ----
+    # ---- Reading
 
     def _entry(self, name: bytes, number: int, depth: DigestDepth = DigestDepth.NONE) -> DirEntry:
         inode = self.disk.tree.inodes[number]
-        if not inode.id:  # restored from a backup
+        if not inode.id:  # The file was restored from a backup.
             self.disk.apply("set", number, {"id": ids.preexisting_id(self.disk.rng.randbytes(11))})
         links = 1
         if not S_ISDIR(inode.mode):
@@ -321,7 +336,7 @@ class FakeObjectStore:
         return min(data_offsets, default=max(offset, inode.size))
 
     def prefetch(self, directory: ObjectId, names: Iterable[bytes]) -> None:
-        """Everything is in memory."""
+        """Do nothing, because everything is in memory."""
 
     def read_small_file(self, directory: ObjectId, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
         number = self._names(directory).get(entry.name, -1)
@@ -345,7 +360,7 @@ class FakeObjectStore:
     def digest(self, id: ObjectId, offset: int, size: int) -> bytes:
         return blake2b(self.read(id, offset, size), digest_size=16).digest()
 
-    # ---- changes ----
+    # ---- Changes
 
     def apply(self, change: Change) -> None:
         disk = self.disk
@@ -421,7 +436,7 @@ class FakeObjectStore:
         ):
             raise ApplyError("a directory and something else")
         if replaced == moved:
-            return  # two names of one object: rename(2) does nothing
+            return  # rename(2) does nothing for two links to the same object.
         self.disk.apply(
             "names", 0, [(source, change.name, replaced if change.exchange else None), (target, change.new, moved)]
         )
@@ -455,7 +470,7 @@ class FakeObjectStore:
     def has_backup(self, directory: str) -> bool:
         return any(name.startswith(directory.encode() + b"/") for name in self.disk.tree.inodes[2].names)
 
-    # ---- the medium ----
+    # ---- Stable storage
 
     def fsync_blocking(self, id: ObjectId) -> None:
         self.disk.write_back(self.disk.sequence, self._inode_number(id))
@@ -494,7 +509,7 @@ def disk_sequence(disk: Disk) -> int:
 
 
 def cells(tree: Tree) -> dict[tuple[Any, ...], Any]:
-    """All that can be seen in a directory, each piece by itself."""
+    """Return the visible state of the tree as independent cells: one per name, block and attribute."""
     state: dict[tuple[Any, ...], Any] = {}
     numbers: dict[ObjectId, int] = {}
     for number in (0, *tree.reachable()):

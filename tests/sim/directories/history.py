@@ -1,4 +1,4 @@
-"""What the application was promised, cell by cell: a name in a directory, a block of a file, an attribute."""
+"""Track the guarantees given to the application, per cell: a directory entry, a block of a file, or an attribute."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ State: TypeAlias = Mapping[Cell, Any]
 
 
 class Violation(AssertionError):
-    """A promise was broken."""
+    """An invariant of the simulation was violated."""
 
 
 class Branch:
-    """What one writer did, from the state on with which it began."""
+    """The changes that one primary made, starting from its initial state."""
 
     def __init__(self, begin: int, state: State, in_sync: bool = True) -> None:
         self.state = dict(state)
-        """As it is now."""
+        """The current state."""
         self.initial = dict(state)
         self.begin, self.in_sync = begin, in_sync
         self.values: dict[Cell, list[tuple[int, Any]]] = {}
@@ -26,6 +26,7 @@ class Branch:
         self.confirmed = False
 
     def record(self, index: int, state: State) -> list[Cell]:
+        """Record ``state`` as the result of change ``index`` and return the cells that changed."""
         changed = [cell for cell in state.keys() | self.state.keys() if state.get(cell) != self.state.get(cell)]
         for cell in changed:
             self.values.setdefault(cell, [(self.begin, self.initial.get(cell))]).append((index, state.get(cell)))
@@ -33,13 +34,13 @@ class Branch:
         return changed
 
     def values_since(self, cell: Cell, index: int) -> list[Any]:
-        """The values that a cell has had since then."""
+        """Return the values that ``cell`` has had since change ``index``."""
         values = self.values.get(cell) or [(self.begin, self.initial.get(cell))]
         return [value for changed_at, value in values if changed_at >= index] or [values[-1][1]]
 
 
 class History:
-    """Everything that was ever written and confirmed."""
+    """Every change that was ever written, and which of them were acknowledged or synced."""
 
     def __init__(self) -> None:
         self.branches: list[Branch] = [Branch(0, {})]
@@ -54,7 +55,9 @@ class History:
         return self.branches[-1]
 
     def start_branch(self, state: State, in_sync: bool, node: str) -> Branch:
-        """Somebody starts with this."""
+        """Start the branch of a new primary, after checking that its ``state`` contains everything that was
+        guaranteed.
+        """
         self.check(state, self.acked if in_sync else self.synced, f"{node} starts without")
         self.index += 1
         self.branch.end = self.index
@@ -67,7 +70,7 @@ class History:
         return self.index
 
     def latest_changes(self, branch: Branch, id: bytes) -> dict[Cell, int]:
-        """What an fsync of this object promises."""
+        """Return the cells that an fsync of the object makes durable, each with the index of its latest change."""
         kinds = ("size", "block", "mode", "tags")
         return {c: v[-1][0] for c, v in branch.values.items() if c[0] in kinds and c[1] == id}
 
@@ -85,11 +88,10 @@ class History:
             for cell, index in cells.items():
                 guarantees[cell] = max(guarantees.get(cell, 0), index)
             return
-        successor = self.branches[
-            self.branches.index(branch) + 1
-        ]  # an old writer: what it says must have been taken over
+        # A former primary may confirm only changes that its successor has.
+        successor = self.branches[self.branches.index(branch) + 1]
         if guarantees is self.acked and not successor.in_sync:
-            return  # it began with a copy that had lost power, for no other was heard
+            return  # The successor started from a replica that had lost power, because no other was reachable.
         for cell, index in cells.items():
             if not _is_object_absent(successor.initial, cell) and successor.initial.get(
                 cell
@@ -97,26 +99,29 @@ class History:
                 raise Violation(f"an old writer confirms {cell}, which the next one never had")
 
     def check(self, state: State, guarantees: Mapping[Cell, int], message_prefix: str) -> None:
-        """Is everything there that was promised, or something newer?"""
+        """Raise :class:`Violation` unless ``state`` has the guaranteed value, or a newer one, for every cell."""
         last = max(position for position, branch in enumerate(self.branches) if branch.confirmed or not position)
-        branches = self.branches[last:]  # what was done since and nobody confirmed may still be around
+        branches = self.branches[last:]  # Later changes that were never confirmed may still be present.
         current = self.branch.state
         for cell, index in guarantees.items():
             value = state.get(cell)
             if value == current.get(cell):
                 continue
-            if guarantees is self.synced:  # the medium may have any state since then
+            if guarantees is self.synced:  # Stable storage may hold any state since the sync.
                 branches = [branch for branch in self.branches if branch.end >= index]
             values = [value for branch in branches for value in branch.values_since(cell, index)]
             if _is_object_absent(state, cell) or value in values:
                 continue
             if guarantees is self.synced and cell[0] == "block" and None in values and not any(value or b""):
-                continue  # the file has grown there, and its bytes are not on the disk yet
+                continue  # The file has grown, but the new data is not on disk yet.
             raise Violation(f"{message_prefix} {cell}: {value}, not {self.branch.values_since(cell, index)}")
 
 
 def _is_object_absent(state: State, cell: Cell) -> bool:
-    """The object is not there at all: its own name tells whether that is right."""
+    """Return whether the cell's object does not exist.
+
+    The cell of its directory entry decides whether that is correct.
+    """
     return ("mode", cell[1]) not in state
 
 

@@ -1,4 +1,7 @@
-"""Lists and notes of a node: small files that are written in order, and of which a power cut leaves a beginning."""
+"""Simulate the write-intent log and the replica metadata of a node.
+
+These small files are written in order, and a power loss preserves a prefix of the pending writes.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +17,8 @@ from hasys.replication.outside import Callback, Checkpoint, IntentRecord
 
 @dataclass
 class LogSegment:
+    """One segment of the write-intent log."""
+
     checkpoint: Checkpoint
     is_durable: bool = False
     records: dict[IntentRecord, None] = field(default_factory=dict)
@@ -21,7 +26,7 @@ class LogSegment:
 
 @dataclass
 class MetadataContents:
-    """What is on the disk."""
+    """The replica metadata and the log segments at one point in time."""
 
     metadata: Notes = field(default_factory=Notes)
     segments: list[LogSegment] = field(default_factory=list)
@@ -49,7 +54,7 @@ class MetadataContents:
 
 
 class MetadataDirectory:
-    """Survives its node: what was written, and what the disk may not have yet."""
+    """The metadata files of a node, which outlive its processes, including the writes that are not yet durable."""
 
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
@@ -75,7 +80,7 @@ class MetadataDirectory:
 
 
 class FakeMetadataFiles:
-    """The folder as one process has it open: is both ports, :class:`WriteIntentLog` and :class:`Keeper`."""
+    """One process's handle on a :class:`MetadataDirectory`. It serves as both write-intent log and metadata store."""
 
     def __init__(self, directory: MetadataDirectory, later: Callable[[float, Callable[[], None]], None]) -> None:
         self.directory = directory

@@ -1,4 +1,6 @@
-"""Connections: frames arrive in order, late, or not at all; the ends notice that at different times."""
+"""Simulate connections whose frames arrive in order, late or never, and whose ends detect a failure at different
+times.
+"""
 
 from __future__ import annotations
 
@@ -16,21 +18,21 @@ from tests.sim.directories.clock import Clock, Process
 
 @dataclass(frozen=True, slots=True)
 class _Frame:
-    """A message that goes as it is: bytes take half of the time of a history."""
+    """A message that is passed without serialization, which would take half of the simulation's run time."""
 
     number: int
     message: Message
 
 
 class Transport:
-    """How messages travel at present."""
+    """The global setting that says whether messages are serialized."""
 
     as_bytes = True
 
 
 @contextmanager
 def skip_serialization() -> Iterator[None]:
-    """Messages travel as they are."""
+    """Pass messages as objects while the context is active."""
 
     def pack(message: Message, number: int = 0) -> tuple[_Frame]:
         return (_Frame(number, message),)
@@ -45,25 +47,25 @@ def skip_serialization() -> Iterator[None]:
 
 
 class Endpoint:
-    """One end of a connection: the port of the rules."""
+    """One end of a simulated connection, with the interface that the replication protocol uses."""
 
     def __init__(self, clock: Clock, rng: random.Random, process: Process) -> None:
         self.process = process
         self.peer: Endpoint
         self.pair: frozenset[str] = frozenset()
         self.on_message: Callable[[Endpoint, int, object], None]
-        """What to do with each message."""
+        """The callback for each received message."""
         self.on_idle: Callable[[Endpoint], None]
         self.on_disconnected: Callable[[Endpoint], None]
         self.open = True
         self.stalled_until = 0.0
-        """What is sent before that time arrives after it."""
+        """Data that is sent before this time arrives only after it."""
         self._clock = clock
         self._rng = rng
         self._in_flight: list[Buffer] = []
         self._delivery_scheduled = False
         self._congestion_probability = rng.choice((0, 0, 0.3))
-        """How often so much waits that a join has to spare memory."""
+        """How often the reported backlog is so large that a resync must limit its memory use."""
         self._decoder = wire.FrameDecoder()
 
     def send(self, parts: Sequence[Buffer]) -> None:
@@ -104,7 +106,7 @@ class Endpoint:
             self.peer.fail_after(self._rng.choice((0.001, 0.5)))
 
     def fail_after(self, seconds: float) -> None:
-        """This end notices by then that nothing arrives any more."""
+        """Let this end detect after ``seconds`` that the connection is broken."""
 
         def on_timeout() -> None:
             if self.open:

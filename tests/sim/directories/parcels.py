@@ -1,4 +1,7 @@
-"""Where rounds are packed and collected: a file that only counts after a power cut if it was sealed before."""
+"""Simulate the spool files in which asynchronous batches are built and received.
+
+A spool file survives a power loss only if it was sealed before.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from hasys.replication.outside import Callback
 
 
 class SpoolStorage:
-    """Survives its node."""
+    """The contents of a spool file, which outlive the node's processes."""
 
     def __init__(self) -> None:
         self.messages: list[ToReceiver] = []
@@ -19,7 +22,7 @@ class SpoolStorage:
         self.durable: list[ToReceiver] | None = None
         self.capacity = 1 << 30
         self.completed_write = self.last_write = 0
-        """What was asked of the disk, by numbers."""
+        """The sequence numbers of the last completed and the last requested disk write."""
 
     def lose_power(self) -> None:
         self.sealed = self.durable is not None
@@ -27,7 +30,7 @@ class SpoolStorage:
 
 
 class FakeSpoolFile:
-    """The crate as one process has it open."""
+    """One process's handle on a :class:`SpoolStorage`."""
 
     def __init__(self, storage: SpoolStorage, later: Callable[[float, Callback], None]) -> None:
         self._storage = storage

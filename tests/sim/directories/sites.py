@@ -1,4 +1,4 @@
-"""Two sites: what the copy at the other one is when the first one burns."""
+"""Simulate two sites, and check the state of the remote replica when the primary site is destroyed."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ REMOTE_NODE = "dr1"
 
 
 class TwoSiteWorld(World):
-    """Nobody at the first site ever waits for the copy at the other one."""
+    """A world with an asynchronous replica at a remote site. The primary site never waits for that replica."""
 
     def __init__(self, seed: int, count: int = 0) -> None:
         self.snapshots: dict[bytes, tuple[State, Branch, int]] = {}
-        """How the writer's copy was when each of these lists was opened, and where in its history that is."""
+        """For each checkpoint, the state of the primary's replica when it was taken and its position in the history."""
         self.was_consistent = False
         self.primary_site_node = "n1"
         super().__init__(seed, count, remote_names=(REMOTE_NODE,))
@@ -60,7 +60,7 @@ class TwoSiteWorld(World):
                 self.check_consistent(node)
 
     def check_consistent(self, node: Node) -> None:
-        """Is that copy a state that the writer's copy has had?"""
+        """Check that the replica on ``node`` equals a state that the primary's replica has had."""
         checkpoints = [segment.checkpoint.name for segment in node.metadata_dir.current.segments if segment.is_durable]
         if not node.metadata_dir.current.metadata.until or not checkpoints or checkpoints[-1] not in self.snapshots:
             return
@@ -72,7 +72,7 @@ class TwoSiteWorld(World):
         for cell in state.keys() | snapshot.keys():
             if state.get(cell) != snapshot.get(cell):
                 raise Violation(f"{node.name} is a mixture at {cell}: {state.get(cell)}, not {snapshot.get(cell)}")
-        if branch is self.history.branch:  # it is on all disks of the set, so whoever writes next has it
+        if branch is self.history.branch:  # The state is on every disk of the in-sync set, so the next primary has it.
             for cell, values in branch.values.items():
                 changed_at = max((changed_at for changed_at, _ in values if changed_at <= index), default=0)
                 self.history.synced[cell] = max(self.history.synced.get(cell, 0), changed_at)
@@ -85,7 +85,7 @@ class TwoSiteWorld(World):
         self.compare_replicas()
 
     def compare_replicas(self) -> None:
-        """With nobody writing, the copies at the other site are current."""
+        """Check that the replicas at the other site are up to date, after all writes have stopped."""
         primary_state = cells(self.nodes[self.store.node].disk.tree)
         for name in self.other_site_nodes(self.store.node):
             state = cells(self.nodes[name].disk.tree)
@@ -94,7 +94,7 @@ class TwoSiteWorld(World):
                 raise Violation(f"{name} is not current: {cell} is {state.get(cell)}, not {primary_state.get(cell)}")
 
     def destroy_primary_site(self) -> None:
-        """Nothing is left of the first site; the copy has to find its state by itself."""
+        """Destroy the primary site, and check that the remote replica recovers a consistent state on its own."""
         self.faults_enabled = False
         for node in self.nodes.values():
             if node is not self.remote_node:
@@ -112,7 +112,7 @@ class TwoSiteWorld(World):
             self.check_consistent(self.remote_node)
 
     def move_group(self) -> None:
-        """The group goes to the other site in order: nothing is lost, and nothing has to be set aside."""
+        """Move the group gracefully to the remote site. No data may be lost or quarantined."""
         self.faults_enabled, self.store.reliable = False, True
         self.partitions.clear()
         for node in self.nodes.values():
@@ -135,7 +135,10 @@ class TwoSiteWorld(World):
         self.settle()
 
     def take_over(self) -> None:
-        """The other site goes on from its copy. The first one returns, and nothing of what it had alone is lost."""
+        """Fail over to the remote site, and then bring the former primary site back.
+
+        Data that only the former primary site had must be preserved.
+        """
         self.destroy_primary_site()
         if not self.was_consistent:
             return
@@ -160,7 +163,7 @@ class TwoSiteWorld(World):
 def run_simulation(
     seed: int, finish: Callable[[TwoSiteWorld], None] = TwoSiteWorld.settle, seconds: float = 40
 ) -> TwoSiteWorld:
-    """A history of the first site until its end."""
+    """Run one random history of the primary site, and end it with ``finish``."""
     with skip_serialization() if seed % 4 else nullcontext():
         world = TwoSiteWorld(seed)
         try:

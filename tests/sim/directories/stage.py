@@ -1,4 +1,4 @@
-"""A history told step by step: no faults but those that a test makes, and an application that does what it is told."""
+"""Script a history step by step. The test injects every fault and issues every file operation."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ from tests.sim.directories.world import Node, World
 
 
 class ScriptedWorld(World):
-    """Paths are written as in a shell; each line of a test is over when it returns, unless it cannot be."""
+    """A world without random faults or random writes.
+
+    Paths are written as in a shell. Each operation has completed when its method returns, unless it is blocked.
+    """
 
     def __init__(self, count: int = 2) -> None:
         super().__init__(1, count)
@@ -32,7 +35,7 @@ class ScriptedWorld(World):
         self.store.reliable = True
         self.wait_until_in_sync()
 
-    # ---- time ----
+    # ---- Time and cluster state
 
     def wait_until_in_sync(self, seconds: float = 30) -> None:
         deadline = self.clock.now + seconds
@@ -56,11 +59,11 @@ class ScriptedWorld(World):
         return application
 
     def move_group(self, name: str) -> None:
-        """The group goes there, without an orderly stop."""
+        """Assign the group to the node ``name`` without a graceful stop."""
         self._assign(self.nodes[name])
         self.run(0.4)
 
-    # ---- files ----
+    # ---- File operations
 
     def object_id(self, path: str, node: Node | None = None) -> ObjectId:
         tree, number = (node or self.primary_node()).disk.tree, 0
@@ -73,7 +76,7 @@ class ScriptedWorld(World):
         return self.object_id(parent), name.encode()
 
     def submit(self, touched: Sequence[Touched], change: Change, *locked: ObjectId) -> bool:
-        """Was it confirmed in time?"""
+        """Submit a change and return whether it was confirmed in time."""
         before, deadline = self.history.confirmations, self.clock.now + 4
         self.app()._submit(touched, change, *locked)
         while self.history.confirmations == before and self.clock.now < deadline:
@@ -126,13 +129,13 @@ class ScriptedWorld(World):
         return self.history.confirmations > before
 
     def force_connect(self, source: Node, target: Node) -> None:
-        """That worker connects, whatever anybody else thinks of it."""
+        """Connect the primary on ``source`` to ``target``, even if it has been superseded."""
         assert source.primary is not None
         self.rng.seed(3)
         self.connect(source, target, source.process, source.primary)
 
     def read_text(self, path: str, node: str) -> str:
-        """What a copy has there; empty when there is nothing."""
+        """Return the contents of ``path`` in the replica on ``node``, or an empty string if the file does not exist."""
         tree, number = self.nodes[node].disk.tree, 0
         for name in filter(None, path.split("/")):
             if name.encode() not in tree.inodes[number].names:
@@ -142,13 +145,13 @@ class ScriptedWorld(World):
         return b"".join(data for _, data in sorted(blocks.items())).replace(b"\0", b"").decode().strip()
 
     def backup_text(self, node: str) -> str:
-        """All that a copy has set aside for its operator."""
+        """Return the contents of all files that resyncs have backed up on ``node`` for the operator."""
         tree = self.nodes[node].disk.tree
         files = [tree.inodes[n] for n in tree.reachable(2) if tree.inodes[n].blocks]
         return " ".join(b"".join(data for _, data in sorted(file.blocks.items())).decode() for file in files)
 
     def compare_replicas(self) -> bool:
-        """Are all copies equal, byte for byte?"""
+        """Return whether all replicas are identical, byte for byte."""
         first, *others = [cells(node.disk.tree) for node in self.nodes.values()]
         return all(other == first for other in others)
 

@@ -1,4 +1,7 @@
-"""The group's record: requests may be carried out much later than they were sent, and their answers may be lost."""
+"""Simulate the store's record of the group.
+
+Requests may be applied long after they were sent, and replies may be lost.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ REQUEST_TIMEOUT_SECONDS = 2.0
 
 
 class FakeStore:
-    """What the majority has."""
+    """The state that the quorum has committed, and the model of what each node may do without quorum."""
 
     def __init__(
         self,
@@ -40,24 +43,29 @@ class FakeStore:
         self.rng = rng
         self.copy_set = CopySet({first_node: ""}, generation=1, permitted=first_node)
         self.node, self.epoch = "", 0
-        """The assignment."""
+        """The group's assignment."""
         self.reliable = False
         self.alone = False
-        """No majority: who has the token may go on alone."""
+        """Whether quorum is lost. The holder of the ownership token may then continue without it."""
         self.token_holder = ""
-        """Who had the group when the majority was lost."""
+        """The node that had the group when quorum was lost."""
         self.gave_back: set[str] = set()
-        """Who asked to give the set back, and has not begun with the store since: its agent keeps that on the disk."""
+        """The nodes that have asked to give the in-sync set back and have not begun through the store since.
+
+        A real agent persists this fact on disk.
+        """
         self.policy = policy
         self.allows_takeover = policy in TAKEOVER_POLICIES
         self.taken_over_by, self.override_epoch = "", 0
-        """Who took the group over without a majority, and its epoch there."""
+        """The node that took the group over without quorum, and its epoch."""
         self.arbiter_marks: set[str] = set()
-        """Policy arbiter: who says on the disk that it goes on without the other copy."""
+        """Under the ``arbiter`` policy, the nodes that have recorded on the disk that they continue without the other
+        replica.
+        """
         self.known_to_all = self.copy_set
-        """What the other node knows for sure: the last change but one."""
+        """The record that the other node is certain to know, which is the one before the latest change."""
         self.has_quorum: Callable[[], bool] = lambda: True
-        """Two nodes: there is a majority."""
+        """Returns whether a two-node cluster has quorum."""
         self._on_change = on_change
 
     def commit(self, process: Process, node: str, epoch: int, change: Change, generation: int) -> StoreResponse:
@@ -79,14 +87,17 @@ class FakeStore:
         return StoreResponse(self.copy_set)
 
     def may_continue(self, node: str, epoch: int) -> bool:
-        """Without a majority."""
+        """Return whether ``node`` may continue as primary in ``epoch`` without quorum."""
         if node == self.taken_over_by:
             return epoch == self.override_epoch
         lost_arbitration = self.policy == ARBITER and self.taken_over_by
         return (node, epoch) == (self.token_holder or self.node, self.epoch) and not lost_arbitration
 
     def mark(self, node: str) -> bool:
-        """Say on the disk that this node goes on without the other copy; False: the other one has the group."""
+        """Record on the arbiter disk that ``node`` continues without the other replica.
+
+        Return ``False`` if the other node has taken the group over.
+        """
         if self.taken_over_by in ("", node):
             self.arbiter_marks.add(node)
             return True
@@ -94,7 +105,7 @@ class FakeStore:
 
 
 class FakeAgent:
-    """The way to the store from one node, in one epoch: :class:`hasys.replication.outside.InSyncStore`."""
+    """One node's connection to the store in one epoch. It implements :class:`hasys.replication.outside.InSyncStore`."""
 
     def __init__(self, store: FakeStore, process: Process, node: str, epoch: int) -> None:
         self._store = store
@@ -102,10 +113,10 @@ class FakeAgent:
         self._node = node
         self._epoch = epoch
         self.get_copy_set: Callable[[], CopySet] = CopySet
-        """As the writer knows them."""
+        """Returns the record as the primary knows it."""
 
     def _drops_peer(self, change: Change) -> bool:
-        """Does it go on without the other copy from here on?"""
+        """Return whether the primary continues without the other replica after ``change``."""
         may_drop = (
             isinstance(change, Settle) and self._store.alone and self.get_copy_set().members.keys() == {self._node}
         )
@@ -133,7 +144,7 @@ class FakeAgent:
 
         def deliver() -> None:
             if store.allows_takeover and not store.has_quorum():
-                return  # nothing is carried out
+                return  # The request is not committed without quorum.
             response = store.commit(self._process, self._node, self._epoch, change, generation)
             if (
                 store.allows_takeover
@@ -151,6 +162,8 @@ class FakeAgent:
         return self._process.later(REQUEST_TIMEOUT_SECONDS, partial(respond_once, StoreResponse()))
 
     def settle(self, copy_set: CopySet) -> StoreResponse:
-        """The other node has to know for sure that it was left behind before anything is confirmed without it."""
+        """Commit a ``Settle`` change, so that the other node knows that it was dropped before any write is confirmed
+        without it.
+        """
         settle = Settle(above=copy_set.generation + SUPERSEDE_GENERATION_STEP)
         return self._store.commit(self._process, self._node, self._epoch, settle, copy_set.generation)

@@ -1,4 +1,4 @@
-"""Rules for copies at another site, taken out: a history has to show what that costs."""
+"""Mutations that each disable one rule of asynchronous replication. A simulated history must detect each of them."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def _apply_immediately(self: ReceiverSession, message: ToReceiver) -> None:
 
 
 def _skip_final_changes(self: AsyncSender) -> None:
-    """What was changed while the round was packed is left for the next one."""
+    """Defer the changes that were made while the batch was being built to the next batch."""
     remaining, self._dirty = self._dirty, None
     assert remaining is not None
     self._dirty = type(remaining)(self._objects)

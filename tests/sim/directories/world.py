@@ -1,7 +1,11 @@
-"""Nodes with copies of a directory, who starts where, and what goes wrong. After every step the promises are looked at.
+"""Simulate nodes with replicas of a directory, the placement of the primary, and faults.
 
-R1: who is whole has every confirmed change. R2: what fsync confirmed is on the disk of every copy of the set. R3: a
-copy of the set is a state that the writer's copy has had; and in the end all copies are the same.
+The simulation checks these invariants as it runs:
+
+- R1: An in-sync replica has every confirmed change.
+- R2: Data that an fsync confirmed is on the disk of every replica of the in-sync set.
+- R3: A replica of the in-sync set is in a state that the primary's replica has had. In the end, all replicas are
+  identical.
 """
 
 from __future__ import annotations
@@ -45,11 +49,11 @@ for module_info in iter_modules(replication.__path__, f"{replication.__name__}."
     module = import_module(module_info.name)
     for name, size in SIZES.items():
         if hasattr(module, name):
-            setattr(module, name, size)  # files of some bytes have several extents and pieces
+            setattr(module, name, size)  # Even files of a few bytes then have several extents and pieces.
 
 
 class Node:
-    """A server: its disk survives, its processes do not."""
+    """A simulated server. Its disk survives a crash, and its processes do not."""
 
     def __init__(self, world: World, name: str) -> None:
         self.world = world
@@ -59,7 +63,9 @@ class Node:
         self.metadata_dir.apply("notes", Notes("directories"))
         self.metadata_dir.write_back(1)
         self.spools: dict[str, SpoolStorage] = defaultdict(SpoolStorage)
-        """Of the rounds that it collects, and of those for each copy at the other site."""
+        """The spool for the batches that this node receives (key ``""``), and one for each replica at the other
+        site.
+        """
         self.boot_count = 1
         self.up = True
         self.process = Process(world.clock)
@@ -69,7 +75,7 @@ class Node:
         self.epoch = 0
         self.disk_image: tuple[Tree, MetadataContents, dict[str, SpoolStorage]] | None = None
         self.diverged_blocks: set[bytes] = set()
-        """What it wrote alone while another one had the group, and must not lose."""
+        """The blocks that this node wrote without quorum while another node had the group. They must not be lost."""
 
     @property
     def incarnation(self) -> str:
@@ -79,15 +85,15 @@ class Node:
         return self.up and self.world.clock.now >= self.process.suspended_until
 
     def wrote_without_quorum(self) -> bool:
-        """It went on without the other copy, and the store has not heard of it."""
+        """Return whether this node continued without the other replica and the store has not recorded that."""
         metadata = self.metadata_dir.current.metadata
         return metadata.since > 0 and metadata.copies.members.keys() == {self.name}
 
     def is_in_sync(self, copy_set: CopySet) -> bool:
-        """Its copy was in step, by the store and by its own notes."""
+        """Return whether this replica was in sync according to both the store's record and its own metadata."""
         return self.metadata_dir.current.metadata.is_in_sync(self.name, self.incarnation, copy_set)
 
-    # ---- workers ----
+    # ---- Worker processes
 
     def start_worker(
         self,
@@ -97,7 +103,7 @@ class Node:
         on_override: bool = False,
         won_arbitration: bool = False,
     ) -> None:
-        """A new process, in place of the one that holds the notes; with an epoch it is to write."""
+        """Replace the worker process. The new worker is a primary if ``epoch`` is given, and a receiver otherwise."""
         self.end_process()
         process = self.process = Process(self.world.clock)
         self.primary = self.receiver = self.application = None
@@ -133,7 +139,7 @@ class Node:
         )
 
     def _apply_batches(self, process: Process, receiver: Receiver) -> None:
-        """A copy at another site makes its next state."""
+        """Drive a remote replica as it applies the next batch."""
         busy = receiver.work()
         if not busy and receiver.async_receiver is not None:
             receiver.async_receiver.retry()
@@ -141,12 +147,12 @@ class Node:
         process.later(pause, partial(self._apply_batches, process, receiver))
 
     def end_process(self) -> None:
-        """The lock on the notes lets nobody in before."""
+        """Terminate the worker. The lock on the metadata keeps a new worker out until the old one has ended."""
         self.process.alive = False
 
     def _serve(self, process: Process, primary: Primary, objects: FakeObjectStore) -> None:
         branch, history = self.world.branches.get(process), self.world.takeover.history_of(self)
-        if branch is None:  # it began alone, without the store
+        if branch is None:  # The primary started without the store.
             in_sync = self.world.store.copy_set.members.get(self.name) == self.incarnation
             branch = history.start_branch(cells(self.disk.tree), in_sync, self.name)
         self.application = Application(self.world.rng, primary, objects, history, branch)
@@ -163,7 +169,7 @@ class Node:
         process.later(0.2, partial(self._tick, process, primary))
 
     def drive_resync(self, process: Process, primary: Primary) -> None:
-        """A join goes on as long as it has something to do."""
+        """Continue the resync for as long as it has work to do."""
         if primary.work():
             process.later(self.world.resync_interval, partial(self.drive_resync, process, primary))
 
@@ -180,7 +186,7 @@ class Node:
         process.later(self.world.rng.choice((0.01, 0.1, 0.5, 1.5)), partial(self._run_application, process))
 
     def on_failure(self, reason: str) -> None:
-        """The worker ends; a new one follows, after a write-back error with a new life."""
+        """Terminate the worker and schedule a new one. After a writeback error, the replica gets a new incarnation."""
         self.world.trace(f"{self.name} ends: {reason}")
         process = self.process
         if self.disk.failing:
@@ -191,10 +197,10 @@ class Node:
             self.world.clock.now + 0.5, lambda: self.start_worker() if self.process is process and self.up else None
         )
 
-    # ---- faults ----
+    # ---- Faults
 
     def crash(self, power: bool = True) -> None:
-        """What was not written back is gone."""
+        """Discard everything that was not written back. If ``power`` is true, also power the node off."""
         self.disk.lose_power()
         self.diverged_blocks &= data_blocks(self.disk.tree, 0, 1, 2)
         self.boot_count += 1
@@ -211,10 +217,10 @@ class Node:
 
 
 class World:
-    """One history."""
+    """One simulated cluster and its history."""
 
     def __init__(self, seed: int, node_count: int = 0, policy: str = "", remote_names: Sequence[str] = ()) -> None:
-        """``remote_names``: names of nodes at another site."""
+        """Create the cluster. ``remote_names`` lists the nodes at the remote site."""
         self.rng = random.Random(seed)
         self.remote_names = remote_names
         self.clock = Clock()
@@ -232,12 +238,12 @@ class World:
         self.log: list[str] = []
         self.last_checked: dict[tuple[str, int], object] = {}
         self.placement_enabled = True
-        """Somebody looks whether the group is served."""
+        """Whether the simulation restarts the group when no node serves it."""
         self.stops_old_primaries = True
         self.workload_enabled = True
         self.fault_rate = self.rng.choice((0.05, 0.15, 0.5))
         self.resync_interval = self.rng.choice((0.001, 0.001, 0.1))
-        """Seconds between two pieces of a join."""
+        """The time between two pieces of a resync, in seconds."""
         self.faults_enabled = True
         self.unserved_seconds = 0.0
         for node in self.nodes.values():
@@ -252,19 +258,22 @@ class World:
         return round(self.clock.now * 1e9)
 
     def other_site_nodes(self, name: str) -> list[str]:
-        """The nodes at the other site."""
+        """Return the nodes at the site that ``name`` does not belong to."""
         return [other for other in self.nodes if (other in self.remote_names) != (name in self.remote_names)]
 
     def on_disk_rollback(self, node: Node) -> None:
-        """Its disk is an older one."""
+        """Handle the replacement of the node's disk by an older image. Subclasses override this hook."""
 
     def on_primary_created(self, node: Node, primary: Primary) -> None:
-        """It is about to begin."""
+        """Handle a primary that is about to begin. Subclasses override this hook."""
 
-    # ---- who runs it ----
+    # ---- Placement
 
     def _place(self) -> None:
-        """Twice a second: is it served? If not, start it at a whole copy; if none is heard for long, at another."""
+        """Start the group if no node serves it. This runs twice a second.
+
+        An in-sync replica is preferred. If none has been reachable for a while, another member is permitted to start.
+        """
         self.clock.at(self.clock.now + 0.5, self._place)
         store, nodes = self.store, self.nodes
         if not self.placement_enabled:
@@ -306,7 +315,7 @@ class World:
         return self._assign(chosen)
 
     def _resume_without_quorum(self) -> None:
-        """Two nodes, and nobody else is heard: who had the group last begins again."""
+        """Restart the primary on the node that last had the group, in a two-node cluster without quorum."""
         holder = self.nodes[self.store.token_holder or self.store.node]
         if self.store.taken_over_by and self.store.policy == ARBITER:
             return
@@ -315,10 +324,12 @@ class World:
             holder.start_worker(self.store.epoch)
 
     def _give_back(self) -> None:
-        """Two nodes: the last writer does not write any more, and the group is elsewhere."""
+        """Give the in-sync set back on behalf of a former primary, after the group has left it in a two-node
+        cluster.
+        """
         copy_set, store = self.store.copy_set, self.store
         if store.allows_takeover and self.clock.now < self.takeover.reconnected_at + 4:
-            return  # whoever took the group over is heard first
+            return  # A node that took the group over must report first.
         last_primary = self.nodes.get(copy_set.writer)
         if (
             copy_set.kept
@@ -334,7 +345,7 @@ class World:
             self.clock.at(self.clock.now + delay, lambda: None if store.alone else commit())
 
     def _switch_over(self, holder: Node, chosen: Node) -> None:
-        """An orderly one: the application ends, and all copies are equal before the other node begins."""
+        """Move the group gracefully. The application stops, and all replicas are equal before the other node begins."""
         self.trace(f"planned move from {holder.name} to {chosen.name}")
         primary, holder.application = holder.primary, None
         assert primary is not None
@@ -345,7 +356,7 @@ class World:
         self.store.node = node.name
         self.unserved_seconds = 0.0
         self.trace(f"{node.name} is to write, epoch {self.store.epoch}")
-        for other in self.nodes.values():  # an old writer ends late
+        for other in self.nodes.values():  # A former primary stops only after a delay.
             if other is not node and other.primary is not None and self.stops_old_primaries:
                 self.clock.at(
                     self.clock.now + self.rng.uniform(0.1, 12), partial(self._stop_old_primary, other, other.process)
@@ -369,7 +380,7 @@ class World:
             in_sync = before.members.get(node.name) == incarnation or before.permitted != node.name
             self.branches[process] = self.history.start_branch(cells(node.disk.tree), in_sync, node.name)
 
-    # ---- links ----
+    # ---- Connections
 
     def can_reach(self, source: Node, target: Node) -> bool:
         return (
@@ -396,7 +407,7 @@ class World:
         receiver.on_connected(remote_end)
         primary.on_connected(target.name, local_end)
 
-    # ---- promises ----
+    # ---- Invariants
 
     def check(self) -> None:
         copy_set, taker = self.store.copy_set, self.store.taken_over_by
@@ -411,9 +422,8 @@ class World:
                 if recorded.writer == node.name and node.name in recorded.members and not is_resyncing:
                     self._check_members([node.name], recorded, self.takeover.history_of(node))
             return
-        for name in (
-            {copy_set.writer, taker} if copy_set.kept or taker else ()
-        ):  # it may decide alone: its notes come first
+        # Such a node may decide without the store, so its metadata takes precedence.
+        for name in {copy_set.writer, taker} if copy_set.kept or taker else ():
             metadata = self.nodes[name].metadata_dir.durable.metadata if name else Notes()
             copy_set = metadata.newest_set(copy_set) if metadata.copies.writer == name else copy_set
         self._check_members(copy_set.members.keys(), copy_set, self.history)
@@ -430,7 +440,7 @@ class World:
                 history.check(cells(node.disk.durable), history.synced, f"R2: the disk of {name} lacks")
 
     def run(self, seconds: float, check_interval: int = 7) -> None:
-        """Play on, and look at the promises after each step that may have broken one."""
+        """Advance the simulation, and check the invariants after each step that may have violated one."""
         until, steps = self.clock.now + seconds, 0
         last_progress: tuple[int, int] = (0, 0)
         self.last_checked.clear()
@@ -442,7 +452,9 @@ class World:
                 self.check()
 
     def settle(self) -> None:
-        """All faults end: then every copy is in the set again, and all are the same."""
+        """Stop all faults, and check that every replica returns to the in-sync set and that all replicas are
+        identical.
+        """
         self.faults_enabled, self.store.reliable = False, True
         self.partitions.clear()
         for node in self.nodes.values():
@@ -460,7 +472,7 @@ class World:
         members, primary_state = self.store.copy_set.members, cells(self.nodes[self.store.node].disk.tree)
         for node in self.nodes.values():
             if (node.name in self.remote_names) != (self.store.node in self.remote_names):
-                continue  # it has no part in the set
+                continue  # A remote replica is never in the in-sync set.
             if members.get(node.name) != node.incarnation:
                 raise Violation(f"{node.name} does not come back into the set: {dict(members)}")
             state = cells(node.disk.tree)
@@ -477,7 +489,7 @@ def run_simulation(
     prepare: Callable[[World], None] = lambda world: None,
     policy: str = "",
 ) -> World:
-    """A whole history; raises :class:`Violation`, with what happened before."""
+    """Run one complete history. Raise :class:`Violation`, with the preceding log lines, if an invariant is violated."""
     with skip_serialization() if seed % 4 else nullcontext():
         world = World(seed, node_count, policy)
         prepare(world)

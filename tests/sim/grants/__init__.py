@@ -1,4 +1,5 @@
-"""Simulation of the lease protocol: the real Granter and Keeper between modelled stores, kernels, clocks and networks.
+"""Simulate the lease protocol: the real ``Grantor`` and ``LeaseHolder`` with modeled stores, kernels, clocks and
+networks.
 
-``python -m tests.sim.grants --seconds 60 --seed 1`` runs histories; a seed replays exactly.
+``python -m tests.sim.grants --seconds 60 --seed 1`` runs random histories. The same seed always replays exactly.
 """

@@ -1,6 +1,7 @@
-"""Longer runs: ``python -m tests.sim.grants --seconds 600 --seed 100000``; ``--fault NAME``: what the checker catches.
+"""Run the lease simulation for longer: ``python -m tests.sim.grants --seconds 600 --seed 100000``.
 
-Prints each seed that broke a promise; ``--replay SEED`` prints its story. Exit status 1 when any did.
+The command prints each seed that violates an invariant, and exits with status 1 if any does. ``--fault NAME`` enables a
+mutation to show what the checker detects. ``--replay SEED`` prints the trace of one seed.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
-"""Two voters and a shared disk, policy arbiter (docs/decisions/0012).
+"""Simulate two voters and a shared disk under the ``arbiter`` policy (docs/decisions/0012).
 
-The faults of two nodes, and those of the disk: slow, away for one node or for both, a round that ends long after it
-began. A write takes effect at some instant between its beginning and its end, or, when its node loses power, perhaps.
-Promised at every step: S1a. Promised after the healing: every group is served.
+In addition to the two-node faults, the disk can be slow, be unreachable from one node or both, or finish a round long
+after it began. A write takes effect at some instant between its start and its end. If its node loses power, it may not
+take effect at all.
+
+S1a must hold at every step, and every group must be served once the faults have stopped.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ from tests.sim.grants.state import Assign, Command
 from tests.sim.grants.tokens import TwoNodeSimulation
 
 FAULT_PHASE_TTLS, RECOVERY_TTLS = 9.0, 6.0
-"""TTLs."""
+"""The durations of the phases with and without faults, in TTLs."""
 ARBITER_PROFILES: Mapping[str, FaultProfile] = {
     "everything": FaultProfile((
         "restart_store", "reboot", "reboot", "restart_guard", "freeze", "cut", "link", "link", "bad_weather",
@@ -39,7 +41,10 @@ ARBITER_PROFILES: Mapping[str, FaultProfile] = {
 
 
 class FastArbiterHolder(LeaseHolder):
-    """Goes on alone soon, and by short lives: how long they are is for comfort, their relations are for safety."""
+    """A lease holder with a short isolation timeout and short lock lifetimes.
+
+    Safety depends only on how these durations relate to each other, not on their absolute values.
+    """
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -48,8 +53,10 @@ class FastArbiterHolder(LeaseHolder):
 
 
 class AggressiveLocks(ArbiterLocks):
-    """Claims and takes over whenever it likes, beside a leader and beside an Active that lives. When to claim is a
-    matter of comfort and of the data; that two never act must not depend on it."""
+    """Arbiter locks that claim and take over at random, even while a leader and the Active are alive.
+
+    The time of a claim affects availability and data freshness. Mutual exclusion must not depend on it.
+    """
 
     def _can_take_over(self, group: str, now: float) -> bool:
         if group in self.claim_table.claims and group not in self.holder.tokens():
@@ -62,7 +69,7 @@ class AggressiveLocks(ArbiterLocks):
 
 
 class LeaderIgnoringHolder(FastArbiterHolder):
-    """Takes over beside a leader."""
+    """A lease holder that takes over even while a leader is answering."""
 
     def take_over(self, group: str, epoch: int, now: float) -> QuorumOverride:
         saved = self._lease.until, self.answered_at
@@ -74,11 +81,12 @@ class LeaderIgnoringHolder(FastArbiterHolder):
 
 
 def aggressive_components(**overrides: Any) -> Components:
+    """Return components that claim locks aggressively, with ``overrides`` replacing individual ones."""
     return Components(**{"keeper": LeaderIgnoringHolder, "locks": AggressiveLocks, **overrides})
 
 
 class ArbiterThread:
-    """The disk's thread of one guard."""
+    """The thread of one guard that reads and writes the arbiter disk."""
 
     def __init__(self, simulation: ArbiterSimulation, guard: Guard) -> None:
         self.simulation, self.guard, self.world = simulation, guard, simulation.world
@@ -99,7 +107,10 @@ class ArbiterThread:
         self.write(block)
 
     def write(self, block: ClaimBlock | None) -> None:
-        """It lands somewhere on its way, also without the process; power and distance may keep it off."""
+        """Write ``block`` at a random instant during the I/O, even if the process has died by then.
+
+        A power loss or an unreachable disk can prevent the write.
+        """
         now, node = self.world.now, self.guard.node
         end_time = now + (self.simulation.io_seconds(node) if block is not None else 0.0)
         if block is not None:
@@ -121,7 +132,10 @@ class ArbiterThread:
         self.world.at(end_time, partial(self.read, block))
 
     def is_superseded(self, block: ClaimBlock) -> bool:
-        """A new process begins when the old one's writes have ended: this one came too late to land at all."""
+        """Return whether a newer block is on the disk.
+
+        A new process starts only after the writes of the old one have ended, so such a write can never take effect.
+        """
         stored = self.simulation.blocks.get(block.node)
         return stored is not None and stored.seq >= block.seq
 
@@ -176,7 +190,7 @@ class ArbiterThread:
 
 
 class ArbiterSimulation(TwoNodeSimulation):
-    """One seed."""
+    """One random history of two nodes with an arbiter disk."""
 
     fault_profiles = ARBITER_PROFILES
     policy = "arbiter"
@@ -184,12 +198,12 @@ class ArbiterSimulation(TwoNodeSimulation):
     def __init__(self, seed: int, parts: Components | None = None, focus: str = "", *, trace: bool = False) -> None:
         self.blocks: dict[str, ClaimBlock] = {}
         self.without_disk: set[str] = set()
-        """Nodes that do not reach the disk."""
+        """The nodes that cannot reach the disk."""
         self.with_slow_disk: set[str] = set()
         self.round_delays: dict[str, float] = {}
-        """Seconds by which the next round of a node is told later than it was read."""
+        """For each node, the delay in seconds between the read of its next round and the delivery of the result."""
         self.unheard_guards: set[str] = set()
-        """Guards of which no store hears anything."""
+        """The guards whose keep-alives reach no store."""
         self.takeover_count = 0
         super().__init__(seed, parts or Components(keeper=FastArbiterHolder), focus, trace=trace)
 
@@ -212,7 +226,7 @@ class ArbiterSimulation(TwoNodeSimulation):
             super().send_keepalive(node, store, message)
 
     def check_disks(self) -> None:
-        """Two tokens are no fault here: a lock can be taken from a node that is off."""
+        """Accept a token on both disks, because a lock can be taken from a node that is powered off."""
 
     def standby_groups(self, node: str) -> Mapping[str, float]:
         state = self.read_state(node)
@@ -240,10 +254,10 @@ class ArbiterSimulation(TwoNodeSimulation):
                     return Assign(group, assignment.epoch, node, True, above=epoch)
         return super().next_command(store, group)
 
-    # ------------------------------------------------------------------ faults
+    # ------------------------------------------------------------------ Faults
 
     def disk_away(self, name: str) -> None:
-        """For one node, or for both."""
+        """Make the disk unreachable from one node or from both."""
         nodes = {name} if self.world.rng.random() < 0.7 else set(self.nodes)
         self.world.log(f"FAULT disk away for {sorted(nodes)}")
         self.without_disk |= nodes
@@ -255,7 +269,7 @@ class ArbiterSimulation(TwoNodeSimulation):
         self.later(self.world.rng.uniform(0.5, 3.0) * self.ttl, lambda: self.with_slow_disk.discard(name))
 
     def link(self, name: str) -> None:
-        """Long enough for a lock to be taken over."""
+        """Cut the link, possibly for long enough that a lock is taken over."""
         self.world.log("FAULT link cut")
         self.cut_link()
         self.later(self.world.rng.uniform(0.2, 6.0) * self.ttl, self.world.cuts.clear)
@@ -272,7 +286,7 @@ class ArbiterSimulation(TwoNodeSimulation):
         self.later(self.world.rng.uniform(3.0, 7.0) * self.ttl, partial(self.set_power, name, on=True))
 
     def run(self) -> None:
-        """Longer than others: nothing is taken over in less."""
+        """Run the history. It lasts longer than the others, because a takeover needs that much time."""
         world, rng = self.world, self.world.rng
         settle = rng.uniform(1.5, 3.0) * self.ttl
         for _ in range(rng.randint(1, self.fault_profile.max_faults)):
@@ -289,10 +303,10 @@ class ArbiterSimulation(TwoNodeSimulation):
 
 
 class AggressiveArbiterSimulation(ArbiterSimulation):
-    """Promised: S1a, and nothing else."""
+    """A history with aggressive claims, in which only S1a is checked."""
 
     def __init__(self, seed: int, parts: Components | None = None, focus: str = "", *, trace: bool = False) -> None:
         super().__init__(seed, parts or aggressive_components(), focus, trace=trace)
 
     def check_settled(self) -> None:
-        """Two that rob each other serve nobody for long."""
+        """Skip the liveness check, because two nodes that keep taking each other's locks never serve for long."""

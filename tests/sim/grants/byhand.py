@@ -1,4 +1,4 @@
-"""A farm whose datagrams a test delivers by hand: the real granter and keepers, kernels that obey at once."""
+"""A farm whose datagrams the test delivers one by one, with the real grantor and holders and instantaneous kernels."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ FIRST_EIGHT_BUCKETS = 0xFF
 
 @dataclass
 class FarmNode:
-    """A guard whose kernel obeys."""
+    """A guard whose kernel applies every effect immediately."""
 
     name: str
     holder: LeaseHolder
     effects: list[Effect] = field(default_factory=list)
-    """Of the last grant."""
+    """The effects of the latest grant."""
     draining_buckets: int = 0
-    """Buckets given away that clients still use."""
+    """The buckets that this node has given up but that clients still use."""
 
     @property
     def instance(self) -> str:
@@ -56,8 +56,10 @@ class FarmNode:
 
 
 class ManualFarm:
-    """Three nodes at level 10, a leader that no earlier one limits, and one clock for all. Raises :class:`Violation`
-    when a bucket is open twice."""
+    """Three nodes at feature level 10 that share one clock, with a leader that need not wait for an earlier one.
+
+    The farm raises :class:`Violation` when a bucket is open on two nodes.
+    """
 
     def __init__(
         self,
@@ -83,12 +85,12 @@ class ManualFarm:
         return LeadershipProof(self.term, self.version, self.now, self.silent_since)
 
     def change_leader(self) -> None:
-        """Another store leads from now on."""
+        """Make another store the leader."""
         self.grantor = self.make_grantor("c", "n2", NODES, TIMING)
         self.term, self.silent_since = self.term + 1, self.now
 
     def receive_keepalive(self, name: str, keepalive: KeepAlive | None = None) -> Grant:
-        """The answer to a keep-alive, which may be an old one."""
+        """Pass a keep-alive, which may be an old one, to the leader and return its grant."""
         self.now += 0.001
         message = keepalive or self.nodes[name].make_keepalive(self.now)
         grant = self.grantor.on_keepalive(message, self.now, self.leadership_proof(), self.assignments)
@@ -96,25 +98,25 @@ class ManualFarm:
         return grant
 
     def deliver(self, grant: Grant) -> None:
-        """It reaches its node."""
+        """Deliver ``grant`` to its node."""
         node = self.nodes[grant.node]
         node.apply(node.holder.on_grant(grant, self.now))
         self.check()
 
     def exchange(self, *names: str) -> None:
-        """A keep-alive, and its answer."""
+        """Send a keep-alive from each named node and deliver the reply."""
         for name in names:
             self.deliver(self.receive_keepalive(name))
 
     def wait(self, seconds: float, *names: str) -> None:
-        """Only these nodes live."""
+        """Advance the clock while only the named nodes send keep-alives."""
         deadline = self.now + seconds
         while self.now < deadline:
             self.now += min(TIMING.keepalive, deadline - self.now)
             self.exchange(*names)
 
     def push(self) -> list[str]:
-        """What became due reaches its nodes."""
+        """Deliver all grants that are due, and return the nodes that received one."""
         self.now += 0.001
         pushes = self.grantor.due_grants(self.now, self.leadership_proof(), self.assignments)
         for grant in pushes:

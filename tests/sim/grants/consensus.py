@@ -1,7 +1,7 @@
-"""Stores: a small Raft (whole logs in messages) with what grants need of it, and the real Granter.
+"""Model the stores: a minimal Raft that sends whole logs in its messages, combined with the real ``Grantor``.
 
-Term, vote and log survive a restart; what a voter heard does not. Time-outs only decide when elections happen: nothing
-of safety may lean on them, so they are also forced at random.
+The term, the vote and the log survive a restart, and the times of received messages do not. Timeouts only decide when
+elections happen. Safety must not depend on them, so the simulation also forces elections at random.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Log = tuple[tuple[int, Command | None], ...]
 
 @dataclass(slots=True)
 class DurableState:
-    """Durable."""
+    """The Raft state of a voter that survives a restart."""
 
     term: int = 0
     voted_for: str = ""
@@ -30,17 +30,19 @@ class DurableState:
 
 @dataclass(slots=True)
 class LeaderState:
-    """What a leader knows; lost with its role."""
+    """The volatile state of a leader, which is lost when it steps down."""
 
     silent_since: float
     t_q: float = float("-inf")
     rounds: dict[int, tuple[float, int, set[str]]] = field(default_factory=dict)
-    """Round -> (own clock when sent, length of the log it carried, who acknowledged)."""
+    """For each round: the local send time, the length of the log that it carried, and the voters that acknowledged
+    it.
+    """
     next_round: int = 0
 
 
 class Store:
-    """One voter. ``guards`` delivers a grant to a node's guard."""
+    """One simulated voter."""
 
     def __init__(self, world: World, name: str, clock: Clock, disk: DurableState, setup: StoreEnvironment) -> None:
         self.world, self.name, self.clock, self.disk, self.setup = world, name, clock, disk, setup
@@ -50,25 +52,30 @@ class Store:
         self.inbox: list[Callable[[], None]] = []
         self.started = self.clock.to_local(world.now)
         self.last_ack = self.started
-        """Own clock: last acknowledged a leader's round, or, as leader, sent one; never before its start."""
+        """The local time at which this voter last acknowledged a round, or sent one as leader.
+
+        It is never before its start.
+        """
         self.last_leader_contact = self.last_election_activity = self.started
         self.pre_votes: set[str] = set()
-        """Who would vote for us (pre-vote)."""
+        """The voters that have granted a pre-vote."""
         self.votes: dict[str, float] = {}
-        """As candidate: voter -> (receipt - silence), own clock."""
+        """For a candidate, the local time at which each vote arrived, minus that voter's time since its last leader
+        contact.
+        """
         self.leading: LeaderState | None = None
         self.commit = self.applied = 0
         self.state = setup.initial
         self.grantor = setup.make_grantor(name)
         self.world.at(world.now + world.rng.uniform(0.0, 0.02), self.tick)
 
-    # ------------------------------------------------------------------ being a process
+    # ------------------------------------------------------------------ Process model
 
     def time(self) -> float:
         return self.clock.to_local(self.world.now)
 
     def execute(self, call: Callable[[], None]) -> None:
-        """Run now, or when thawed; never after death."""
+        """Run ``call`` now, or when the process thaws. Drop it if the process is dead."""
         if not self.alive:
             return
         if self.world.now < self.frozen_until:
@@ -81,7 +88,7 @@ class Store:
         self.world.at(self.frozen_until + 1e-6, self.thaw)
 
     def thaw(self) -> None:
-        """What waited runs in any order: datagrams before timers, or after."""
+        """Run the queued calls in arbitrary order, so that datagrams may be handled before or after timers."""
         if not self.alive or self.world.now < self.frozen_until:
             return
         waiting, self.inbox = self.inbox, []
@@ -102,10 +109,10 @@ class Store:
     def majority(self) -> int:
         return len(self.setup.voters) // 2 + 1
 
-    # ------------------------------------------------------------------ timers
+    # ------------------------------------------------------------------ Timers
 
     def tick(self) -> None:
-        """Heartbeats of a leader, time-outs of a follower."""
+        """Send heartbeats as a leader, or check the election timeout as a follower."""
         if not self.alive:
             return
         if self.world.now < self.frozen_until:
@@ -125,10 +132,10 @@ class Store:
             if now - max(self.last_leader_contact, self.last_election_activity) > t.election_min + slot * span:
                 self.start_pre_vote()
 
-    # ------------------------------------------------------------------ elections
+    # ------------------------------------------------------------------ Elections
 
     def start_pre_vote(self) -> None:
-        """Pre-vote: raise the term only when a majority would vote."""
+        """Request pre-votes, so that the term is raised only if a majority would vote for this store."""
         self.last_election_activity = self.time()
         self.pre_votes = {self.name}
         position = self.log_position()
@@ -150,7 +157,10 @@ class Store:
         return (self.disk.log[-1][0] if self.disk.log else 0, len(self.disk.log))
 
     def campaign(self) -> None:
-        """Ask for votes. Voters do not refuse because a leader lives: that is stability, safety may not lean on it."""
+        """Request votes.
+
+        Voters do not refuse because a leader is alive. That rule serves stability, and safety must not depend on it.
+        """
         self.leading = None
         self.grantor.step_down()
         self.disk.term += 1
@@ -163,7 +173,7 @@ class Store:
         self.world.log(f"{self.name} campaigns in term {term}")
 
     def time_since_leader(self) -> float:
-        """How long ago this voter last acknowledged any leader; never more than its uptime."""
+        """Return the time since this voter last acknowledged any leader, which never exceeds its uptime."""
         return self.time() - self.last_ack
 
     def on_vote_request(self, candidate: str, term: int, position: tuple[int, int]) -> None:
@@ -193,13 +203,13 @@ class Store:
             self.send_round()
 
     def become_follower(self, term: int) -> None:
-        """Higher term seen, or fallen back."""
+        """Step down after seeing a higher term or losing contact with the majority."""
         self.leading, self.votes = None, {}
         if term > self.disk.term:
             self.disk.term, self.disk.voted_for = term, ""
         self.grantor.step_down()
 
-    # ------------------------------------------------------------------ rounds
+    # ------------------------------------------------------------------ Replication rounds
 
     def send_round(self) -> None:
         leader_state = self.leading
@@ -224,7 +234,8 @@ class Store:
             return
         self.votes = {}
         own_log = self.disk.log
-        if not (len(log) <= len(own_log) and own_log[: len(log)] == log):  # a late round of this term carries a prefix
+        # A late round of this term carries a prefix of the log.
+        if not (len(log) <= len(own_log) and own_log[: len(log)] == log):
             self.disk.log = log
         self.last_leader_contact = self.last_ack = self.time()
         self.commit_to(min(commit, len(log)))
@@ -269,13 +280,13 @@ class Store:
             self.push()
 
     def propose(self, command: Command) -> None:
-        """Only with nothing in flight, so that decisions look at what was decided."""
+        """Propose ``command`` only if nothing is in flight, so that every decision is based on the committed state."""
         if self.leading is not None and self.applied == len(self.disk.log):
             self.disk.log = (*self.disk.log, (self.disk.term, command))
             self.world.log(f"{self.name} proposes {command}")
             self.send_round()
 
-    # ------------------------------------------------------------------ grants
+    # ------------------------------------------------------------------ Grants
 
     def leadership_proof(self) -> LeadershipProof | None:
         leader_state = self.leading
@@ -316,7 +327,10 @@ class Store:
 
 
 class StoreEnvironment:
-    """What stores share: names, settings, the way to the guards, the controller. See history.py."""
+    """The environment that all stores share: names, settings, delivery to the guards, and the controller.
+
+    ``tests/sim/grants/history.py`` implements it.
+    """
 
     timing: Timing
     initial: ClusterState

@@ -1,7 +1,8 @@
-"""Groups with a shared disk: what the kernel of a node has in use outlives its lease, and an unmount may hang.
+"""Simulate groups with a shared disk. A mount outlives its node's lease, and an unmount may hang.
 
-The checks: no disk is in use on two nodes (S1b, while guards run), and a healed cluster serves. Real are the Granter,
-the Keeper and their datagrams; the rest follows hasys/guard/core.py and lastresort.py.
+The simulation checks that no disk is in use on two nodes while the guards run (S1b), and that the cluster serves again
+once the faults have stopped. The ``Grantor``, the ``LeaseHolder`` and their datagrams are real. The rest models
+hasys/guard/core.py and hasys/guard/lastresort.py.
 """
 
 from __future__ import annotations
@@ -19,11 +20,11 @@ from tests.sim.grants.state import Assign, ClusterState, Command
 from tests.sim.grants.world import Violation, World
 
 UNMOUNT_TIMEOUT_SECONDS = 0.3
-"""Seconds: ``unmountTimeout``."""
+"""The value of ``unmountTimeout``."""
 MARGIN_SECONDS = 0.6
-"""Seconds that others wait longer: a guard may be away for half a second."""
+"""The additional time that other nodes wait, because a guard may be down for half a second."""
 UNMOUNT_POLL_SECONDS = 0.05
-"""Seconds between looks at a disk that does not go."""
+"""The interval between checks of a disk whose unmount has not finished."""
 FOREVER = 1e9
 
 DISK_PROFILES: Mapping[str, FaultProfile] = {
@@ -36,12 +37,12 @@ DISK_PROFILES: Mapping[str, FaultProfile] = {
         ("restart_store", "reboot", "restart_guard", "cut", "force_election", "move"), 10, (0.0,)
     ),
 }
-"""Without frozen guards: S1b holds while they run."""
+"""These profiles never freeze a guard, because S1b holds only while the guards run."""
 
 
 @dataclass(frozen=True)
 class DiskState(ClusterState):
-    """Each group has a disk, and the record names all who had it."""
+    """A cluster state in which each group has a disk and each assignment lists all of its earlier holders."""
 
     def __post_init__(self) -> None:
         overrun = self.ttl_max + UNMOUNT_TIMEOUT_SECONDS + MARGIN_SECONDS
@@ -60,13 +61,15 @@ class DiskState(ClusterState):
 
 @dataclass
 class SharedDisks:
-    """The disks, one for each group, and what every kernel does with them."""
+    """The shared disks, one per group, and their mounts on all nodes."""
 
     world: World
     may_hang: bool = True
-    """An unmount may hang."""
+    """Whether an unmount may hang."""
     mounts: dict[tuple[str, str], float] = field(default_factory=dict)
-    """(group, node) -> true time when an unmount that has begun is done; FOREVER: none has."""
+    """For each pair of group and node, the true time at which its unmount finishes, or ``FOREVER`` if none has
+    started.
+    """
 
     def mount(self, group: str, node: str) -> None:
         for g, other in self.mounts:
@@ -75,7 +78,10 @@ class SharedDisks:
         self.mounts[group, node] = FOREVER
 
     def try_unmount(self, group: str, node: str) -> bool:
-        """Ask for it; it may take long, or hang until the disk is well again."""
+        """Start the unmount if necessary, and return whether it has finished.
+
+        An unmount may be slow, or may hang until the disk is healthy again.
+        """
         end = self.mounts.get((group, node))
         if end is None:
             return True
@@ -100,6 +106,8 @@ class SharedDisks:
 
 
 class DiskKernel(Kernel):
+    """A kernel that releases its shared disks when it loses power."""
+
     shared: SharedDisks
 
     def power_off(self) -> None:
@@ -108,7 +116,7 @@ class DiskKernel(Kernel):
 
 
 class DiskGuard(Guard):
-    """``simulation`` is set before it is made."""
+    """A guard that mounts and unmounts shared disks. Set ``simulation`` on the class before creating an instance."""
 
     simulation: SharedDiskSimulation
 
@@ -125,7 +133,7 @@ class DiskGuard(Guard):
                 yield from self.mount(effect)
 
     def mount(self, permit: Permit) -> Iterator[None]:
-        """The agent, right after it asked."""
+        """Mount the disk as the agent would, immediately after checking the permit."""
         try:
             state = self.holder.permit_state(permit.group, permit.epoch, self.time())
         except StaleEpoch:
@@ -151,12 +159,12 @@ class DiskGuard(Guard):
     def register_plan(self, group: str, epoch: int, version: int) -> Iterator[None]:
         plan = self.run_dir.plans.get(group)
         if plan is not None and plan.epoch < epoch and not self.simulation.shared.try_unmount(group, self.node):
-            return  # what an older epoch left goes first
+            return  # The mount of an older epoch must be released first.
         yield from super().register_plan(group, epoch, version)
 
 
 class SharedDiskSimulation(LeaseSimulation):
-    """See the module."""
+    """One random history of a cluster with shared disks."""
 
     guard_class = DiskGuard
     recovery_ttls = 14.0
@@ -199,7 +207,7 @@ class SharedDiskSimulation(LeaseSimulation):
         return is_mounted and guard.time() >= guard.holder.last_right_end(group) + UNMOUNT_TIMEOUT_SECONDS
 
     def isolate(self, name: str) -> None:
-        """Off from everybody, both ways, for long."""
+        """Cut the node off from all others in both directions for a long time."""
         world, others = self.world, [n for n in self.machines if n != name]
         world.log(f"FAULT {name} is alone")
         pairs = {(name, o) for o in others} | {(o, name) for o in others}
@@ -207,7 +215,7 @@ class SharedDiskSimulation(LeaseSimulation):
         world.at(world.now + world.rng.uniform(1.0, 4.0) * self.ttl, lambda: world.cuts.difference_update(pairs))
 
     def reset_machine(self, name: str) -> None:
-        """The last resort: nothing of it is written back."""
+        """Reset the machine as a last resort, without writing anything back."""
         self.world.log(f"{name} ENDS ITSELF")
         machine = self.machines[name]
         downtime = self.world.rng.uniform(0.3, 2.5) * self.ttl

@@ -1,7 +1,9 @@
-"""Stores that lead by a key of etcd: the real rules of ``hasys.store.etcd.leading`` beside the real Granter and Keeper.
+"""Simulate stores that elect their leader through an etcd key.
 
-etcd is what its documentation promises: one order of transactions, and watches that bring all of it in that order,
-however late. It may be away, stand still with requests in hand, or be full; requests and answers are lost and late.
+The election rules of ``hasys.store.etcd.leading``, the ``Grantor`` and the ``LeaseHolder`` are real. The model of etcd
+provides what its documentation guarantees: a total order of transactions, and watches that deliver every event in that
+order, however late. It can be unreachable, stall with requests pending, or be full. Requests and responses can be lost
+or delayed.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ ETCD_PROFILES = {
 
 
 class FakeEtcd:
-    """All of etcd. Each call of :meth:`carry_out` is one transaction."""
+    """A model of a whole etcd cluster. Each call of :meth:`transact` is one transaction."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -38,12 +40,12 @@ class FakeEtcd:
         self.key: tuple[int, LeaderRecord] = (0, NO_LEADER)
         self.mark = self.full = False
         self.marked_at = 0
-        """Revision that made the mark."""
+        """The revision that created the mark."""
         self.stalled_until = 0.0
         self.stream: list[tuple[int, LeaderRecord | Command]] = []
 
     def execute(self, call: Callable[[], None]) -> None:
-        """Now, or when it moves again."""
+        """Run ``call`` now, or when the stall has ended."""
         if self.world.now < self.stalled_until:
             self.world.at(self.stalled_until + self.world.rng.uniform(0.0, 0.01), lambda: self.execute(call))
         else:
@@ -57,7 +59,7 @@ class FakeEtcd:
         return self.revision
 
     def commands_before(self, term: int) -> int:
-        """How many commands were written before the first leader of that term."""
+        """Return the number of commands that were written before the first leader of ``term``."""
         start = next(
             i for i, (_, event) in enumerate(self.stream) if isinstance(event, LeaderRecord) and event.term == term
         )
@@ -68,8 +70,11 @@ class FakeEtcd:
             self.write(command)
 
     def transact(self, txn: ElectionTxn) -> tuple[str, int, bool]:
-        """``done``, ``not`` or ``full``; the revision; whether the mark was found. Of a claim that an earlier copy of
-        it has carried out: what became of that one."""
+        """Execute ``txn`` and return its outcome, the revision, and whether the mark existed.
+
+        The outcome is ``done``, ``not`` or ``full``. For a duplicate of a claim that has already succeeded, return the
+        result of the original.
+        """
         revision, value = self.key
         is_owner = revision > 0 and value == (txn.expected if txn.kind is TxnKind.RESIGN else txn.leader)
         condition_holds = {
@@ -96,12 +101,12 @@ class FakeEtcd:
 
 
 class ProofChecker:
-    """What the port promises of authority, in true time: broken long before two nodes speak."""
+    """Checks the guarantees of leadership proofs in true time. They fail long before two nodes are active at once."""
 
     def __init__(self, server: FakeEtcd) -> None:
         self._server = server
         self._proofs: dict[int, tuple[str, float, float]] = {}
-        """Term -> who led, latest ``t_q``, ``silent_since``."""
+        """For each term: its leader, the latest ``t_q``, and ``silent_since``."""
 
     def check(self, store: Store, proof: LeadershipProof) -> None:
         t_q, silent_since = (store.clock.to_true(local_time) for local_time in (proof.t_q, proof.silent_since))
@@ -120,7 +125,7 @@ class ProofChecker:
 
 
 class EtcdStore(Store):
-    """A member without a disk of its own."""
+    """A store member that keeps its state in etcd and has no disk of its own."""
 
     leadership_class = Election
 
@@ -131,12 +136,12 @@ class EtcdStore(Store):
         self.leadership = self.leadership_class(name, setup.timing, lambda: f"{tokens.getrandbits(64):x}")
         self.leadership.is_unreachable = lambda name: world.rng.random() < 0.5
         self.watched_revision = self.position = 0
-        """Revision, and place in the stream."""
+        """The revision that the watch has reached, and its position in the event stream."""
         self.applied_log: list[tuple[int, Command | None]] = []
         self.last_proposal_at = float("-inf")
         self.had_proof = False
         self.last_proof_term, self.ended_terms = 0, {-1}
-        """Term of the authority that was shown last; those that are over."""
+        """The term of the most recent leadership proof, and the terms whose proof has ended."""
         self.proof_checker = setup.proof_checker
         super().__init__(world, name, clock, disk, setup)
 
@@ -146,9 +151,9 @@ class EtcdStore(Store):
 
     @leading.setter
     def leading(self, value: object) -> None:
-        """The key says it."""
+        """Ignore the assignment, because the etcd key determines the leader."""
 
-    # ------------------------------------------------------------------ requests
+    # ------------------------------------------------------------------ Requests
     def tick(self) -> None:
         if not self.alive:
             return
@@ -200,9 +205,9 @@ class EtcdStore(Store):
             self.world.log(f"{self.name} claims the key")
             self.send_txn(self.leadership.claim(self.time()))
 
-    # ------------------------------------------------------------------ the watch
+    # ------------------------------------------------------------------ The watch
     def send_watch_events(self) -> None:
-        """What this member has not seen, in order; as late as the history wants."""
+        """Send the events that this member has not seen, in order, possibly after a random delay."""
         position = self.position
         events = self.server.stream[position:]
         if not events:
@@ -239,7 +244,7 @@ class EtcdStore(Store):
         self.leadership.on_watch_progress(revision)
 
     def update_leadership(self) -> None:
-        """As the engine tells of authority that came or went."""
+        """React to a gained or lost leadership proof, as the real engine does."""
         has_proof = self.leadership_proof() is not None
         if has_proof != self.had_proof:
             self.had_proof = has_proof
@@ -256,7 +261,7 @@ class EtcdStore(Store):
         self.world.log(f"{self.name} proposes {command}")
         self.world.send(self.name, ETCD, lambda: self.server.execute(lambda: self.server.append(command)))
 
-    # ------------------------------------------------------------------ grants
+    # ------------------------------------------------------------------ Grants
     def leadership_proof(self) -> LeadershipProof | None:
         leadership = self.leadership
         if not leadership.has_proof(self.time(), self.watched_revision):
@@ -271,7 +276,7 @@ class EtcdStore(Store):
 
 
 class EtcdSimulation(LeaseSimulation):
-    """Everything of one seed, with etcd and its faults."""
+    """One random history of a cluster that uses etcd, including etcd's own faults."""
 
     def __init__(self, seed: int, parts: Components | None = None, focus: str = "", *, trace: bool = False) -> None:
         self._profile = ETCD_PROFILES[focus or [*ETCD_PROFILES][seed % len(ETCD_PROFILES)]]
@@ -284,7 +289,7 @@ class EtcdSimulation(LeaseSimulation):
         self.proof_checker = ProofChecker(self.server)
 
     def cut_off(self, name: str) -> None:
-        """A member does not reach etcd, or is not reached by it, or both."""
+        """Cut the path from a member to etcd, the path from etcd to the member, or both."""
         pairs = set(self.world.rng.choice((((name, ETCD),), ((ETCD, name),), ((name, ETCD), (ETCD, name)))))
         self.world.log(f"FAULT cut {sorted(pairs)}")
         self.world.cuts |= pairs
@@ -292,7 +297,7 @@ class EtcdSimulation(LeaseSimulation):
         self.world.at(self.world.now + wait, lambda: self.world.cuts.difference_update(pairs))
 
     def away(self, name: str) -> None:
-        """etcd stands still: a slow disk, an election of its own. What it was sent it does later."""
+        """Stall etcd, as a slow disk or an internal election would. It executes the pending requests afterwards."""
         self.server.stalled_until = self.world.now + self.world.rng.uniform(0.1, 1.5) * self.ttl
         self.world.log(f"FAULT etcd stands until {self.server.stalled_until:.3f}")
 

@@ -1,4 +1,4 @@
-"""A farm beside a Mirror group: one seat per node, and buckets that move while anything fails."""
+"""Simulate a farm next to a Mirror group. Each node has one instance, and buckets move while faults occur."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ FARM = "web"
 
 
 class FarmSimulation(LeaseSimulation):
-    """Everything of one seed."""
+    """One random history of a cluster with a farm."""
 
     mirrors: tuple[str, ...] = ("db",)
 
@@ -40,7 +40,7 @@ class FarmSimulation(LeaseSimulation):
     def movable_groups(self) -> tuple[str, ...]:
         return self.mirrors
 
-    # ------------------------------------------------------------------ the controller on a leader
+    # ------------------------------------------------------------------ The leader's controller
 
     def next_command(self, store: Store, group: str) -> Command | None:
         if not is_instance(group):
@@ -53,7 +53,10 @@ class FarmSimulation(LeaseSimulation):
         return self.plan_shares(store) if node == self.nodes[-1] else None
 
     def plan_shares(self, store: Store) -> Command | None:
-        """By weight, for nodes that are well; the next change begins when the last is complete, or a node is lost."""
+        """Return a command that distributes the buckets by weight among the healthy nodes, or ``None``.
+
+        A new distribution starts only when the previous one is complete or a node is lost.
+        """
         facts = store.grantor.facts(store.time())
         current = {
             n: store.state.groups[instance_name(FARM, n)].share
@@ -74,10 +77,10 @@ class FarmSimulation(LeaseSimulation):
             else None
         )
 
-    # ------------------------------------------------------------------ faults
+    # ------------------------------------------------------------------ Faults
 
     def inject_fault(self) -> None:
-        """Half of them concern the farm."""
+        """Inject one random fault. Half of the faults concern the farm."""
         rng = self.world.rng
         if rng.random() < 0.5:
             super().inject_fault()
@@ -92,7 +95,7 @@ class FarmSimulation(LeaseSimulation):
             )
 
     def set_application_health(self, node: str, *, healthy: bool) -> None:
-        """Its monitor says so, and the agent tells the guard."""
+        """Report the application's health to the guard, as the monitor and the agent would."""
         guard = self.machines[node].guard
         if guard is not None and guard.application_healthy != healthy:
             self.world.log(f"FAULT the application of {node} {'works' if healthy else 'fails'}")
@@ -104,10 +107,10 @@ class FarmSimulation(LeaseSimulation):
         for node in self.nodes:
             self.set_application_health(node, healthy=True)
 
-    # ------------------------------------------------------------------ the end
+    # ------------------------------------------------------------------ Final checks
 
     def check_settled(self) -> None:
-        """Every bucket is open where it should be."""
+        """Check that every bucket is open on the node that it is assigned to."""
         super().check_settled()
         served = self.world.served_buckets(FARM)
         expected = {group: assignment.share for group, assignment in self.final.groups.items() if is_instance(group)}
@@ -119,18 +122,18 @@ class FarmSimulation(LeaseSimulation):
 
 
 class TwoNodeFarmSimulation(FarmSimulation, TwoNodeSimulation):
-    """No witness, policy safe: who is alone keeps its buckets, and gets no others."""
+    """A farm without a witness under the ``safe`` policy. An isolated node keeps its buckets and gains no others."""
 
 
 class ArbiterFarmSimulation(FarmSimulation, ArbiterSimulation):
-    """A disk decides: who has the lock of the other's seat has its clients too."""
+    """A farm with an arbiter disk. A node that holds the lock of the other node's instance also serves its clients."""
 
     def standby_groups(self, node: str) -> Mapping[str, float]:
         return {group: seconds for group, seconds in super().standby_groups(node).items() if not is_instance(group)}
 
 
 class OutageMeter:
-    """How long each bucket was open nowhere: asked all the time."""
+    """Measures by continuous polling how long each bucket has been open on no node."""
 
     def __init__(self, simulation: FarmSimulation) -> None:
         self.world = simulation.world
@@ -138,7 +141,7 @@ class OutageMeter:
         self.longest = 0.0
 
     def measure(self, seconds: float, step: float = 0.002) -> float:
-        """The longest time, in true seconds."""
+        """Run for ``seconds`` and return the longest outage of any bucket, in true seconds."""
         deadline, self.longest = self.world.now + seconds, 0.0
         while self.world.now < deadline:
             self.world.run(self.world.now + step)
@@ -152,13 +155,13 @@ class OutageMeter:
         return self.longest
 
 
-# ---------------------------------------------------------------------- rules taken out
+# ---------------------------------------------------------------------- Mutations
 
 
 def grantor_factory(
     farms: type[FarmGrantor] = FarmGrantor, buckets: type[BucketTracker] = BucketTracker
 ) -> Callable[..., Grantor]:
-    """A leader with another idea of farms."""
+    """Return a factory of grantors that use the given farm and bucket classes."""
 
     class CustomFarmGrantor(farms):  # type: ignore[misc, valid-type]
         make = buckets
@@ -172,7 +175,7 @@ def grantor_factory(
 
 
 def holder_factory(instances_class: type[FarmInstances]) -> Callable[..., LeaseHolder]:
-    """A guard with another idea of seats."""
+    """Return a factory of lease holders that use the given class for their farm instances."""
 
     def make_holder(*args: object, **kwargs: object) -> LeaseHolder:
         holder = LeaseHolder(*args, **kwargs)  # type: ignore[arg-type]
@@ -183,7 +186,7 @@ def holder_factory(instances_class: type[FarmInstances]) -> Callable[..., LeaseH
 
 
 class ForgetsGrants(BucketTracker):
-    """The newest word tells everything: grants on their way do not count."""
+    """Considers only the latest report and ignores grants that are still in flight."""
 
     def grant(self, node: str, seq: int, share: int, now: float, expires_at: float) -> int:
         granted = super().grant(node, seq, share, now, expires_at)
@@ -193,7 +196,7 @@ class ForgetsGrants(BucketTracker):
 
 
 class ForgetsEarlierLeaders(BucketTracker):
-    """Who was not heard in this term has nothing."""
+    """Assumes that a node that has not reported in this term has no open buckets."""
 
     def add_nodes(self, nodes: Iterable[str]) -> None:
         super().add_nodes(nodes)
@@ -202,7 +205,7 @@ class ForgetsEarlierLeaders(BucketTracker):
 
 
 class TrustsReports(BucketTracker):
-    """Who says that a bucket is open may keep it, though another one was granted it."""
+    """Lets a node keep a bucket that it reports as open, even if the bucket was granted to another node."""
 
     def grantable(self, node: str, share: int, now: float) -> int:
         state = self._nodes.get(node)
@@ -210,14 +213,14 @@ class TrustsReports(BucketTracker):
 
 
 class ExpiresGrantsEarly(BucketTracker):
-    """A grant counts as over when four fifths of it have passed."""
+    """Treats a grant as expired after about four fifths of its lifetime."""
 
     def grant(self, node: str, seq: int, share: int, now: float, expires_at: float) -> int:
         return super().grant(node, seq, share, now, expires_at - 0.25)
 
 
 class TrustsStaleKeepAlives(Grantor):
-    """A keep-alive that confirms no grant of this term counts too."""
+    """Also accepts a keep-alive that confirms no grant of the current term."""
 
     def on_keepalive(
         self, keepalive: KeepAlive, now: float, proof: LeadershipProof | None, assignments: object
@@ -228,7 +231,7 @@ class TrustsStaleKeepAlives(Grantor):
 
 
 class NeverCloses(FarmInstances):
-    """A grant only adds."""
+    """Lets a grant open buckets but never close any."""
 
     def on_grant(self, grant: Grant) -> tuple[list[SetBuckets], list[SetBuckets]]:
         before = dict(self._granted)
@@ -240,7 +243,7 @@ class NeverCloses(FarmInstances):
 
 
 class AcceptsStaleGrants(FarmInstances):
-    """A grant that was overtaken opens its buckets again."""
+    """Lets a superseded grant reopen its buckets."""
 
     def on_grant(self, grant: Grant) -> tuple[list[SetBuckets], list[SetBuckets]]:
         self.share_seq = 0 if grant.share_seq else self.share_seq
@@ -248,7 +251,7 @@ class AcceptsStaleGrants(FarmInstances):
 
 
 class ReopensBuckets(FarmInstances):
-    """When the application works again, so do the buckets that it had."""
+    """Reopens the previous buckets as soon as the application is healthy again."""
 
     def set_ready(self, instance: str, *, ready: bool) -> list[SetBuckets]:
         granted = self._granted.get(instance, (0, 0))
@@ -261,13 +264,15 @@ class ReopensBuckets(FarmInstances):
 
 
 class IgnoresOpenBuckets(Guard):
-    """A guard that starts does not look at what the one before it left open."""
+    """A guard that does not check at startup which buckets its predecessor left open."""
 
     def adopt_open_buckets(self) -> None:
         pass
 
 
 class OpenBucketsSimulation(FarmSimulation):
+    """A farm history whose guards are :class:`IgnoresOpenBuckets`."""
+
     guard_class = IgnoresOpenBuckets
 
 
@@ -283,7 +288,7 @@ MUTATIONS: Mapping[str, Callable[[int], FarmSimulation]] = {
     "opens-again": lambda seed: FarmSimulation(seed, Components(keeper=holder_factory(ReopensBuckets))),
     "leaves-open": OpenBucketsSimulation,
 }
-"""Each breaks one part of the rule, and chance finds it soon."""
+"""Each mutation breaks one part of the bucket rule, and random histories detect it quickly."""
 
 
 def run_simulation(seed: int, make_simulation: Callable[[int], FarmSimulation] = FarmSimulation) -> FarmSimulation:

@@ -1,4 +1,7 @@
-"""Seeded faults: each breaks one rule of the lease protocol. The checker must catch every one, or it proves nothing."""
+"""Mutations that each break one rule of the lease protocol.
+
+The checker proves nothing unless it detects all of them.
+"""
 
 from __future__ import annotations
 
@@ -16,11 +19,11 @@ from tests.sim.grants.consensus import Store
 from tests.sim.grants.history import Components
 from tests.sim.grants.kernel import MARGIN_SECONDS, FilterModel, LeaseExpired
 
-# ---------------------------------------------------------------------- the guard
+# ---------------------------------------------------------------------- Guard
 
 
 class CountsFromReceipt(LeaseHolder):
-    """The lease counts from when the grant arrived, not from before the keep-alive was sent."""
+    """Counts the lease from the arrival of the grant instead of from before the keep-alive was sent."""
 
     def on_grant(self, grant: Grant, now: float) -> list[Effect]:
         sent = self.schedule.sent
@@ -30,14 +33,16 @@ class CountsFromReceipt(LeaseHolder):
 
 
 class IgnoresAge(LeaseHolder):
-    """The age of ``t_q`` is not taken off."""
+    """Does not subtract the age of ``t_q`` from the lease."""
 
     def on_grant(self, grant: Grant, now: float) -> list[Effect]:
         return super().on_grant(replace(grant, age=0.0), now)
 
 
 class AcceptsAnyNonce(LeaseHolder):
-    """A grant is counted from the newest keep-alive, whichever it echoes (a push with the wrong nonce is taken)."""
+    """Counts a grant from the newest keep-alive, whichever nonce it echoes, and so accepts a push with the wrong
+    nonce.
+    """
 
     def on_grant(self, grant: Grant, now: float) -> list[Effect]:
         if self.schedule.sent:
@@ -47,7 +52,7 @@ class AcceptsAnyNonce(LeaseHolder):
 
 
 class AcceptsOlderGrants(LeaseHolder):
-    """A deposed leader's grant is used after a newer leader's."""
+    """Uses a deposed leader's grant after one from a newer leader."""
 
     def on_grant(self, grant: Grant, now: float) -> list[Effect]:
         self._newest_grant = (-1, -1)
@@ -55,7 +60,7 @@ class AcceptsOlderGrants(LeaseHolder):
 
 
 class ForgetsMinEpochs(LeaseHolder):
-    """What was released, and said so, can be taken up again by a grant that was on its way."""
+    """Lets a grant that was in flight reactivate a group that the guard has released and reported as released."""
 
     _promised: dict[str, int]
 
@@ -71,12 +76,14 @@ class ForgetsMinEpochs(LeaseHolder):
         return replace(message, released=tuple(getattr(self, "_promised", {}).items())), targets
 
 
-# ---------------------------------------------------------------------- the gate
+# ---------------------------------------------------------------------- Address filter
 
 
 class ChecksClockAfterwards(FilterModel):
-    """No fuse: the clock is read again after the transaction, and a late one is undone. Frozen before it and again
-    right after it, the guard lets the address speak for too long."""
+    """Uses no fuse, but reads the clock again after the transaction and undoes a late one.
+
+    A guard that is frozen both before and right after the transaction keeps the address active for too long.
+    """
 
     def put(self, group: str, epoch: int, until: float, *, create: bool) -> Iterator[None]:
         kernel = self.kernel
@@ -95,14 +102,14 @@ class ChecksClockAfterwards(FilterModel):
 
 
 class RefreshCreates(ChecksClockAfterwards):
-    """A refresh is a plain add: it creates what had expired during a freeze."""
+    """Refreshes with a plain add, which recreates an element that expired during a freeze."""
 
     def extend(self, group: str, epoch: int, until: float) -> Iterator[None]:
         yield from self.hold(group, epoch, until)
 
 
 class NeverExpires(FilterModel):
-    """The kernel has no timer of its own: the address speaks until the guard says otherwise."""
+    """Sets no kernel timeout, so the address stays active until the guard blocks it."""
 
     def put(self, group: str, epoch: int, until: float, *, create: bool) -> Iterator[None]:
         yield
@@ -110,18 +117,18 @@ class NeverExpires(FilterModel):
             self.kernel.put(group, epoch, 1e6)
 
 
-# ---------------------------------------------------------------------- the leader
+# ---------------------------------------------------------------------- Leader
 
 
 class IgnoresEarlierLeaders(Grantor):
-    """A new leader does not wait for the grants of earlier ones."""
+    """Does not wait for the grants of earlier leaders to expire."""
 
     def _earlier_expiry(self, overrun: float) -> float:
         return float("-inf")
 
 
 class ReleaseCancelsEarlierGrants(Grantor):
-    """A release that this leader heard also counts against what earlier leaders granted to others."""
+    """Lets a release that this leader received also cancel the grants that earlier leaders gave to other nodes."""
 
     def _earlier_expiry(self, overrun: float) -> float:
         if any(guard.last is not None and guard.last.released for guard in self._guards.values()):
@@ -130,40 +137,42 @@ class ReleaseCancelsEarlierGrants(Grantor):
 
 
 class ForgetsOwnGrants(Grantor):
-    """An assignment is named at once, whatever was granted before."""
+    """Grants a new assignment immediately, regardless of earlier grants."""
 
     def _others_expiry(self, node: str, group: str, now: float, *, granted_only: bool = False) -> float:
         return float("-inf")
 
 
 class ExpiresGrantsEarly(Grantor):
-    """The leader counts a grant as over when four fifths of it have passed."""
+    """Treats a grant as expired after four fifths of its lifetime."""
 
     def _record_grant(self, group: str, node: str, boot: str, epoch: int, t_q: float) -> None:
         super()._record_grant(group, node, boot, epoch, t_q - 0.2 * self.timing.ttl)
 
 
 class ExpiryFreesUnrevoked(Grantor):
-    """The end of the previous holder's grant frees the group although its revocation is not committed, so that the
-    next leader, to whom it reports the group held, goes on naming it."""
+    """Frees a group when the previous holder's grant expires, even though no revocation is committed.
+
+    That holder reports the group as held to the next leader, which then keeps granting it.
+    """
 
     def _is_released(self, node: str, group: str, assignment: GroupAssignment) -> bool:
         return True
 
 
 class ForgetsOldTtl(Grantor):
-    """Only the present TTL counts after a change of timings."""
+    """Considers only the current TTL after a timing change."""
 
     def set_timing(self, timing: Timing, ttl_max: float) -> None:
         self.timing = timing
         self.ttl_max = self.timing.ttl
 
 
-# ---------------------------------------------------------------------- the stores
+# ---------------------------------------------------------------------- Stores
 
 
 class SilenceBeyondUptime(Store):
-    """A voter that restarted claims a silence longer than it has been up."""
+    """A restarted voter that claims to have had no leader contact for longer than it has been up."""
 
     def time_since_leader(self) -> float:
         restarted = self.world.now > 1.0 and self.last_ack == self.started
@@ -171,7 +180,7 @@ class SilenceBeyondUptime(Store):
 
 
 class IgnoresOwnRounds(Store):
-    """A former leader does not count the rounds that it sent itself."""
+    """A former leader that does not count the rounds that it sent itself as leader contact."""
 
     def send_round(self) -> None:
         before = self.last_ack
@@ -180,7 +189,7 @@ class IgnoresOwnRounds(Store):
 
 
 class GrantsBeforeItsTerm(Store):
-    """A leader answers before an entry of its own term is applied: its assignments may be old."""
+    """A leader that answers before an entry of its own term is applied, so its assignments may be stale."""
 
     def leadership_proof(self) -> LeadershipProof | None:
         leader_state = self.leading
@@ -192,7 +201,7 @@ class GrantsBeforeItsTerm(Store):
 
 
 class GrantsWithoutRounds(Store):
-    """A leader takes now for ``t_q``: nobody had to acknowledge it."""
+    """A leader that uses the current time as ``t_q``, without any acknowledgment."""
 
     def leadership_proof(self) -> LeadershipProof | None:
         proof = super().leadership_proof()

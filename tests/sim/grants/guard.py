@@ -1,6 +1,7 @@
-"""A node's guard: the real Keeper, a modelled kernel, a folder that survives restarts, and an obedient agent.
+"""Model a node's guard: the real ``LeaseHolder``, a simulated kernel, a run directory and a compliant agent.
 
-Single-threaded as the real one: what arrives while it works or is frozen waits. It may be frozen at any step.
+Like the real guard, the model is single-threaded. Input that arrives while it is busy or frozen is queued. It can be
+frozen at any step.
 """
 
 from __future__ import annotations
@@ -36,52 +37,55 @@ Work = Callable[[], Iterator[None]]
 
 @dataclass
 class RunDir:
-    """Under /run: survives the guard, not the machine."""
+    """The guard's files under ``/run``. They survive a restart of the guard but not a reboot."""
 
     min_epochs: dict[str, int] = field(default_factory=dict)
     plans: dict[str, PlannedGroup] = field(default_factory=dict)
     overrides: dict[str, QuorumOverride] = field(default_factory=dict)
     tokens: dict[str, int] = field(default_factory=dict)
     taken_over: set[str] = field(default_factory=set)
-    """Oaths that no operator swore."""
+    """The groups whose override comes from a takeover rather than from an operator."""
     up_to_date: bool = False
 
 
 @dataclass
 class GuardEnvironment:
-    """What a guard needs of the simulation."""
+    """The services and settings that the simulation provides to a guard."""
 
     stores: tuple[str, ...]
     send: Callable[[str, KeepAlive], None]
-    """To a store, from this node."""
+    """Sends a keep-alive from this node to a store."""
     read_state: Callable[[], ClusterState | None]
-    """What the agent sees of some store: as old as that store is."""
+    """Returns the agent's view of some store, which is as stale as that store."""
     make_holder: Callable[[str, str, HolderState, dict[str, float]], LeaseHolder]
-    """(node, boot, restored, remaining)"""
+    """Creates the holder from the node name, the boot ID, the restored state and the remaining lease times."""
     make_filter: Callable[[Kernel], FilterModel]
     assigned_node: Callable[[str, int], str | None]
-    """Who the committed log gave (group, epoch) to: the truth, for the checks."""
+    """Returns the node that the committed log assigned a group to in an epoch. The checks use it as ground truth."""
     stop_seconds: Callable[[], float]
     freeze_probability: float
-    """Probability of a freeze at each step that may be interrupted."""
+    """The probability of a freeze at each interruptible step."""
     longest_freeze: float
     token_disk: TokenDisk | None = None
-    """Two voters: survives the machine's power."""
+    """The ownership tokens in a two-voter cluster. They survive a power loss."""
 
 
 @dataclass
 class TokenDisk:
-    """Written by a thread of the guard, in order, some time after it was asked to; not at all when that dies first."""
+    """The token files of one node.
+
+    A guard thread writes them in order, after a delay. A write is lost if the guard dies first.
+    """
 
     content: dict[str, int]
     write_seconds: Callable[[], float]
-    """Seconds for one write."""
+    """Returns the duration of one write."""
     on_written: Callable[[], None]
-    """Checks what must always be true of disks."""
+    """Checks the invariants of the disks after each write."""
 
 
 class Guard:
-    """One start of the guard process."""
+    """One run of the guard process."""
 
     def __init__(
         self, world: World, node: str, kernel: Kernel, run_dir: RunDir, boot: str, setup: GuardEnvironment
@@ -90,12 +94,12 @@ class Guard:
         self.clock: Clock = kernel.clock
         self.alive = True
         self.is_busy = False
-        """In the middle of a piece of work, of which ``interrupted_work`` is left."""
+        """Whether a work item is in progress. ``interrupted_work`` holds its remaining steps."""
         self.interrupted_work: Iterator[None] | None = None
         self.frozen_until = 0.0
         self.inbox: deque[Work] = deque()
         self.stopping: dict[str, tuple[int, float]] = {}
-        """Group -> (epoch, own clock when its orderly stop is done)."""
+        """For each group that is stopping, its epoch and the local time at which the graceful stop finishes."""
         self.newest_grant = (-1, -1)
         self.filter = setup.make_filter(kernel)
         plans = {
@@ -106,11 +110,11 @@ class Guard:
         self.holder = setup.make_holder(node, boot, restored, kernel.remaining())
         self.wake_at = -1.0
         self.token_writes: deque[tuple[str, int, bool]] = deque()
-        """(group, epoch of its token, whether it is to be there)"""
+        """The queued token writes, as group, token epoch, and whether the token is to exist."""
         for group, epoch in self.holder.tokens().items():
             self.queue_token_write(group, epoch, exists=True)
         self.application_healthy = True
-        """The application of its seats."""
+        """Whether the application of this node's farm instances is healthy."""
         if kernel.open_buckets:
             self.adopt_open_buckets()
         self.execute(self.wake)
@@ -118,7 +122,7 @@ class Guard:
     def time(self) -> float:
         return self.clock.to_local(self.world.now)
 
-    # ------------------------------------------------------------------ being a process
+    # ------------------------------------------------------------------ Process model
 
     def execute(self, work: Work) -> None:
         if self.alive:
@@ -133,7 +137,7 @@ class Guard:
             self.schedule_wakeup()
 
     def resume(self, steps: Iterator[None]) -> None:
-        """Go on with one piece of work until it ends or the process is frozen between two steps."""
+        """Continue one work item until it ends or the process freezes between two steps."""
         self.is_busy = False
         for _ in steps:
             if self.world.now < self.frozen_until:
@@ -152,7 +156,7 @@ class Guard:
         self.world.at(self.frozen_until, self.thaw)
 
     def thaw(self) -> None:
-        """Go on where it stopped, then with what waited."""
+        """Finish the interrupted work item, and then process the queue."""
         if not self.alive or self.world.now < self.frozen_until:
             return
         rest, self.interrupted_work = self.interrupted_work, None
@@ -173,10 +177,10 @@ class Guard:
     def stop(self) -> None:
         self.alive = False
 
-    # ------------------------------------------------------------------ work
+    # ------------------------------------------------------------------ Work items
 
     def call_holder(self, cause: str, call: Callable[[], list[Effect]]) -> list[Effect]:
-        """Of the keeper; what comes of it must be in the table of rights."""
+        """Call the holder and check that the result conforms to the table of rights."""
         before = self.holder.holdings()
         effects = call()
         rights.check(self.holder.policy, cause, before, self.holder.holdings(), effects)
@@ -201,7 +205,7 @@ class Guard:
             yield from self.apply_effects(self.call_holder(rights.KEEPALIVE, lambda: self.holder.self_renew(now)))
 
     def start_override(self, group: str, epoch: int) -> Iterator[None]:
-        """The operator's command on this node."""
+        """Start a quorum override, as the operator's command on this node does."""
         yield
         try:
             override = self.holder.start_override(group, epoch, self.time())
@@ -293,7 +297,7 @@ class Guard:
             yield from self.apply_effects(self.holder.give_up(group, "its time was over in the kernel"))
 
     def release(self, group: str, epoch: int) -> Iterator[None]:
-        """Mute, make the floor durable, then say so."""
+        """Block the address, persist the minimum epoch, and then report the release."""
         if is_instance(group):
             self.holder.instances.give_up(group)
             yield from self.set_buckets(SetBuckets(group, 0, 0))
@@ -311,7 +315,7 @@ class Guard:
         yield from self.apply_effects(self.holder.on_released(group, epoch, self.time()))
 
     def run_agent(self) -> Iterator[None]:
-        """Bring this node to what some store says, which may be old."""
+        """Reconcile this node with the state of some store, which may be stale."""
         state = self.setup.read_state()
         for group, override in list(self.run_dir.overrides.items()):
             assignment = state.groups.get(group) if state else None
@@ -345,7 +349,7 @@ class Guard:
         yield from self.report_readiness()
 
     def report_readiness(self) -> Iterator[None]:
-        """The agent's word about each seat that runs here."""
+        """Report the readiness of each farm instance on this node, as the agent does."""
         instances = self.holder.instances
         for group in [group for group in self.run_dir.plans if is_instance(group)]:
             held = self.holder.holdings().get(group)
@@ -355,14 +359,14 @@ class Guard:
                 yield from self.apply_effects([*instances.set_ready(group, ready=ready)])
 
     def set_buckets(self, effect: SetBuckets) -> Iterator[None]:
-        """As hasys/guard/sharing.py does."""
+        """Open and close buckets in the kernel, as hasys/guard/sharing.py does."""
         buckets = effect.owned & self.holder.instances.allowed_buckets(effect.group)[0]
         yield
         self.kernel.set_buckets(effect.group, buckets)
         self.holder.instances.record_open(effect.group, buckets, 0)
 
     def adopt_open_buckets(self) -> None:
-        """What an earlier guard left open, before anything is said."""
+        """Adopt the buckets that an earlier guard left open, before the first keep-alive is sent."""
         for group, held in self.holder.holdings().items():
             if (held.right is Right.TOKEN or held.until > self.time()) and self.kernel.open_buckets.get(group):
                 self.holder.instances.adopt(group, self.kernel.open_buckets[group])

@@ -1,4 +1,6 @@
-"""One history: machines, a schedule of faults drawn from the seed, a healing, and what must be true at the end."""
+"""Run one history: create the machines, inject faults drawn from the seed, stop the faults, and check the final
+state.
+"""
 
 from __future__ import annotations
 
@@ -32,14 +34,17 @@ TIMINGS: Mapping[str, Timing] = {
 
 @dataclass(frozen=True)
 class FaultProfile:
-    """Which faults a history draws from, how many, and how shaky its processes are."""
+    """The faults that a history draws from, their maximum number, and how often its processes freeze.
+
+    Each entry of ``kinds`` is the name of a method of the simulation.
+    """
 
     kinds: tuple[str, ...]
     max_faults: int = 7
     freeze_probabilities: tuple[float, ...] = (0.0, 0.0, 0.002, 0.01)
-    """Probability of a freeze at each step of a guard that may be interrupted; one is drawn."""
+    """The candidate probabilities of a freeze at each interruptible step of a guard. A history draws one of them."""
     longest_freeze: float = 2.0
-    """TTLs."""
+    """The longest freeze, in TTLs."""
 
 
 FAULT_PROFILES: Mapping[str, FaultProfile] = {
@@ -55,12 +60,15 @@ FAULT_PROFILES: Mapping[str, FaultProfile] = {
     "weather": FaultProfile(("bad_weather", "bad_weather", "cut", "move", "force_election"), 10),
 }  # fmt: skip
 FAULT_PHASE_TTLS, RECOVERY_TTLS = 4.0, 4.2
-"""TTLs of the first profile: with faults, then without."""
+"""The durations of the phases with and without faults, in TTLs of the initial timing profile."""
 
 
 @dataclass
 class Components:
-    """The code under test, and what a seeded fault replaces of it."""
+    """The classes under test, which a mutation can replace.
+
+    ``granter`` creates the grantor, ``keeper`` the lease holder, and ``gate`` the address filter.
+    """
 
     granter: Callable[..., Grantor] = Grantor
     keeper: Callable[..., LeaseHolder] = LeaseHolder
@@ -71,7 +79,7 @@ class Components:
 
 @dataclass
 class Machine:
-    """A node or the witness."""
+    """A simulated node or witness."""
 
     name: str
     clock: Clock
@@ -84,14 +92,14 @@ class Machine:
 
 
 class LeaseSimulation(StoreEnvironment):
-    """Everything of one seed."""
+    """One random history of the lease protocol, determined by its seed."""
 
     token_disk: TokenDisk | None = None
-    """Of the guard that is being started, where tokens decide."""
+    """The token disk of the guard that is being started, if the policy uses ownership tokens."""
     guard_class: type[Guard] = Guard
     policy = ""
     recovery_ttls = RECOVERY_TTLS
-    """TTLs after the last fault within which every group must be served."""
+    """The number of TTLs after the last fault within which every group must be served."""
 
     def __init__(
         self, seed: int, components: Components | None = None, profile: str = "", *, trace: bool = False
@@ -118,7 +126,7 @@ class LeaseSimulation(StoreEnvironment):
                 self.start_guard(name, wiped=True)
 
     def configure(self) -> None:
-        """What the seed decides before the first event."""
+        """Choose the parameters that the seed determines before the first event."""
         rng = self.world.rng
         self.timing = TIMINGS[rng.choice(("default", "default", "slow"))]
         self.nodes: tuple[str, ...] = ("n1", "n2") if rng.random() < 0.6 else ("n1", "n2", "n3")
@@ -134,10 +142,10 @@ class LeaseSimulation(StoreEnvironment):
         return self.world.drifting_clock()
 
     def stop_seconds(self) -> float:
-        """How long an orderly stop takes, on the node's clock."""
+        """Return the duration of a graceful stop, on the node's clock."""
         return self.world.rng.uniform(0.0, 2.0 if self.world.rng.random() < 0.3 else 0.2)
 
-    # ------------------------------------------------------------------ processes
+    # ------------------------------------------------------------------ Processes
 
     def start_store(self, name: str) -> None:
         machine = self.machines[name]
@@ -168,14 +176,14 @@ class LeaseSimulation(StoreEnvironment):
     def make_grantor(self, leader: str) -> Grantor:
         return self.components.granter(CLUSTER, leader, self.nodes, self.timing, policy=self.policy)
 
-    # ------------------------------------------------------------------ messages
+    # ------------------------------------------------------------------ Messages
 
     def send_keepalive(self, node: str, store: str, message: KeepAlive) -> None:
         sent = self.round_trip(message)
         self.world.send(node, store, lambda: self.stores[store].execute(lambda: self.stores[store].on_keepalive(sent)))
 
     def round_trip(self, message: MessageT) -> MessageT:
-        """Every fifth history sends real datagrams, with their rounding."""
+        """Return ``message``, encoded and decoded in every fifth history so that the wire format's rounding applies."""
         if self.world.seed % 5:
             return message
         decoded = decode(encode(message, KEY), CLUSTER, lambda node: KEY)
@@ -193,12 +201,12 @@ class LeaseSimulation(StoreEnvironment):
         self.world.send(leader, grant.node, arrive)
 
     def read_state(self, node: str) -> ClusterState | None:
-        """The agent's view: of a store it reaches, as old as that store's state."""
+        """Return the agent's view: the state of a random reachable store, which may be stale."""
         reachable = [s for s in self.stores.values() if s.alive and (s.name, node) not in self.world.cuts]
         return self.world.rng.choice(reachable).state if reachable else None
 
     def on_applied(self, log: Log) -> None:
-        """A store applied this prefix: state-machine safety of the model itself, and the truth about epochs."""
+        """Check the model's own state machine safety for an applied prefix, and record the node of each epoch."""
         shorter = min(len(log), len(self.log))
         if log[:shorter] != self.log[:shorter]:
             raise Violation("the model's Raft is broken: two different prefixes were applied")
@@ -210,7 +218,7 @@ class LeaseSimulation(StoreEnvironment):
         if len(log) > len(self.log):
             self.log = log
 
-    # ------------------------------------------------------------------ the controller on a leader
+    # ------------------------------------------------------------------ The leader's controller
 
     def run_controller(self, store: Store) -> None:
         if store.leadership_proof() is None:
@@ -229,6 +237,7 @@ class LeaseSimulation(StoreEnvironment):
             store.propose(LowerTtlMax(state.timing))
 
     def next_command(self, store: Store, group: str) -> Command | None:
+        """Return the command that the controller proposes for ``group``, or ``None``."""
         now = store.time()
         facts = store.grantor.facts(now)
         healthy = [
@@ -256,10 +265,10 @@ class LeaseSimulation(StoreEnvironment):
                 return RevokePrevious(group, assignment.epoch)
         return None
 
-    # ------------------------------------------------------------------ faults
+    # ------------------------------------------------------------------ Faults
 
     def inject_fault(self) -> None:
-        """Draw one fault now."""
+        """Inject one random fault now."""
         rng = self.world.rng
         name = rng.choice([*self.machines])
         getattr(self, rng.choice(self.fault_profile.kinds))(name)
@@ -307,7 +316,7 @@ class LeaseSimulation(StoreEnvironment):
             machine.guard.freeze(seconds)
 
     def cut(self, name: str) -> None:
-        """One-way, two-way, or off from everybody, for a while."""
+        """Temporarily cut the node off from one peer or from all, in one direction or both."""
         rng, cuts = self.world.rng, self.world.cuts
         others = [n for n in self.machines if n != name]
         if rng.random() < 0.6:
@@ -319,6 +328,7 @@ class LeaseSimulation(StoreEnvironment):
         self.world.at(self.world.now + rng.uniform(0.2, 3.0) * self.ttl, lambda: cuts.difference_update(pairs))
 
     def bad_weather(self, name: str) -> None:
+        """Make the network lose, duplicate and delay datagrams for a while."""
         rng, world = self.world.rng, self.world
         world.network = NetworkConditions(
             rng.choice((0.0, 0.1, 0.5)), rng.choice((0.0, 0.3)), rng.choice((0.0, 0.1, 0.5)), rng.uniform(0.1, 2.5)
@@ -336,7 +346,7 @@ class LeaseSimulation(StoreEnvironment):
             store.execute(lambda: store.campaign() if store.alive else None)
 
     def leaders(self) -> list[Store]:
-        """All that believe so."""
+        """Return all stores that believe that they are the leader."""
         return [s for s in self.stores.values() if s.alive and s.leading is not None]
 
     @property
@@ -344,7 +354,7 @@ class LeaseSimulation(StoreEnvironment):
         return self.groups
 
     def move(self, name: str) -> None:
-        """A planned move; sometimes before the last one ended."""
+        """Start a switchover, possibly before the previous one has finished."""
         rng = self.world.rng
         group = rng.choice(self.movable_groups)
         for store in self.leaders():
@@ -355,16 +365,17 @@ class LeaseSimulation(StoreEnvironment):
                 store.execute(partial(store.propose, Assign(group, assignment.epoch, target, revoke)))
 
     def retime(self, name: str) -> None:
+        """Switch to a random timing profile, at most once per history."""
         timing = TIMINGS[self.world.rng.choice([*TIMINGS])]
         for store in self.leaders():
             if store.timing != timing and not self.retimed:
                 self.retimed = True
                 store.execute(partial(store.propose, SetTiming(timing)))
 
-    # ------------------------------------------------------------------ running
+    # ------------------------------------------------------------------ Running
 
     def run(self) -> None:
-        """Play the history. Raises :class:`Violation`."""
+        """Run the history. Raise :class:`Violation` if an invariant is violated."""
         world, rng = self.world, self.world.rng
         warmup = rng.uniform(1.2, 2.2) * self.ttl
         end = warmup + FAULT_PHASE_TTLS * self.ttl
@@ -378,7 +389,7 @@ class LeaseSimulation(StoreEnvironment):
         self.check_settled()
 
     def heal(self) -> None:
-        """No fault is left but drift; processes that were down come back by themselves."""
+        """Stop all faults except clock drift. Processes that are down restart on their own."""
         world = self.world
         world.log("HEALED")
         world.network = NetworkConditions()
@@ -393,7 +404,7 @@ class LeaseSimulation(StoreEnvironment):
                     process.thaw()
 
     def check_settled(self) -> None:
-        """Liveness: each group speaks, on the node that the committed state names."""
+        """Check liveness: each group is active on the node that the committed state assigns it to."""
         for group in self.groups:
             holder = self.world.active_node(group)
             assignment = self.final.groups.get(group)
@@ -404,7 +415,7 @@ class LeaseSimulation(StoreEnvironment):
 
 
 def run_simulation(seed: int, components: Components | None = None, profile: str = "") -> LeaseSimulation:
-    """Run one seed; its focus is drawn from the seed unless named."""
+    """Run one seed. The seed selects the fault profile unless ``profile`` names one."""
     simulation = LeaseSimulation(seed, components, profile)
     simulation.run()
     return simulation

@@ -1,7 +1,9 @@
-"""The kernel's side of an address lease, as hasys/guard/gate.py uses it: elements with relative timeouts, and
-transactions that fail as a whole when an element that they delete has expired (docs/decisions/0004: the fuse).
+"""Model the kernel's side of an address lease, as hasys/guard/gate.py uses it.
 
-Each method is a generator that yields where the guard may be frozen: around every reading of the clock and every
+Set elements have relative timeouts. A transaction fails as a whole if it deletes an element that has expired (the fuse,
+see docs/decisions/0004).
+
+Each filter method is a generator that yields wherever the guard can be frozen: around every clock read and every
 transaction.
 """
 
@@ -13,47 +15,47 @@ from dataclasses import dataclass
 from tests.sim.grants.world import Clock, World
 
 FUSE_SECONDS = 0.02
-"""Seconds: a transaction is done this long after the clock was read, or not at all."""
+"""A transaction either completes within this time after the clock was read, or fails."""
 MARGIN_SECONDS = FUSE_SECONDS
-"""Seconds: a timeout is this much shorter than the grant."""
+"""An element's timeout is shorter than the grant by this amount."""
 MAX_ATTEMPTS = 5
 
 
 class LeaseExpired(Exception):
-    """The element had expired, or there was not enough time left."""
+    """The element had expired, or too little of the lease was left."""
 
 
 @dataclass(slots=True)
 class _Element:
     expires: float
-    """True time."""
+    """The expiry in true time."""
     epoch: int
 
 
 class Kernel:
-    """Survives the guard, not the machine."""
+    """The kernel state of one node. It survives a restart of the guard but not a reboot."""
 
     def __init__(self, world: World, node: str, clock: Clock) -> None:
         self.world, self.node, self.clock = world, node, clock
         self.elements: dict[str, _Element] = {}
         self.open_buckets: dict[str, int] = {}
-        """Seat of a farm -> its buckets, which have no time of their own."""
+        """The open buckets of each farm instance. Buckets have no timeout of their own."""
         self.fuse_expires = 0.0
-        """True time when it has burnt down."""
+        """The true time at which the fuse expires."""
 
     def is_active(self, group: str) -> bool:
         element = self.elements.get(group)
         return element is not None and element.expires > self.world.now
 
     def remaining(self) -> dict[str, float]:
-        """What a new guard reads: group -> until when, on the machine's clock."""
+        """Return the expiry of each active group on the machine's clock, as a new guard reads it."""
         return {g: self.clock.to_local(e.expires) for g, e in self.elements.items() if e.expires > self.world.now}
 
     def arm_fuse(self, seconds: float) -> None:
         self.fuse_expires = self.world.now + self.clock.true_duration(seconds)
 
     def put(self, group: str, epoch: int, timeout: float) -> None:
-        """Timeouts are relative: they begin when the transaction runs, not when it was computed."""
+        """Add an element. Its relative timeout starts when the transaction runs, not when the guard computed it."""
         expires = self.world.now + self.clock.true_duration(timeout)
         self.elements[group] = _Element(expires, epoch)
         self.world.activate(group, self.node, expires, epoch)
@@ -74,7 +76,7 @@ class Kernel:
 
 
 class FilterModel:
-    """What the guard does to its kernel. Overridden by the seeded faults."""
+    """The operations that the guard performs on its kernel. Mutations override them."""
 
     def __init__(self, kernel: Kernel) -> None:
         self.kernel = kernel
@@ -83,11 +85,11 @@ class FilterModel:
         return self.kernel.clock.to_local(self.kernel.world.now)
 
     def hold(self, group: str, epoch: int, until: float) -> Iterator[None]:
-        """First un-mute."""
+        """Unblock the address for the first time."""
         yield from self.put(group, epoch, until, create=True)
 
     def extend(self, group: str, epoch: int, until: float) -> Iterator[None]:
-        """Refresh: delete and add in one transaction. Never creates."""
+        """Refresh the element by deleting and adding it in one transaction. This never creates an element."""
         yield from self.put(group, epoch, until, create=False)
 
     def put(self, group: str, epoch: int, until: float, *, create: bool) -> Iterator[None]:

@@ -1,7 +1,8 @@
-"""Histories with an operator's oath: the majority dies, the operator swears on what is left, the others return.
+"""Simulate a quorum override: the majority fails, the operator overrides quorum on the survivor, and the others return.
 
-While the oath is true (whoever could form a majority is off, or heard by the sworn node) two nodes never speak,
-whatever freezes, restarts and gets lost. Once a leader has answered, the oath is over and every fault may come.
+An override is justified while every node that could form a majority is powered off or in contact with the overriding
+node. In that case two nodes are never active at once, regardless of freezes, restarts and lost datagrams. Once a leader
+has answered, the override has ended and any fault may occur.
 """
 
 from __future__ import annotations
@@ -14,7 +15,10 @@ from tests.sim.grants.world import NetworkConditions, Violation
 
 
 class OverrideSimulation(LeaseSimulation):
-    """One seed. ``is_justified``: the oath is; else the others are only cut off, and serve."""
+    """One random history with a quorum override.
+
+    If ``is_justified`` is false, the other nodes are only partitioned away and keep serving.
+    """
 
     is_justified = True
 
@@ -28,14 +32,14 @@ class OverrideSimulation(LeaseSimulation):
         self.others = [n for n in self.voters if n != self.survivor]
         self.cut_again = False
         self.was_active = False
-        """The oath let the address speak."""
+        """Whether the override has activated the address."""
 
     def run(self) -> None:
         world, rng = self.world, self.world.rng
         world.run(rng.uniform(1.5, 2.5) * self.ttl)
         if self.is_justified:
             cut_first = {(a, b) for o in self.others for a, b in ((o, self.survivor), (self.survivor, o))}
-            if rng.random() < 0.5:  # the others went on without it for a while: it knows less than they decided
+            if rng.random() < 0.5:  # The others continue without the survivor for a while, so its state is stale.
                 world.cuts |= cut_first
                 world.run(world.now + rng.uniform(1.0, 2.5) * self.ttl)
             self.fail_others()
@@ -43,7 +47,7 @@ class OverrideSimulation(LeaseSimulation):
         else:
             world.cuts |= {(a, b) for other in self.others for a, b in ((other, self.survivor), (self.survivor, other))}
         world.run(world.now + rng.choice((0.0, 0.0, rng.uniform(0.0, 2.0))) * self.ttl)
-        for _ in range(2):  # refused while the last lease runs; the operator types it again
+        for _ in range(2):  # The override is refused while the last lease is valid, so the operator retries.
             self.request_override()
             world.run(world.now + rng.uniform(0.5, 1.3) * self.ttl)
         world.run(world.now + rng.uniform(0.0, 2.0) * self.ttl)
@@ -64,7 +68,10 @@ class OverrideSimulation(LeaseSimulation):
         self.check_settled()
 
     def fail_others(self) -> None:
-        """Their power, or their stores alone: then a guard among them keeps what it holds until its lease ends."""
+        """Power the other machines off, or stop only their stores.
+
+        In the second case, their guards keep their groups until the leases expire.
+        """
         power = self.world.rng.random() < 0.6
         for name in self.others:
             machine = self.machines[name]
@@ -85,7 +92,10 @@ class OverrideSimulation(LeaseSimulation):
         )
 
     def disturb_survivor(self) -> None:
-        """Faults of the sworn node around the return of the others, and a network that loses (in time: true oaths)."""
+        """Inject faults on the survivor around the time at which the others return, and make the network lossy.
+
+        The network does not delay datagrams, so that a justified override stays justified.
+        """
         rng, world = self.world.rng, self.world
         world.network = NetworkConditions(loss=rng.choice((0.0, 0.0, 0.1)), duplicate=0.2)
         machine = self.machines[self.survivor]
@@ -115,7 +125,10 @@ class OverrideSimulation(LeaseSimulation):
             world.at(world.now + rng.uniform(0.3, 2.0) * self.ttl, partial(self.elect, rng.choice(self.voters)))
 
     def deliver(self, leader: str, grant: Grant) -> None:
-        """Right after the first answer of a leader the sworn node may be cut off: from then on grants alone count."""
+        """Deliver the grant, and sometimes cut the survivor off right after a leader's first answer.
+
+        From that answer on, only grants may extend the survivor's lease.
+        """
         super().deliver(leader, grant)
         rng, world = self.world.rng, self.world
         if grant.continued and not self.cut_again:
@@ -126,7 +139,7 @@ class OverrideSimulation(LeaseSimulation):
                 world.at(world.now + 2.5 * self.ttl, lambda: world.cuts.difference_update(pairs))
 
     def elect(self, name: str) -> None:
-        """Chance, not a time-out, begins an election."""
+        """Start an election at a random time rather than on a timeout."""
         store = self.stores[name]
         if store.alive and store.leading is None:
             store.execute(lambda: store.campaign() if store.alive else None)
@@ -138,7 +151,7 @@ class OverrideSimulation(LeaseSimulation):
             self.was_active = True
 
     def check_override_ended(self) -> None:
-        """A leader that is heard has the last word: no oath renews itself beside it."""
+        """Check that no override renews itself while the guard holds a lease from a leader."""
         guard = self.machines[self.survivor].guard
         if guard is None or not guard.alive or self.world.now < guard.frozen_until or self.world.network.loss:
             return
@@ -148,14 +161,16 @@ class OverrideSimulation(LeaseSimulation):
 
 
 class UnjustifiedOverrideSimulation(OverrideSimulation):
-    """The others serve; the sworn node is merely cut off from them."""
+    """A history in which the others keep serving and the overriding node is only partitioned from them."""
 
     is_justified = False
 
 
 class CleanReturnSimulation(OverrideSimulation):
-    """The others come back, or the witness alone does; nothing fails but that datagrams are doubled, late, and out of
-    order. What serves on the operator's word goes on."""
+    """A history in which all other machines, or only the witness, return without further faults.
+
+    Datagrams are still duplicated, delayed and reordered. The group that runs under the override must keep running.
+    """
 
     def run(self) -> None:
         world, rng = self.world, self.world.rng
@@ -191,5 +206,5 @@ class CleanReturnSimulation(OverrideSimulation):
                 world.at(start_time + rng.uniform(0.0, 0.5), partial(self.start_guard, name, wiped=True))
 
     def deliver(self, leader: str, grant: Grant) -> None:
-        """No cut."""
+        """Deliver the grant without cutting the survivor off."""
         LeaseSimulation.deliver(self, leader, grant)

@@ -1,4 +1,4 @@
-"""Nothing beside the table: what a guard holds, and what extended or ended it, is in :mod:`hasys.lease.rights`."""
+"""Check that a guard holds, extends and ends its rights only as the table in :mod:`hasys.lease.rights` allows."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from hasys.lease.rights import RULES_BY_POLICY, ExtendedBy, OnExpiry, OnProbe
 from tests.sim.grants.world import Violation
 
 KEEPALIVE, GRANT, PROBE, LOCK, OTHER = "a keep-alive", "a grant", "a probe", "a lock", "something else"
-"""What was asked of the keeper."""
+"""The kinds of call that the guard makes to the lease holder."""
 _EXTENDED_BY = {
     KEEPALIVE: ExtendedBy.SELF,
     GRANT: ExtendedBy.GRANTS,
@@ -23,7 +23,10 @@ _EXTENDED_BY = {
 def check(
     policy: str, cause: str, before: Mapping[str, HeldGroup], after: Mapping[str, HeldGroup], effects: Sequence[Effect]
 ) -> None:
-    """Compare what was held before and after. Raises :class:`Violation`."""
+    """Compare the held groups before and after a call.
+
+    Raise :class:`Violation` if the table does not allow the change.
+    """
     rules, revoked = RULES_BY_POLICY[policy], {e.group: e.reason for e in effects if isinstance(e, Revoke)}
     for group, held in after.items():
         old = before.get(group)

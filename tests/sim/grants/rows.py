@@ -1,4 +1,4 @@
-"""Two nodes without chance, for scripts: the rows of docs/two-nodes.md, whatever the policy."""
+"""Deterministic two-node clusters for scripting the failure tables in docs/two-nodes.md under each policy."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.sim.grants.tokens import TwoNodeSimulation
 
 
 class TwoNodeScenario(TwoNodeSimulation):
-    """Policy safe: n1 serves ``web`` when the script begins."""
+    """A cluster under the ``safe`` policy in which n1 serves ``web`` when the script starts."""
 
     def configure(self) -> None:
         super().configure()
@@ -24,17 +24,19 @@ class TwoNodeScenario(TwoNodeSimulation):
         assert self.world.active_node("web") == "n1"
 
     def assert_stays_active(self, node: str | None, seconds: float) -> None:
-        """Who speaks, asked all the time."""
+        """Run for ``seconds`` and assert throughout that the group is active on ``node``, or nowhere if it is
+        ``None``.
+        """
         deadline = self.world.now + seconds
         while self.world.now < deadline:
             self.world.run(self.world.now + 0.02)
             assert self.world.active_node("web") == node
 
     def active_after(self, seconds: float) -> str | None:
-        """Who speaks then."""
+        """Run for ``seconds`` and return the node on which the group is then active."""
         self.world.run(self.world.now + seconds)
         return self.world.active_node("web")
 
 
 class ArbiterScenario(TwoNodeScenario, ArbiterSimulation):
-    """Policy arbiter."""
+    """The same cluster under the ``arbiter`` policy."""

@@ -1,7 +1,8 @@
-"""Histories written by hand: the one order of events in which a certain rule is all that stands between two holders.
+"""Scripted histories, each with an order of events in which a single rule prevents two holders.
 
-Each is played without a seeded fault (nothing may happen) and with it (the checker must see it). All begin alike: three
-voters n1, n2, w with perfect clocks and network; n1 leads, and n2 holds the group by 2.9 s.
+Each script runs once without a mutation, when no violation may occur, and once with it, when the checker must report
+one. All scripts start alike: the voters n1, n2 and w have perfect clocks and a perfect network, n1 leads, and n2 holds
+the group by 2.9 s.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ START_TIME = 3.0
 
 
 class Script(LeaseSimulation):
-    """A history without chance, but for the phases of timers."""
+    """A history that is deterministic except for the phases of timers."""
 
     timing_profile = "default"
 
@@ -27,7 +28,7 @@ class Script(LeaseSimulation):
         super().__init__(seed, parts, "everything", trace=trace)
 
     def configure(self) -> None:
-        """Instead of what the seed would choose."""
+        """Use fixed parameters instead of drawing them from the seed."""
         self.timing = TIMINGS[self.timing_profile]
         self.nodes, self.voters, self.groups = ("n1", "n2"), ("n1", "n2", "w"), ("web",)
         self.lag_probability = self.freeze_probability = 0.0
@@ -66,8 +67,11 @@ class Script(LeaseSimulation):
 
 
 class BothOthersRestart(Script):
-    """n2 is cut off with a fresh grant; the two other voters restart, forget that they acknowledged its round, and
-    elect one of themselves."""
+    """n2 is cut off while it has a fresh grant.
+
+    The other two voters restart, forget that they acknowledged the round behind that grant, and elect one of
+    themselves.
+    """
 
     def schedule_events(self) -> None:
         self.at(START_TIME, lambda: self.cut_off(("n2", "n1"), ("n2", "w")))
@@ -77,7 +81,7 @@ class BothOthersRestart(Script):
 
 
 class LeaderVotes(Script):
-    """w heard nothing for a second; the leader n1, which granted a moment ago, votes for it."""
+    """w has had no contact for a second, and the leader n1, which has just issued a grant, votes for it."""
 
     def schedule_events(self) -> None:
         self.at(START_TIME - 1.0, lambda: self.cut_off(("w", "n1"), ("w", "n2")))
@@ -91,7 +95,7 @@ class LeaderVotes(Script):
 
 
 class ShorterTtlThenElection(Script):
-    """The TTL is lowered while n2 holds a grant of the longer one; a new leader knows the new TTL only."""
+    """The TTL is lowered while n2 holds a grant with the longer TTL, and a new leader knows only the shorter one."""
 
     timing_profile = "slow"
 
@@ -105,10 +109,12 @@ class ShorterTtlThenElection(Script):
 
 
 class DeposedDuringSwitchover(Script):
-    """A planned move from n2 to n1 is under way. n1 leads, hears n2 no more, and is deposed without knowing. The new
-    leader w lets n2 stop in order, because it reports the group held; n1, frozen until n2's grant from n1 has ended by
-    n1's count, grants the group to itself. Only the rule that without a committed revocation nothing but n2's release
-    frees the group keeps n1 from it."""
+    """The leader n1 is deposed without noticing during a switchover from n2 to n1.
+
+    n1 no longer receives from n2. The new leader w lets n2 stop gracefully, because n2 reports the group as held. n1 is
+    frozen until, by its own count, its grant to n2 has expired, and would then grant the group to itself. Only one rule
+    prevents that: without a committed revocation, nothing but a release by n2 frees the group.
+    """
 
     def schedule_events(self) -> None:
         n1 = self.store("n1")
@@ -124,8 +130,12 @@ class DeposedDuringSwitchover(Script):
 
 
 class GrantArrivesAfterRelease(Script):
-    """A planned move: n2 released the group and said so, then a copy of an earlier grant arrives, of the very version
-    that its guard knows, while its agent still sees a store that was frozen before the move."""
+    """During a switchover, a duplicate of an earlier grant reaches n2 after n2 has released the group and reported
+    that.
+
+    The grant has exactly the version that the guard knows, and the agent still reads a store that was frozen before the
+    switchover.
+    """
 
     def schedule_events(self) -> None:
         self.at(START_TIME - 0.1, lambda: self.store("n2").freeze(3.0))
@@ -141,8 +151,11 @@ class GrantArrivesAfterRelease(Script):
 
 
 class ReleasedByOneHeldByAnother(Script):
-    """Two moves in a row: n2 holds epoch 1 and is cut off, n3 got epoch 2 and released it unused, n1 is to have 3.
-    A new leader hears the release; what n2 was granted by the old one it cannot know."""
+    """Two switchovers in a row: n2 holds epoch 1 and is cut off, n3 releases epoch 2 unused, and n1 is assigned epoch
+    3.
+
+    A new leader receives the release, but cannot know what the old leader granted to n2.
+    """
 
     def configure(self) -> None:
         super().configure()
@@ -167,4 +180,4 @@ SCRIPTS: Mapping[str, type[Script]] = {
     "forgets-floors": GrantArrivesAfterRelease,
     "release-frees-earlier": ReleasedByOneHeldByAnother,
 }
-"""Seeded fault -> the history in which only the rule that it breaks prevents two holders."""
+"""For each mutation, the history in which only the rule that it breaks prevents two holders."""

@@ -1,4 +1,4 @@
-"""The replicated state that grants depend on, and the commands that change it: conditional, deterministic."""
+"""The replicated state that grants depend on, and the conditional, deterministic commands that change it."""
 
 from __future__ import annotations
 
@@ -14,40 +14,42 @@ ALL_NODES = frozenset({"n1", "n2", "n3"})
 
 @dataclass(frozen=True, slots=True)
 class Assign:
-    """Next epoch, on ``node``; the present holder becomes the previous one."""
+    """Assign the group to ``node`` in the next epoch. The current holder becomes the previous holder."""
 
     group: str
     expected_epoch: int
-    """Refused unless this is the present epoch."""
+    """The command has no effect unless this is the current epoch."""
     node: str
     revoke: bool
     above: int = 0
-    """The new epoch is above this one too: that of an operator's oath which is taken over."""
+    """The epoch of an adopted quorum override. The new epoch is greater than this one too."""
 
 
 @dataclass(frozen=True, slots=True)
 class RevokePrevious:
+    """Revoke the previous holder's grant, provided that the group is still in the expected epoch."""
+
     group: str
     expected_epoch: int
 
 
 @dataclass(frozen=True, slots=True)
 class SetTiming:
-    """First write of a change of timings: the larger TTL counts."""
+    """The first step of a timing change, during which the larger of the two TTLs applies."""
 
     timing: Timing
 
 
 @dataclass(frozen=True, slots=True)
 class LowerTtlMax:
-    """Second write: grants of the old TTL are over."""
+    """The second step of a timing change, after all grants with the old TTL have expired."""
 
     expected_timing: Timing
 
 
 @dataclass(frozen=True, slots=True)
 class SetShares:
-    """Who should serve which buckets of a farm."""
+    """Assign the buckets of a farm to its nodes."""
 
     farm: str
     shares: tuple[tuple[str, int], ...]
@@ -58,6 +60,8 @@ Command = Assign | RevokePrevious | SetTiming | LowerTtlMax | SetShares
 
 @dataclass(frozen=True)
 class ClusterState:
+    """An immutable snapshot of the assignments and the timing profile."""
+
     groups: Mapping[str, GroupAssignment] = field(default_factory=dict)
     timing: Timing | None = None
     ttl_max: float = 0.0
@@ -68,6 +72,7 @@ class ClusterState:
     assignments: Assignments = field(init=False, compare=False)
 
     def after(self, command: Command) -> ClusterState:
+        """Return the state after ``command``, or this state if the command's condition does not hold."""
         match command:
             case Assign(group, expected, node, revoke, above):
                 a = self.groups.get(group)

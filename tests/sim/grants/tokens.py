@@ -1,8 +1,9 @@
-"""Two voters and no third, policy safe: tokens instead of leases by time (docs/decisions/0007).
+"""Simulate two voters under the ``safe`` policy, which uses ownership tokens instead of timed leases
+(docs/decisions/0007).
 
-The same faults as everywhere, and more of the sort that two machines know: the link between them is cut, one is off,
-both are off and one returns. Promised at every step: S1a, and no group whose token lies on two disks. Promised after
-the healing: every group is served.
+In addition to the common faults, the link between the nodes is cut, one node is powered off, or both are powered off
+and one returns. At every step S1a must hold and no group may have its token on both disks. Every group must be served
+once the faults have stopped.
 """
 
 from __future__ import annotations
@@ -30,11 +31,11 @@ TWO_NODE_PROFILES: Mapping[str, FaultProfile] = {
 }  # fmt: skip
 
 LINK = {("n1", "n2"), ("n2", "n1")}
-"""Both ways of the cable between the two."""
+"""Both directions of the link between the two nodes."""
 
 
 class FastTokenHolder(LeaseHolder):
-    """Starts alone after less than two leases: how long it waits is for comfort, never for safety."""
+    """A lease holder that starts without quorum after less than two TTLs. Safety never depends on that delay."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -46,7 +47,7 @@ def token_components() -> Components:
 
 
 class TwoNodeSimulation(LeaseSimulation):
-    """One seed. The keeper of ``components`` takes tokens."""
+    """One random history of two nodes. The lease holder of its components must accept tokens."""
 
     fault_profiles = TWO_NODE_PROFILES
     policy = "safe"
@@ -54,7 +55,7 @@ class TwoNodeSimulation(LeaseSimulation):
     def __init__(self, seed: int, parts: Components | None = None, focus: str = "", *, trace: bool = False) -> None:
         self.disks: dict[str, dict[str, int]] = {"n1": {}, "n2": {}}
         self.last_read: dict[str, ClusterState] = {}
-        """What each agent read last; survives the power."""
+        """The state that each agent read last. It survives a power loss."""
         self.selected_profile = self.fault_profiles[focus or [*self.fault_profiles][seed % len(self.fault_profiles)]]
         super().__init__(seed, parts or token_components(), trace=trace)
 
@@ -68,7 +69,7 @@ class TwoNodeSimulation(LeaseSimulation):
         self.freeze_probability = rng.choice(self.fault_profile.freeze_probabilities)
         self.slow_disks = rng.random() < 0.4
 
-    # ------------------------------------------------------------------ parts
+    # ------------------------------------------------------------------ Components
 
     def make_holder(self, node: str, boot: str, restored: HolderState, remaining: dict[str, float]) -> LeaseHolder:
         rng = self.world.rng
@@ -91,7 +92,10 @@ class TwoNodeSimulation(LeaseSimulation):
                 raise Violation(f"the token of {group} lies on two disks: {self.disks}")
 
     def read_state(self, node: str) -> ClusterState | None:
-        """A store that never heard a leader since it started has nothing to tell: then what was last known."""
+        """Return the state of a reachable store, or else the last state that the agent read.
+
+        A store that has had no contact with a leader since it started has no state to offer.
+        """
         states = [
             s.state
             for s in self.stores.values()
@@ -102,7 +106,7 @@ class TwoNodeSimulation(LeaseSimulation):
         return self.last_read.get(node)
 
     def next_command(self, store: Store, group: str) -> Command | None:
-        """Silence alone moves nothing."""
+        """Return the next command for ``group``. An unreachable node never causes a failover."""
         now = store.time()
         facts = store.grantor.facts(now)
         healthy = [
@@ -117,23 +121,23 @@ class TwoNodeSimulation(LeaseSimulation):
             return RevokePrevious(group, assignment.epoch)
         return None
 
-    # ------------------------------------------------------------------ faults
+    # ------------------------------------------------------------------ Faults
 
     def link(self, name: str) -> None:
-        """The cable between the two."""
+        """Cut the link between the two nodes for a while."""
         self.world.log("FAULT link cut")
         self.cut_link()
         self.later(self.world.rng.uniform(0.2, 4.0) * self.ttl, lambda: self.world.cuts.difference_update(LINK))
 
     def blackout(self, name: str) -> None:
-        """Both lose power; each returns when it does, often with the cable out."""
+        """Power both nodes off. Each returns at a random time, often while the link is cut."""
         if self.world.rng.random() < 0.5:
             self.link(name)
         for node in self.nodes:
             self.reboot(node)
 
     def set_power(self, name: str, *, on: bool) -> None:
-        """For scripts."""
+        """Power a node on or off from a script."""
         machine = self.machines[name]
         assert machine.store is not None
         assert machine.guard is not None

@@ -1,4 +1,4 @@
-"""True time, drifting clocks, a hostile network, and the one invariant that must hold at every step."""
+"""True time, drifting clocks, an unreliable network, and the safety invariant that must hold at every step."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from hasys.model.timing import RHO
 
 
 class Violation(AssertionError):
-    """A promise was broken; the text names promise, time and nodes."""
+    """An invariant was violated. The message names the invariant, the time and the nodes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Clock:
-    """A machine's monotonic clock. Only the world knows true time."""
+    """A machine's monotonic clock. Only the world knows the true time."""
 
     rate: float
     offset: float
@@ -30,30 +30,30 @@ class Clock:
         return (local_time - self.offset) / self.rate
 
     def true_duration(self, seconds: float) -> float:
-        """True duration of ``seconds`` of this clock."""
+        """Return the true duration of ``seconds`` on this clock."""
         return seconds / self.rate
 
 
 @dataclass(slots=True)
 class NetworkConditions:
-    """What the network does to one datagram."""
+    """The probabilities with which the network loses, duplicates or delays a datagram."""
 
     loss: float = 0.0
     duplicate: float = 0.0
     delay: float = 0.0
-    """Probability of a delay up to ``max_delay`` true seconds instead of a millisecond."""
+    """The probability of a delay of up to ``max_delay`` true seconds instead of about a millisecond."""
     max_delay: float = 0.0
 
 
 @dataclass
 class World:
-    """Events in true time. Nothing is random but ``rng``: a seed replays exactly."""
+    """An event queue in true time. All randomness comes from ``rng``, so a seed replays exactly."""
 
     seed: int
     now: float = 0.0
     network: NetworkConditions = field(default_factory=NetworkConditions)
     cuts: set[tuple[str, str]] = field(default_factory=set)
-    """(from, to) machines between which nothing arrives."""
+    """The pairs of source and target machine between which no datagram arrives."""
 
     def __post_init__(self) -> None:
         self.rng = random.Random(self.seed)
@@ -62,11 +62,13 @@ class World:
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
         self.active: dict[str, dict[str, tuple[float, int]]] = {}
-        """Group -> node -> (true time until which its kernel lets the address speak, epoch)."""
+        """For each group and node, the true time until which the node's kernel keeps the address active, and the
+        epoch.
+        """
         self.open_buckets: dict[str, int] = {}
-        """Seat of a farm -> the buckets that its node's kernel lets pass while the address speaks."""
+        """For each farm instance, the buckets that its node's kernel lets pass while the address is active."""
 
-    # ------------------------------------------------------------------ time
+    # ------------------------------------------------------------------ Time
 
     def at(self, when: float, call: Callable[[], None]) -> None:
         heapq.heappush(self._events, (max(when, self.now), next(self._order), call))
@@ -86,10 +88,13 @@ class World:
         if self.tracing:
             self.trace.append(f"{self.now:8.4f} {text}")
 
-    # ------------------------------------------------------------------ network
+    # ------------------------------------------------------------------ Network
 
     def send(self, source: str, target: str, deliver: Callable[[], None]) -> None:
-        """One datagram: may be lost, doubled, late, out of order. Within a machine it only takes a moment."""
+        """Send one datagram, which may be lost, duplicated, delayed or reordered.
+
+        Local delivery is reliable and fast.
+        """
         rng, network = self.rng, self.network
         if source == target:
             self.at(self.now + 0.0001, deliver)
@@ -104,7 +109,11 @@ class World:
     # ------------------------------------------------------------------ S1a
 
     def activate(self, group: str, node: str, until: float, epoch: int) -> None:
-        """From now until ``until`` (true) the kernel of ``node`` lets the address of ``group`` speak."""
+        """Record that the kernel of ``node`` keeps the address of ``group`` active from now until the true time
+        ``until``.
+
+        Raise :class:`Violation` if the address is active on another node.
+        """
         holders = self.active.setdefault(group, {})
         for other, (end, other_epoch) in holders.items():
             if other != node and end > self.now and until > self.now:
@@ -120,18 +129,18 @@ class World:
         self.active.setdefault(group, {}).pop(node, None)
 
     def active_node(self, group: str) -> str | None:
-        """Who speaks now."""
+        """Return the node on which the address of ``group`` is active now."""
         return next((node for node, (end, _) in self.active.get(group, {}).items() if end > self.now), None)
 
-    # ------------------------------------------------------------------ farms
+    # ------------------------------------------------------------------ Farms
 
     def set_open_buckets(self, instance: str, buckets: int) -> None:
-        """From now on the kernel of this seat's node lets these buckets pass."""
+        """Record that the kernel of the instance's node lets ``buckets`` pass from now on."""
         self.open_buckets[instance] = buckets
         self._check_buckets_disjoint(farm_of(instance))
 
     def served_buckets(self, farm: str) -> dict[str, int]:
-        """Seat -> buckets whose clients it answers now."""
+        """Return, for each instance of ``farm``, the buckets whose clients it answers now."""
         instances = {instance: buckets for instance, buckets in self.open_buckets.items() if farm_of(instance) == farm}
         return {instance: buckets if self.active_node(instance) else 0 for instance, buckets in instances.items()}
 

@@ -1,7 +1,8 @@
-"""Longer runs: ``python -m tests.sim.store --minutes 10 --seed 1`` (or ``make sim ARGS="--minutes 10 --seed 1"``).
+"""Run the store simulation for longer: ``python -m tests.sim.store --minutes 10 --seed 1``.
 
-``--histories 1000`` runs so many instead; ``--replay SEED`` plays one seed, makes it small if it fails, and tells its
-story; ``--fault NAME`` breaks a rule on purpose. Exit status 1 when any history failed.
+``make sim ARGS="--minutes 10 --seed 1"`` does the same. ``--histories 1000`` runs a fixed number of histories instead.
+``--replay SEED`` runs one seed and, if it fails, shrinks it and prints its trace. ``--fault NAME`` enables a mutation.
+The exit status is 1 if any history failed.
 """
 
 from __future__ import annotations
@@ -19,13 +20,13 @@ from tests.sim.store.schedule import Plan, generate_plan
 from tests.sim.store.world import Components
 
 Job = tuple[int, float, str]
-"""(seed, virtual seconds, seeded fault)"""
+"""The seed, the virtual duration in seconds, and the name of the mutation."""
 Outcome = tuple[int, HistoryStats, str]
-"""(seed, what happened, why it failed)"""
+"""The seed, the statistics of the history, and the failure message if any."""
 
 
 def run_job(job: Job) -> Outcome:
-    """Play one seed, in any process."""
+    """Run one seed. This function may run in a worker process."""
     seed, seconds, fault = job
     try:
         return seed, run_plan(plan_for(seed, seconds, fault), components_for(fault)), ""
@@ -42,7 +43,7 @@ def plan_for(seed: int, seconds: float, fault: str) -> Plan:
 
 
 def generate_jobs(args: argparse.Namespace, deadline: float) -> Iterator[Job]:
-    """One after the other, until there were enough or the time is over."""
+    """Yield consecutive seeds until the requested number is reached or the deadline has passed."""
     for seed in itertools.count(args.seed):
         enough = seed - args.seed >= args.histories if args.histories else time.monotonic() >= deadline
         if enough:
@@ -51,7 +52,7 @@ def generate_jobs(args: argparse.Namespace, deadline: float) -> Iterator[Job]:
 
 
 def _outcomes(pool: ProcessPoolExecutor, jobs: Iterator[Job], workers: int) -> Iterator[Outcome]:
-    """As they come, with few under way: the time decides when it ends."""
+    """Yield outcomes as they complete. Few jobs are submitted ahead, so that the run ends soon after its deadline."""
     running = {pool.submit(run_job, job) for job in itertools.islice(jobs, 2 * workers)}
     while running:
         done, running = wait(running, return_when=FIRST_COMPLETED)

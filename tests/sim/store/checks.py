@@ -1,6 +1,6 @@
-"""What must hold after every step, whatever fails. Each check raises :class:`Violation` with what, where and when.
+"""The invariants that must hold after every step. Each check raises :class:`Violation` with the details.
 
-The names are those of the Raft paper (Ongaro and Ousterhout, 2014, figure 3) where it has one.
+The invariants are named as in figure 3 of the Raft paper (Ongaro and Ousterhout, 2014) where it has a name for them.
 """
 
 from __future__ import annotations
@@ -18,33 +18,32 @@ from hasys.store.raft.state import OutgoingMessage
 from hasys.v1.api_pb2 import WatchResponse
 
 CHECKED_ENTRIES = 60
-"""Committed entries, from the newest on, that are looked for in the log of a new leader."""
+"""The number of most recent committed entries that are looked up in the log of a new leader."""
 
 
 class Violation(AssertionError):
-    """A promise was broken."""
+    """An invariant of the store was violated."""
 
 
 @dataclass(frozen=True, slots=True)
 class LogView:
-    """What a member would still know after losing its power now, and what it has in memory."""
+    """A member's log, both as it is in memory and as it would be after a power loss now."""
 
     journal: Journal
     running: bool
 
     def is_durable(self, index: int, term: int) -> bool:
-        """Is the committed entry durable here?"""
+        """Return whether the committed entry is durable on this member."""
         journal = self.journal
         if journal.first_index >= index:
             return True
-        is_as_opened = (
-            not self.running or not journal.durable_seq
-        )  # not written anew yet: what was found is what was announced
+        # Until the journal is rewritten, the member announces what it found on disk.
+        is_as_opened = not self.running or not journal.durable_seq
         durable = journal.last_index if is_as_opened else journal.durable_index
         return durable >= index and journal.term_at(index) == term
 
     def contains(self, index: int, term: int) -> bool:
-        """Is it in the log?"""
+        """Return whether the entry is in the log."""
         journal = self.journal
         return journal.first_index >= index or (journal.last_index >= index and journal.term_at(index) == term)
 
@@ -54,11 +53,11 @@ class LogView:
 
 
 GetLogViews = Callable[[tuple[str, ...]], dict[str, LogView]]
-"""The logs of those among these members that vote."""
+"""Returns the logs of the voters among the given members."""
 
 
 class ReferenceModel:
-    """The state machine fed with what was applied first at each place: what every member must agree with."""
+    """A state machine that receives the first command applied at each index. Every member must agree with it."""
 
     def __init__(self) -> None:
         self.machine = ClusterStateMachine()
@@ -66,7 +65,7 @@ class ReferenceModel:
         self.responses: dict[int, bytes] = {}
         self.changes: list[tuple[int, ObjectChange]] = []
         self._versions: dict[Ref, list[tuple[int, int | None]]] = defaultdict(list)
-        """Object -> (log index, its resource version from then on; None: deleted)."""
+        """For each object, pairs of a log index and its resource version from then on. ``None`` means deleted."""
         self._snapshots: dict[int, bytes] = {}
         self.machine.subscribe(self._on_change)
 
@@ -77,7 +76,9 @@ class ReferenceModel:
             self._versions[change.ref].append((index, None if is_deleted else index))
 
     def expected_response(self, index: int, command: bytes) -> bytes:
-        """State-machine safety: every member applies the same command at the same place. The answer it must give."""
+        """Return the response that a member must give, and check that all members apply the same command at
+        ``index``.
+        """
         first_command = self.commands.setdefault(index, command)
         if first_command != command:
             raise Violation(f"state-machine safety: two commands were applied as entry {index}")
@@ -88,12 +89,12 @@ class ReferenceModel:
         return self.responses[index]
 
     def check_snapshot(self, index: int, data: bytes) -> None:
-        """Snapshots of the same place are the same bytes."""
+        """Check that all snapshots at the same index are identical."""
         if self._snapshots.setdefault(index, data) != data:
             raise Violation(f"state-machine safety: two snapshots after entry {index} differ")
 
     def state_at(self, version: int) -> dict[Ref, int]:
-        """Object -> resource version, after that entry."""
+        """Return the resource version of each object after the entry ``version``."""
         state = {}
         for ref, versions in self._versions.items():
             position = bisect_left(versions, (version + 1,)) - 1
@@ -102,33 +103,33 @@ class ReferenceModel:
         return state
 
     def position_after(self, version: int) -> int:
-        """Place in ``changes`` of the first one after a version."""
+        """Return the position in ``changes`` of the first change after ``version``."""
         return bisect_left(self.changes, version + 1, key=lambda item: item[0])
 
 
 class RaftChecker:
-    """Watches every member from outside: what it says, what it has, what it is after a restart."""
+    """Observes every member from outside: its messages, its log, and its state after a restart."""
 
     def __init__(self) -> None:
         self.reference = ReferenceModel()
         self.committed: dict[int, tuple[int, bytes]] = {}
-        """Committed: log index -> (term, entry)."""
+        """The term and the contents of each committed entry, by log index."""
         self.commit_index = 0
         self.leaders: dict[int, str] = {}
         self.votes: dict[tuple[str, int, int], str] = {}
-        """(voter, its incarnation, term) -> candidate: what was said."""
+        """The votes that were sent: the candidate for each voter, incarnation and term."""
         self.ballots: dict[int, set[str]] = defaultdict(set)
-        """Term -> voters who said their vote to anybody who led, or may lead, in it."""
+        """For each term, the voters that have sent a vote or a vote request in it."""
         self._sent_terms: dict[str, int] = {}
         self._acknowledged_matches: dict[str, dict[int, int]] = {}
-        """Member -> log index -> term: what it said to have on disk."""
+        """For each member, the term of each log index that it reported as durable."""
         self._commits: dict[str, int] = {}
         self.acknowledged = 0
-        """Newest log index whose write was acknowledged to a client."""
+        """The highest log index whose write was acknowledged to a client."""
 
-    # ------------------------------------------------------------ what a member says
+    # ------------------------------------------------------------ Messages
     def on_sent(self, name: str, journal: Journal, out: OutgoingMessage) -> None:
-        """A message leaves: what it promises must be known after any power cut."""
+        """Record what an outgoing message guarantees. The member must still know it after any power loss."""
         message, incarnation = out.message, out.message.incarnation
         self._sent_terms[name] = max(self._sent_terms.get(name, 0), message.term)
         kind = message.WhichOneof("body")
@@ -144,7 +145,7 @@ class RaftChecker:
             self._record_match(name, journal, message.heartbeat_answer.match)
 
     def _record_match(self, name: str, journal: Journal, match: int) -> None:
-        """The member says that its log up to there is durable."""
+        """Record that the member reported its log as durable up to ``match``."""
         if journal.first_index <= match <= journal.last_index:
             matches = self._acknowledged_matches.setdefault(name, {})
             matches[match] = journal.term_at(match)
@@ -152,13 +153,13 @@ class RaftChecker:
                 del matches[min(matches)]
 
     def on_wiped(self, name: str) -> None:
-        """Its disk was replaced: a new incarnation promises anew."""
+        """Forget the member's guarantees, because its disk was replaced and it has a new incarnation."""
         self._sent_terms.pop(name, None)
         self._acknowledged_matches.pop(name, None)
         self._commits.pop(name, None)
 
     def on_restarted(self, name: str, opened: OpenedJournal) -> None:
-        """After a restart a member knows what it has said."""
+        """Check that a restarted member still knows everything that its messages guaranteed."""
         journal = opened.journal
         if opened.loss_reason and name in self._sent_terms:
             raise Violation(f"durability: {name} lost its journal: {opened.loss_reason}")
@@ -173,9 +174,9 @@ class RaftChecker:
                 raise Violation(f"durability: {name} acknowledged entry {index} and forgot it")
         self._commits.pop(name, None)
 
-    # ------------------------------------------------------------ what a member has
+    # ------------------------------------------------------------ Member state
     def check_member(self, name: str, core: RaftCore, views: GetLogViews) -> None:
-        """After each step of a member."""
+        """Check a member after each of its steps."""
         if core.is_leader and self.leaders.get(core.term) != name:
             self._check_elected(name, core)
         if core.commit_index != self._commits.get(name, 0):
@@ -192,7 +193,8 @@ class RaftChecker:
         journal = core.journal
         for index in range(max(journal.first_index + 1, self.commit_index - CHECKED_ENTRIES), self.commit_index + 1):
             entry = self.committed.get(index)
-            if entry is None or entry[0] >= term:  # of a later term: this one leads without knowing of it
+            # The entry is from a later term, which this leader does not know about yet.
+            if entry is None or entry[0] >= term:
                 continue
             if index > journal.last_index or journal.term_at(index) != entry[0]:
                 raise Violation(f"leader completeness: {name} leads term {term} without committed entry {index}")
@@ -215,7 +217,9 @@ class RaftChecker:
             self._check_commit_durable(core, views(core.voters))
 
     def _check_commit_durable(self, core: RaftCore, views: dict[str, LogView]) -> None:
-        """A committed entry cannot be voted away: nobody without it would get a majority, though all lose power."""
+        """Check that no member without the newest committed entry could win an election, even if all members lose
+        power.
+        """
         index = self.commit_index
         term = self.committed[index][0] if index in self.committed else core.term
         lacking = {n: v for n, v in views.items() if not v.contains(index, term)}
@@ -227,15 +231,15 @@ class RaftChecker:
                     f"durability: entry {index} was committed, {name} has not got it and could lead with {backing}"
                 )
 
-    # ------------------------------------------------------------ what clients see
+    # ------------------------------------------------------------ Client results
     def on_acknowledged(self, index: int, response: bytes, command: bytes) -> None:
-        """A write was acknowledged."""
+        """Check an acknowledged write against the reference model."""
         if self.reference.commands.get(index) != command or self.reference.responses.get(index) != response:
             raise Violation(f"a client's write was acknowledged as entry {index}, where another command is")
         self.acknowledged = max(self.acknowledged, index)
 
     def check_read(self, revision: int, acknowledged_before: int, name: str) -> None:
-        """Linearizability of a read: it sees every write that was acknowledged before it began."""
+        """Check that a read is linearizable: it sees every write that was acknowledged before it began."""
         if revision < acknowledged_before:
             raise Violation(
                 f"stale read: {name} answered with version {revision}, {acknowledged_before} was acknowledged before"
@@ -243,7 +247,7 @@ class RaftChecker:
 
 
 class LeaseChecker:
-    """No two guards hold a group at once, in true time."""
+    """Checks that no two guards hold a group at the same true time."""
 
     def __init__(self) -> None:
         self._live: dict[str, dict[str, tuple[float, int]]] = defaultdict(dict)
@@ -265,7 +269,7 @@ class LeaseChecker:
         self._live[group].pop(node, None)
 
     def on_power_off(self, node: str) -> None:
-        """The machine has no power."""
+        """Drop all leases of a machine that has lost power."""
         for holders in self._live.values():
             holders.pop(node, None)
 
@@ -273,5 +277,5 @@ class LeaseChecker:
 def filter_by_kinds(
     changes: Iterable[tuple[int, ObjectChange]], kinds: Sequence[str]
 ) -> list[tuple[int, ObjectChange]]:
-    """Those that a watcher of these kinds must see."""
+    """Return the changes that a watcher of ``kinds`` must see."""
     return [(index, change) for index, change in changes if not kinds or change.ref.kind in kinds]

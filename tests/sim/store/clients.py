@@ -1,4 +1,4 @@
-"""Clients: conditional and plain writes, repeated commands, reads, moves of a group."""
+"""Simulated clients that issue conditional and unconditional writes, retries, reads and group moves."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ OBJECT_COUNT = 6
 
 
 def read_confirmed(world: StoreWorld, member: Member, on_done: Callable[[int | None], None]) -> None:
-    """As the API does it: look at the state, then have a majority confirm that this member still leads."""
+    """Read as the API does: take the revision, and then have a majority confirm that this member is still the
+    leader.
+    """
     revision = member.state.revision
     if member.core is not None:
         member.core.confirm_leadership(
@@ -29,7 +31,7 @@ def read_confirmed(world: StoreWorld, member: Member, on_done: Callable[[int | N
 
 
 class Clients:
-    """All clients. ``rate``: requests per second."""
+    """The workload of all clients. ``rate`` is in requests per second."""
 
     def __init__(self, world: StoreWorld) -> None:
         self.world = world
@@ -58,7 +60,7 @@ class Clients:
             self.world.at(self.world.client_rng.expovariate(max(self.rate, 0.2)), self._schedule_next)
 
     def act(self) -> None:
-        """One request, or a burst."""
+        """Issue one request or a burst of writes."""
         rng = self.world.client_rng
         member = self.random_member()
         chance = rng.random()
@@ -75,7 +77,7 @@ class Clients:
         return self.world.machines[self.world.client_rng.choice(sorted(self.world.present))]
 
     def random_mutation(self, member: Member) -> Mutation:
-        """A write to one of a few objects, conditional on what this member shows, or not."""
+        """Return a write to one of a few objects, which may be conditional on the version that ``member`` has."""
         rng = self.world.client_rng
         ref = Ref("Delay", GROUP, f"d{rng.randrange(OBJECT_COUNT)}")
         current = member.state.machine.get(ref) if member.core is not None else None
@@ -94,7 +96,7 @@ class Clients:
         self._propose(member, command, retries=2)
 
     def _propose(self, member: Member, command: bytes, retries: int) -> None:
-        """An unknown outcome is asked for again, with the same id, maybe elsewhere."""
+        """Propose ``command``. If the outcome is unknown, retry with the same ID, possibly on another member."""
 
         def on_result(result: ApplyResult | ProposalFailure) -> None:
             if isinstance(result, ApplyResult):
@@ -121,12 +123,12 @@ class Clients:
         return member.state.machine.get(Ref("Group", "", GROUP)) if member.core is not None else None
 
     def assigned_node(self, member: Member) -> str:
-        """The node that the group is assigned to, as this member knows it."""
+        """Return the node that the group is assigned to, according to ``member``."""
         group = self._group(member)
         return group.group.status.assignment.node if group is not None else ""
 
     def move(self, member: Member) -> None:
-        """Assign the group elsewhere, as a controller would: conditional, with the next epoch."""
+        """Reassign the group as a controller would, with a conditional write and the next epoch."""
         group = self._group(member)
         if group is None:
             return

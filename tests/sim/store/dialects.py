@@ -1,4 +1,4 @@
-"""Members of different versions in one cluster: what a newer one adds, and what an older one does not know to say."""
+"""Simulate a mixed-version cluster, in which newer members add message fields and older members omit some."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from enum import Enum
 from hasys.v1 import raft_pb2 as pb
 
 UNKNOWN_FIELDS = b"\x82\x3f\x05later" + b"\xf8\x3f\x01"
-"""Fields 1008 (bytes) and 1023 (a number), of a version to come."""
+"""The fields 1008 (bytes) and 1023 (a number) of a future version."""
 
 
 class WireVersion(Enum):
-    """How a member writes its messages."""
+    """The version of the messages that a member sends."""
 
     CURRENT = "present"
     NEWER = "newer"
@@ -26,7 +26,7 @@ class WireVersion(Enum):
 
 
 def _encode_as_older(message: pb.Message) -> bytes:
-    """Leave out what the first version lacked: its absence must only cost time."""
+    """Encode ``message`` without the fields that the first version lacked. Their absence may only cost time."""
     body = message.WhichOneof("body")
     if body not in ("heartbeat", "heartbeat_answer", "vote_request", "vote"):
         return bytes(message.SerializeToString())

@@ -1,4 +1,4 @@
-"""A disk that fails as well as it forgets: a sync that returns an error, no space left in the middle of a write."""
+"""A simulated disk that also returns errors: a failed sync, or no free space in the middle of a write."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from tests.sim.raft_disk import SimulatedDisk
 
 
 class FailingDisk(SimulatedDisk):
-    """``full_after``: bytes until there is no space left. ``sync_fails``: so many syncs fail from now on."""
+    """A disk with injectable errors.
+
+    ``full_after`` is the number of bytes that still fit, and ``sync_fails`` is the number of upcoming syncs that fail.
+    """
 
     full_after: int | None = None
     sync_fails = 0
@@ -22,14 +25,16 @@ class FailingDisk(SimulatedDisk):
         self._raise_if_full()
 
     def sync(self, name: str) -> None:
-        """What was written before a failed sync stays readable, but is on no disk: only new files are safe again."""
+        """Sync the file, or fail. After a failure the data stays readable but is not durable, and only new files are
+        safe.
+        """
         if self.sync_fails > 0:
             self.sync_fails -= 1
             raise OSError(errno.EIO, "Input/output error")
         super().sync(name)
 
     def repair(self) -> None:
-        """Space was made, the cable was changed."""
+        """Clear all injected errors."""
         self.full_after, self.sync_fails = None, 0
 
     def _truncate_to_fit(self, data: bytes) -> bytes:

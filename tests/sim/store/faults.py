@@ -1,4 +1,4 @@
-"""Seeded faults: each breaks one rule of the store on purpose. The checker catches every one, or it proves nothing."""
+"""Mutations that each break one rule of the store. The checker proves nothing unless it detects all of them."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from tests.sim.grants.faults import CountsFromReceipt, IgnoresEarlierLeaders
 from tests.sim.store.disk import FailingDisk
 from tests.sim.store.world import Components, Member, StoreWorld
 
-# ---------------------------------------------------------------------- disk
+# ---------------------------------------------------------------------- Disk
 
 
 class SkipsJournalFsync(FailingDisk):
-    """Entries are written and announced, and never synced."""
+    """Writes and announces entries but never syncs them."""
 
     def sync(self, name: str) -> None:
         if name != JOURNAL_FILE:
@@ -35,7 +35,7 @@ class SkipsJournalFsync(FailingDisk):
 
 
 class SkipsSnapshotFsync(FailingDisk):
-    """A snapshot is put in place without a sync of its content."""
+    """Installs a snapshot without syncing its contents."""
 
     def sync(self, name: str) -> None:
         if not name.startswith(SNAPSHOT_FILE):
@@ -43,14 +43,14 @@ class SkipsSnapshotFsync(FailingDisk):
 
 
 class SkipsDirectorySync(FailingDisk):
-    """A replaced journal is used before its name is on disk."""
+    """Uses a replaced journal before its directory entry is durable."""
 
     def sync_names(self) -> None:
-        """Nothing is promised: a power cut may bring any earlier folder back."""
+        """Do nothing, so that a power cut can restore any earlier state of the directory."""
 
 
 def open_trusting_page_cache(disk: FailingDisk) -> OpenedJournal:
-    """What a process finds after its predecessor died is announced as durable at once, synced or not."""
+    """Open the journal and announce everything that the crashed predecessor left as durable, whether synced or not."""
     opened = open_journal(disk)
     journal = opened.journal
     journal.durable_seq, journal.durable_index = journal.seq, journal.last_index
@@ -58,7 +58,7 @@ def open_trusting_page_cache(disk: FailingDisk) -> OpenedJournal:
 
 
 def core_with(name: str, replacement: type) -> type[RaftCore]:
-    """A core one of whose parts is of this class instead."""
+    """Return a core class whose component ``name`` is an instance of ``replacement``."""
 
     class MutatedCore(RaftCore):
         def __init__(self, *args: Any, **kwargs: Any) -> None:
@@ -69,14 +69,14 @@ def core_with(name: str, replacement: type) -> type[RaftCore]:
 
 
 class AcknowledgesBeforeSync(Follower):
-    """A follower acknowledges entries that are in memory."""
+    """A follower that acknowledges entries that are only in memory."""
 
     def durable_match(self) -> int:
         return self.matched_index
 
 
 class CountsItselfBeforeSync(LogReplicator):
-    """A leader counts its own log before it is durable."""
+    """A leader that counts its own log before it is durable."""
 
     def advance_commit(self) -> None:
         durable, self._journal.durable_index = self._journal.durable_index, self._journal.last_index
@@ -85,7 +85,7 @@ class CountsItselfBeforeSync(LogReplicator):
 
 
 class VotesBeforeSync(RaftCore):
-    """Votes leave before term and vote are durable."""
+    """Sends votes before the term and the vote are durable."""
 
     def send(self, peer: str, **kwargs: Any) -> None:
         before, self.journal.ballot_seq = self.journal.ballot_seq, 0
@@ -93,11 +93,11 @@ class VotesBeforeSync(RaftCore):
         self.journal.ballot_seq = before
 
 
-# ---------------------------------------------------------------------- elections
+# ---------------------------------------------------------------------- Elections
 
 
 class CountsVoteTwice(Elections):
-    """A vote that comes over two networks counts as two."""
+    """Counts a vote that arrives over two networks as two votes."""
 
     def on_vote(self, peer: str, vote: pb.Vote) -> bool:
         if peer in self._votes:
@@ -106,7 +106,7 @@ class CountsVoteTwice(Elections):
 
 
 class ForgetsItsVote(PySyncObjAdapter):
-    """Votes again in the same term."""
+    """Votes a second time in the same term."""
 
     def try_vote(self, *args: Any) -> bool:
         if not self.is_candidate and not self.is_leader:
@@ -115,7 +115,7 @@ class ForgetsItsVote(PySyncObjAdapter):
 
 
 class VotesForAnyLog(Elections):
-    """Votes for a candidate whose log is behind."""
+    """Votes for a candidate whose log is behind its own."""
 
     def on_pre_vote(self, peer: str, term: int, request: pb.PreVote) -> None:
         request.last_term, request.last_index = 10**9, 10**9
@@ -129,14 +129,14 @@ class VotesForAnyLog(Elections):
 
 
 class IgnoresVoterContact(Elections):
-    """A new leader counts earlier proofs from what it heard itself."""
+    """A new leader that bounds earlier proofs by its own last leader contact and ignores that of its voters."""
 
     def on_vote(self, peer: str, vote: pb.Vote) -> bool:
         return super().on_vote(peer, pb.Vote(silence=1e6))
 
 
 class OverstatesSilence(RaftCore):
-    """A voter says that it was silent for longer than it was."""
+    """A voter that reports a longer time without leader contact than is true."""
 
     def send(self, peer: str, **kwargs: Any) -> None:
         if "vote" in kwargs:
@@ -145,7 +145,7 @@ class OverstatesSilence(RaftCore):
 
 
 class SilenceBeyondUptime(RaftCore):
-    """After a restart a voter says that it heard no leader for ever."""
+    """A voter that reports after a restart that it has had no leader contact for a very long time."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -153,25 +153,27 @@ class SilenceBeyondUptime(RaftCore):
 
 
 class MisreadsOlderVotes(Elections):
-    """A vote without ``time_since_leader``, as an older version gives it, counts as one of a voter that never heard a leader."""
+    """Treats a vote without ``time_since_leader``, as an older version sends it, as if the voter had never had a
+    leader.
+    """
 
     def on_vote(self, peer: str, vote: pb.Vote) -> bool:
         return super().on_vote(peer, pb.Vote(silence=vote.silence or 1e6))
 
 
 class RefusesNewerMessages(RaftCore):
-    """What has fields that this version does not know is not read."""
+    """Drops messages with fields that this version does not know."""
 
     def receive(self, now: float, peer: str, message: pb.Message, network: int = 0) -> None:
         if not len(UnknownFieldSet(message)):
             super().receive(now, peer, message, network)
 
 
-# ---------------------------------------------------------------------- replication
+# ---------------------------------------------------------------------- Replication
 
 
 class IgnoresResponseTerm(RaftCore):
-    """Answers of an earlier term count as if they were of this one."""
+    """Treats responses from an earlier term as if they belonged to the current one."""
 
     def _accept_response(self, peer: str, message: pb.Message) -> Progress | None:
         message.term = max(message.term, self.term)
@@ -179,7 +181,7 @@ class IgnoresResponseTerm(RaftCore):
 
 
 class CommitsByCount(LogReplicator):
-    """An entry of an earlier term is committed by counting where it is (figure 8 of the Raft paper)."""
+    """Commits an entry of an earlier term by counting its replicas (figure 8 of the Raft paper)."""
 
     def advance_commit(self) -> None:
         matches = (p.match_index for p in self._tracker.progress.values() if p.voting)
@@ -188,7 +190,7 @@ class CommitsByCount(LogReplicator):
 
 
 class TruncatesOnEveryAppend(RaftLog):
-    """A follower drops whatever follows the entries of a request, though nothing differs."""
+    """A follower that truncates its log after the entries of each request, even without a conflict."""
 
     def accept_entries(self, request: pb.Append, commit_index: int) -> int | None:
         end = super().accept_entries(request, commit_index)
@@ -198,17 +200,17 @@ class TruncatesOnEveryAppend(RaftLog):
 
 
 class CommitsUnverifiedEntries(Follower):
-    """A follower takes the leader's commit index for its own log, equal or not."""
+    """A follower that applies the leader's commit index to its own log, whether or not the logs match."""
 
     def advance_commit(self, index: int) -> None:
         self._state.raft.commit_index = max(self._state.commit_index, min(index, self._state.journal.last_index))
 
 
-# ---------------------------------------------------------------------- state, watches, reads, leases
+# ---------------------------------------------------------------------- State machine, watches, reads and leases
 
 
 class ForgetsCommandIds(ClusterStateMachine):
-    """Restored from a snapshot, it does not know which commands were applied."""
+    """Forgets which commands were applied when it is restored from a snapshot."""
 
     def restore(self, index: int, data: bytes) -> None:
         super().restore(index, data)
@@ -216,7 +218,7 @@ class ForgetsCommandIds(ClusterStateMachine):
 
 
 class SkipsChanges(WatchHub):
-    """Every 20th change reaches no watcher."""
+    """Withholds every 20th change from all watchers."""
 
     _count = 0
 
@@ -231,29 +233,29 @@ class SkipsChanges(WatchHub):
 
 
 class ResumesOneLate(WatchHub):
-    """A resumed watch leaves out the first change it should bring."""
+    """Omits the first change of a resumed watch."""
 
     def _position_after(self, version: int) -> int:
         return min(super()._position_after(version) + 1, self._next_position)
 
 
 def read_from_memory(world: StoreWorld, member: Member, on_done: Callable[[int | None], None]) -> None:
-    """Whoever believes that it leads answers at once."""
+    """Answer a read immediately on any member that believes that it is the leader."""
     is_leader = member.core is not None and member.core.leadership_proof() is not None
     on_done(member.state.revision if is_leader else None)
 
 
 @dataclass(frozen=True)
 class StoreMutation:
-    """What is broken, and what catches it."""
+    """A mutation, and how the simulation detects it."""
 
     components: Components
     caught_by: str
-    """How the message of the violation begins."""
+    """A regular expression for the start of the violation's message."""
     step_kinds: tuple[str, ...] = ()
-    """Kinds of steps that reach it soon; none: any."""
+    """The kinds of step that expose the mutation quickly. If it is empty, all kinds are used."""
     first_seed: int = 0
-    """Seed of the first history that is played: a fault that few histories reach is looked for where it was found."""
+    """The first seed to run. For a mutation that few histories expose, it is a seed that is known to do so."""
 
 
 MUTATIONS: Mapping[str, StoreMutation] = {

@@ -1,4 +1,4 @@
-"""One history from its plan to its end; and the smallest one that fails in the same way."""
+"""Run one history from its plan, and shrink a failing history to the smallest one that fails in the same way."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.sim.store.world import Components, StoreWorld, small_messages
 
 @dataclass(frozen=True, slots=True)
 class HistoryStats:
-    """What happened in a history: silence of the checker means little when nothing does."""
+    """The events of a history. A passing history means little if nothing happened in it."""
 
     acknowledged: int = 0
     reads: int = 0
@@ -28,19 +28,19 @@ class HistoryStats:
 
 
 class HistoryFailed(Exception):
-    """A history broke a promise, or did not recover, or a member raised. ``world`` has the trace."""
+    """A history violated an invariant or did not recover, or a member raised an exception. ``world`` has the trace."""
 
     def __init__(self, plan: Plan, world: StoreWorld, cause: BaseException) -> None:
         super().__init__(f"seed {plan.seed}: {type(cause).__name__}: {cause}")
         self.plan, self.world, self.cause = plan, world, cause
 
     def signature(self) -> str:
-        """Failures of one sort begin alike."""
+        """Return the start of the message, which is the same for failures of the same kind."""
         return f"{type(self.cause).__name__}: {str(self.cause).partition(':')[0][:40]}"
 
 
 def run_plan(plan: Plan, components: Components | None = None, *, trace: bool = False) -> HistoryStats:
-    """Let a history happen. Raises :class:`HistoryFailed`."""
+    """Run a history and return its statistics. Raise :class:`HistoryFailed` if it fails."""
     world = StoreWorld(plan.member_count, plan.seed, components, trace=trace)
     with small_messages(random.Random(f"messages of {plan.seed}")):
         try:
@@ -80,7 +80,7 @@ def collect_stats(world: StoreWorld) -> HistoryStats:
 
 
 def shrink(failed: HistoryFailed, components: Components | None = None, *, tries: int = 200) -> HistoryFailed:
-    """Leave out steps as long as it fails in the same way; the last one is traced."""
+    """Remove steps for as long as the history fails in the same way, and return the last failure with a trace."""
     signature, best = failed.signature(), failed
     end = max(0.0, failed.world.now)
     plan = replace(failed.plan, steps=tuple(s for s in failed.plan.steps if s.at <= end))
@@ -99,6 +99,7 @@ def shrink(failed: HistoryFailed, components: Components | None = None, *, tries
 
 
 def find_failure(plan: Plan, components: Components | None = None, *, trace: bool = False) -> HistoryFailed | None:
+    """Run ``plan`` and return its failure, or ``None`` if it passes."""
     try:
         run_plan(plan, components, trace=trace)
     except HistoryFailed as e:

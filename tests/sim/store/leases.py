@@ -1,4 +1,4 @@
-"""Guards: the real Keeper on a machine of its own, whose kernel mutes at the time that the Keeper gave it."""
+"""Simulated guards: the real ``LeaseHolder`` on a machine whose kernel blocks the address when the lease expires."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ CLUSTER = "sim"
 
 
 class Guard:
-    """One start of a guard; it dies with its machine's power, not with the store."""
+    """One run of a guard. It stops when its machine loses power, not when the store crashes."""
 
     def __init__(self, world: StoreWorld, member: Member, boots: int) -> None:
         self.world, self.member = world, member
@@ -85,7 +85,9 @@ class Guard:
         self._apply_effects(self.holder.on_released(group, epoch, self._now()))
 
     def _run_agent(self) -> None:
-        """Plan what some store in reach says, which may be old; stop in order what went elsewhere."""
+        """Register the plans from a reachable store, which may be stale, and gracefully stop groups that have moved
+        away.
+        """
         name, cuts = self.member.name, self.world.cuts
         reachable = [m for m in self.world.members() if not cuts & {(name, m.name), (m.name, name)}]
         stores = [m for m in reachable if m.core is not None and m.assignments is not None]
@@ -116,7 +118,7 @@ class Guard:
 
 
 def handle_keepalive(member: Member, message: KeepAlive) -> None:
-    """A store hears a guard."""
+    """Process a guard's keep-alive on a store."""
     if member.core is None or member.grantor is None or member.assignments is None:
         return
     now = member.to_local(member.world.now)
@@ -130,7 +132,7 @@ def handle_keepalive(member: Member, message: KeepAlive) -> None:
 
 
 def push_grants(member: Member) -> None:
-    """What the assignments now allow or revoke."""
+    """Send the grants and revocations that the current assignments make due."""
     if member.core is None or member.grantor is None or member.assignments is None:
         return
     now = member.to_local(member.world.now)

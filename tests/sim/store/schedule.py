@@ -1,8 +1,12 @@
-"""What happens in a history, drawn from its seed beforehand: a list of steps, each complete in itself.
+"""Generate the plan of a history from its seed: a list of self-contained steps.
 
-A step ends what it began (a crashed member starts again, a cut heals), so that any step can be left out of a history:
-that is how a failing one is made small. The mix is biased towards rare places: a power cut between a vote and its
-disk, elections right after restarts, followers that are deaf to a leader that then dies, partial partitions of five.
+Each step undoes its own fault (a crashed member restarts, a partition heals). Any step can therefore be removed, which
+is how a failing history is shrunk. The mix is biased toward rare situations: a power cut between a vote and its sync,
+elections right after restarts, followers that lose contact with a leader shortly before it dies, and partial partitions
+of five members.
+
+The name of a step function is the kind of the step. Renaming one changes the sort order of the kinds, and with it the
+plan of every seed.
 """
 
 from __future__ import annotations
@@ -20,12 +24,12 @@ Numbers = tuple[float, ...]
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """``numbers`` are uniform in [0, 1): their meaning is the kind's own."""
+    """One fault or action. ``numbers`` are uniform in [0, 1), and each kind of step interprets them in its own way."""
 
     at: float
     kind: str
     target: str
-    """``leader``, ``follower`` or a place in the list of members."""
+    """``leader``, ``follower``, or an index into the list of members."""
     numbers: Numbers
 
     def __str__(self) -> str:
@@ -34,7 +38,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """A history before it happens."""
+    """The steps of a history, generated before it runs."""
 
     seed: int
     member_count: int
@@ -52,7 +56,7 @@ def _pick(world: StoreWorld, number: float, *, but: str = "") -> str:
 
 
 def resolve_target(world: StoreWorld, step: Step) -> Member:
-    """Who is meant, at the time of the step."""
+    """Return the member that the step refers to at the time when it runs."""
     names = sorted(world.present)
     leading = [m.name for m in world.members() if m.core is not None and m.core.is_leader]
     if step.target == "leader" and leading:
@@ -63,14 +67,14 @@ def resolve_target(world: StoreWorld, step: Step) -> Member:
     return world.machines[names[position % len(names)]]
 
 
-# ---------------------------------------------------------------------- processes
+# ---------------------------------------------------------------------- Processes
 def crash(world: StoreWorld, member: Member, n: Numbers) -> None:
     world.crash(member.name, power=n[0] < 0.7)
     world.restart_later(member.name, _between(0.001, 0.1, n[1]) if n[2] < 0.5 else _between(0.2, 4.0, n[1]))
 
 
 def blackout(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """All at once; they are back one after the other."""
+    """Crash all members at once and restart them one after another."""
     power = n[0] < 0.8
     for name in sorted(world.present):
         world.crash(name, power=power)
@@ -80,8 +84,10 @@ def blackout(world: StoreWorld, member: Member, n: Numbers) -> None:
 
 
 def crash_twice(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """The process dies while its disk is slow, comes back, and soon the machine loses its power: what the new process
-    found may only have been in the kernel's memory."""
+    """Crash a process while its disk is slow, restart it, and cut the machine's power soon afterwards.
+
+    The data that the new process found may have been only in the page cache.
+    """
     name = member.name
     _slow_disk(world, member, 0.2, 1.0)
     for _ in range(4):
@@ -98,7 +104,9 @@ def crash_twice(world: StoreWorld, member: Member, n: Numbers) -> None:
 
 
 def trap(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """Whoever sends the next vote, request for votes or acknowledgement loses its power right afterwards."""
+    """Cut the power of the next member that sends a vote, a vote request or an acknowledgment, right after it has sent
+    it.
+    """
     kind = ("vote", "vote_request", "append_answer", "vote")[int(n[0] * 4)]
     for other in world.members():
         if n[1] < 0.7:
@@ -113,7 +121,7 @@ def freeze(world: StoreWorld, member: Member, n: Numbers) -> None:
 
 
 def depose(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """The leader's process is stopped long enough for an election; a read is the first that it sees afterwards."""
+    """Suspend the leader for long enough to cause an election. A read is the first request that it sees afterwards."""
     leader = world.machines[world.leader() or member.name]
     seconds = _between(0.4, 1.2, n[0])
     world.freeze(leader.name, seconds)
@@ -127,7 +135,7 @@ def hand_over(world: StoreWorld, member: Member, n: Numbers) -> None:
         core.transfer_leadership(world.machines[leader].to_local(world.now))
 
 
-# ---------------------------------------------------------------------- network
+# ---------------------------------------------------------------------- Network
 def _cut(world: StoreWorld, pairs: set[tuple[str, str]], seconds: float, label: str) -> None:
     world.log(f"{label}: {' '.join(f'{a}>{b}' for a, b in sorted(pairs))} cut for {seconds:.2f} s")
     world.cuts |= pairs
@@ -149,7 +157,7 @@ def isolate(world: StoreWorld, member: Member, n: Numbers) -> None:
 
 
 def split(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """Two sides; sometimes one member hears both (a partial partition)."""
+    """Partition the members into two sides. Sometimes one member reaches both (a partial partition)."""
     names = sorted(world.present)
     side = {name for i, name in enumerate(names) if int(n[0] * 32) >> i & 1}
     bridge = {_pick(world, n[1])} if n[2] < 0.4 else set()
@@ -158,14 +166,17 @@ def split(world: StoreWorld, member: Member, n: Numbers) -> None:
 
 
 def deaf_then_dead(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """All but one follower hear the leader; then it dies, and the deaf one is among those who elect."""
+    """Stop one follower from receiving messages, and then kill the leader so that this follower takes part in the
+    election.
+    """
     leader = world.leader()
     if leader is None:
         return
     isolated = _pick(world, n[0], but=leader)
     others = {o for o in world.machines if o not in (leader, isolated)}
     wait = _between(0.15, 0.6, n[1])
-    rate, world.workload.rate = world.workload.rate, 0.2  # nothing is written: else the deaf one could not win
+    # Nearly stop the writes, or the isolated follower could not win.
+    rate, world.workload.rate = world.workload.rate, 0.2
     _cut(world, {(leader, isolated)} | {(o, isolated) for o in others}, wait, "deaf")
 
     def kill_leader() -> None:
@@ -180,7 +191,7 @@ def deaf_then_dead(world: StoreWorld, member: Member, n: Numbers) -> None:
 
 
 def bridge_dies(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """The leader reaches one follower alone, writes, and dies; soon after another round of the same."""
+    """Let the leader write while it reaches only one follower, and then kill it and restart it soon afterwards."""
     leader = world.leader()
     if leader is None:
         return
@@ -199,10 +210,13 @@ def bridge_dies(world: StoreWorld, member: Member, n: Numbers) -> None:
 
 
 def figure_8(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """Two leaders, one after the other, write what nobody else gets; then the first leads again and goes on with its
-    old entries (figure 8 of the Raft paper)."""
+    """Reproduce figure 8 of the Raft paper.
+
+    Two successive leaders write entries that no other member receives. The first one then leads again and continues
+    with its old entries.
+    """
     first = world.leader()
-    if first is None or world.cuts:  # one trouble at a time: else it seldom comes to its end
+    if first is None or world.cuts:  # With other faults active, the sequence rarely completes.
         return
     return_time = world.now + 0.9
     _cut(world, _links_across(world, {first}), 0.9, "isolation")
@@ -210,7 +224,9 @@ def figure_8(world: StoreWorld, member: Member, n: Numbers) -> None:
         world.workload.send(world.machines[first], world.workload.random_mutation(world.machines[first]))
 
     def isolate_next_leader(attempts: int) -> None:
-        """Whom others are about to vote for is heard no more, and alone once the first is back."""
+        """Drop the messages of the candidate that is about to win, and isolate it fully once the first leader is
+        back.
+        """
         voters = [m.core for m in world.members() if m.name != first and m.core is not None]
         names = [c.name for c in voters if c.raft.is_candidate and any(o is not c and o.term == c.term for o in voters)]
         if names:
@@ -224,13 +240,13 @@ def figure_8(world: StoreWorld, member: Member, n: Numbers) -> None:
 
 
 def _links_across(world: StoreWorld, side: set[str]) -> set[tuple[str, str]]:
-    """Every way between these members and the others."""
+    """Return all links, in both directions, between the members in ``side`` and the others."""
     pairs = {(a, b) for a in side for b in world.machines if b not in side}
     return pairs | {(b, a) for a, b in pairs}
 
 
 def moves_at_election(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """The leader is cut off together with the node that holds the group; the next leader moves the group at once."""
+    """Isolate the leader together with the node that holds the group. The next leader moves the group immediately."""
     leader = world.machines[world.leader() or member.name]
     lost = {leader.name, world.workload.assigned_node(leader) or leader.name}
     _cut(world, _links_across(world, lost), 2.0, "isolation")
@@ -247,7 +263,7 @@ def moves_at_election(world: StoreWorld, member: Member, n: Numbers) -> None:
 
 
 def late_answers(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """Answers come a second late, while one leader follows the other: some meet a leader of another term."""
+    """Delay responses by about a second while leaders change, so that some reach a leader of a later term."""
     fraction, gap = _between(0.1, 0.6, n[0]), _between(0.3, 0.9, n[1])
     world.response_delay_probability = fraction
     world.log(f"{fraction:.0%} of the answers come late")
@@ -266,6 +282,7 @@ def late_answers(world: StoreWorld, member: Member, n: Numbers) -> None:
 
 
 def weather(world: StoreWorld, member: Member, n: Numbers) -> None:
+    """Make the network lose and delay messages for a while."""
     loss, delay = (
         (0.0, 0.0, 0.05, 0.3)[int(n[0] * 4)],
         (FAST_NETWORK_SECONDS, (0.001, 0.06), (0.01, 0.12))[int(n[1] * 3)],
@@ -293,7 +310,7 @@ def slow_link(world: StoreWorld, member: Member, n: Numbers) -> None:
 
 
 def late_grants(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """The node that holds the group gets its grants late; then it is cut off, and the group moves."""
+    """Delay the grants to the node that holds the group, and then isolate that node and move the group."""
     leader = world.machines[world.leader() or member.name]
     holder = world.workload.assigned_node(leader)
     if holder in ("", leader.name):
@@ -312,10 +329,11 @@ def late_grants(world: StoreWorld, member: Member, n: Numbers) -> None:
 
 
 def drop_line(world: StoreWorld, member: Member, n: Numbers) -> None:
+    """Break all connections between two members for a while."""
     world.drop_connections(member.name, _pick(world, n[0], but=member.name), _between(0.005, 1.0, n[1] ** 2))
 
 
-# ---------------------------------------------------------------------- disks
+# ---------------------------------------------------------------------- Disks
 def _slow_disk(world: StoreWorld, member: Member, max_delay: float, seconds: float) -> None:
     member.disk_delay = slow = (max_delay / 10, max_delay)
     world.at(seconds, lambda: setattr(member, "disk_delay", FAST_DISK_SECONDS) if member.disk_delay == slow else None)
@@ -329,7 +347,7 @@ def slow_disk(world: StoreWorld, member: Member, n: Numbers) -> None:
 
 
 def disk_fails(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """The next sync gives an error, or there is no space left."""
+    """Make the next sync fail, or let the disk run out of space."""
     if n[0] < 0.5:
         member.disk.sync_fails = 1
     else:
@@ -340,19 +358,21 @@ def disk_fails(world: StoreWorld, member: Member, n: Numbers) -> None:
 
 
 def wipe(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """A new disk. One at a time: two at once may be more than the cluster promises to bear."""
+    """Replace a member's disk. Only one is replaced at a time, because the cluster does not guarantee to survive
+    two.
+    """
     members = [world.machines[name] for name in world.membership()]
     for other in members:
         other.wiped = other.wiped and not world.is_voting(other)
     if world.leader() is not None and all(world.is_voting(o) and not o.wiped for o in members) and member in members:
-        member.seed_members = world.membership()  # who sets a machine up anew gives it a node.yaml of today
+        member.seed_members = world.membership()  # A reinstalled machine gets a current node.yaml.
         world.crash(member.name, power=True, wipe=True)
         world.restart_later(member.name, _between(0.01, 2.0, n[0]))
 
 
-# ---------------------------------------------------------------------- members
+# ---------------------------------------------------------------------- Membership
 def joins(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """A machine that was no member, with an empty disk, becomes one: first a learner, then a voter."""
+    """Add a machine with an empty disk to the cluster, first as a learner and then as a voter."""
     outside = [name for name in world.machines if name not in world.membership()]
     if world.leader() is None or not outside:
         return
@@ -366,7 +386,7 @@ def joins(world: StoreWorld, member: Member, n: Numbers) -> None:
 
 
 def leaves(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """A voter is let go, and switched off; never fewer than three stay."""
+    """Remove a voter and power it off. At least three voters always remain."""
     leader = world.leader()
     core = world.machines[leader].core if leader is not None else None
     if core is None or len(core.voters) <= 3 or member.name == leader:
@@ -378,7 +398,7 @@ def leaves(world: StoreWorld, member: Member, n: Numbers) -> None:
 
 
 def compact(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """A snapshot now."""
+    """Take a snapshot now."""
     if member.core is not None and not world.is_frozen(member):
         world.snapshots += 1
         before = member.core.compactor.threshold_entries
@@ -388,13 +408,13 @@ def compact(world: StoreWorld, member: Member, n: Numbers) -> None:
             member.core.compactor.threshold_entries = before
 
 
-# ---------------------------------------------------------------------- load
+# ---------------------------------------------------------------------- Workload
 def load(world: StoreWorld, member: Member, n: Numbers) -> None:
     world.workload.rate = (0.5, 3.0, 6.0, 20.0)[int(n[0] * 4)]
 
 
 def burst(world: StoreWorld, member: Member, n: Numbers) -> None:
-    """Many writes at once, through one member."""
+    """Send many writes at once through one member."""
     for _ in range(5 + int(n[0] * 40)):
         world.workload.send(member, world.workload.random_mutation(member))
 
@@ -413,12 +433,11 @@ STEP_KINDS: dict[str, tuple[StepFunction, int]] = {
 
 
 def generate_plan(seed: int, seconds: float = 60.0, only_kinds: tuple[str, ...] = ()) -> Plan:
-    """The plan of a seed; with a focus, of these kinds of steps alone."""
+    """Return the plan for ``seed``. If ``only_kinds`` is given, use only those kinds of step."""
     rng = random.Random(f"plan of {seed}")
     count = 3 if rng.random() < 0.6 else 5
-    kinds = sorted(
-        rng.sample(sorted(STEP_KINDS), rng.choice((5, 9, len(STEP_KINDS))))
-    )  # each history has its own troubles
+    # Each history uses its own subset of the faults.
+    kinds = sorted(rng.sample(sorted(STEP_KINDS), rng.choice((5, 9, len(STEP_KINDS)))))
     return Plan(seed, count, seconds, tuple(_generate_steps(rng, sorted(only_kinds) or kinds, count, seconds)))
 
 
@@ -435,7 +454,9 @@ def _generate_steps(rng: random.Random, kinds: list[str], count: int, seconds: f
 
 
 def shrink_candidates(steps: tuple[Step, ...]) -> Iterator[tuple[Step, ...]]:
-    """The same without some of them: first large parts, then single steps, then pairs when few are left."""
+    """Yield subsets of ``steps``: first without large chunks, then without single steps, and, if few are left, without
+    pairs.
+    """
     size = len(steps) // 2
     while size >= 1:
         for start in range(0, len(steps), size):

@@ -1,4 +1,4 @@
-"""Clients that watch, on the real hub: its coroutines run on a small event loop of virtual time."""
+"""Simulated watch clients that use the real hub, whose coroutines run on a minimal event loop in virtual time."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ _MARKER_TYPES = (WatchResponse.SYNCED, WatchResponse.PROGRESS)
 
 
 class _Future(asyncio.Future[Any]):
-    """Hashed by number: the hub keeps futures in a set, and places in memory must not decide the order of events."""
+    """A future that is hashed by a sequence number.
+
+    The hub keeps futures in a set, and memory addresses must not determine the order of events.
+    """
 
     number = 0
 
@@ -30,7 +33,7 @@ class _Future(asyncio.Future[Any]):
 
 
 class VirtualLoop(asyncio.AbstractEventLoop):
-    """As much of an event loop as the hub needs, on the world's time and one machine's clock."""
+    """The subset of an event loop that the hub needs, driven by the world's time and one machine's clock."""
 
     def __init__(self, world: StoreWorld, local: Callable[[], float]) -> None:
         self._world, self._local = world, local
@@ -63,14 +66,14 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         return False
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """What a callback found ends the history."""
+        """Raise the callback's exception, which ends the history."""
         raise context["exception"]
 
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
-        """Cancelled handles stay in the world's queue and do nothing."""
+        """Do nothing. Canceled handles stay in the world's queue and have no effect."""
 
     def run(self, coroutine: Any) -> Any:
-        """Run a coroutine up to its next wait."""
+        """Run a coroutine until its next suspension point."""
         asyncio._set_running_loop(self)
         try:
             return coroutine.send(None)
@@ -79,14 +82,14 @@ class VirtualLoop(asyncio.AbstractEventLoop):
 
 
 class Watcher:
-    """Keeps one watch open: resumes where it was, on any member, and lists again when told to."""
+    """A client that keeps one watch open. It resumes on any member, and lists again when the hub requires that."""
 
     def __init__(self, world: StoreWorld, kinds: tuple[str, ...]) -> None:
         self.world, self.kinds = world, kinds
         self.version = 0
-        """Everything up to here was seen."""
+        """The version up to which all changes have been seen."""
         self.position = 0
-        """In the reference's changes: the next one that may come."""
+        """The position of the next expected change in the reference model."""
         self.responses = self.relists = self.resumed = 0
         self._listing: dict[Ref, int] | None = None
         self._stream: AsyncIterator[WatchResponse] | None = None
@@ -96,7 +99,7 @@ class Watcher:
         self._max_delay = world.client_rng.choice((0.0, 0.02, 0.5))
         self.retry()
 
-    # ------------------------------------------------------------ the stream
+    # ------------------------------------------------------------ The stream
     def retry(self) -> None:
         self._stream = self._step = None
         self.world.at(self.world.client_rng.uniform(0.005, 0.2), self.connect)
@@ -124,13 +127,13 @@ class Watcher:
     def _relist(self) -> None:
         reachable = self._member is not None and self._member.hub is not None
         is_lagging = reachable and self.version > self._member.state.revision  # type: ignore[union-attr]
-        if not is_lagging:  # a member that lags cannot serve this version: another can
+        if not is_lagging:  # A lagging member cannot serve this version, but another one can.
             self.version = 0
             self.relists += 1
         self.retry()
 
     def advance(self) -> None:
-        """Take the next answer, or wait for it."""
+        """Process the next response, or wait for it."""
         member = self._member
         if member is None or member.incarnation != self._incarnation or member.core is None or self._stream is None:
             self.retry()
@@ -153,7 +156,7 @@ class Watcher:
         else:
             future.add_done_callback(lambda _: self.advance())
 
-    # ------------------------------------------------------------ the check
+    # ------------------------------------------------------------ Checks
     def _check_response(self, response: WatchResponse) -> None:
         self.responses += 1
         for change in response.changes:
@@ -178,7 +181,7 @@ class Watcher:
         self._listing = None
 
     def _check_next_change(self, change: Change) -> None:
-        """In order, without a gap."""
+        """Check that changes arrive in order and without gaps."""
         changes = self.world.checker.reference.changes
         while self.position < len(changes):
             index, expected = changes[self.position]
@@ -199,6 +202,6 @@ class Watcher:
             raise Violation(f"watch: {missing[0][1].ref} of entry {missing[0][0]} was skipped at {self.version}")
 
     def has_seen_all(self) -> bool:
-        """Nothing is left to come."""
+        """Return whether the watcher has received every change."""
         reference = self.world.checker.reference
         return self._listing is None and not filter_by_kinds(reference.changes[self.position :], self.kinds)

@@ -1,4 +1,4 @@
-"""The simulated cluster: members with everything that a store process has, and all that can happen to them."""
+"""The simulated store cluster: members with all components of a store process, and the faults that can affect them."""
 
 from __future__ import annotations
 
@@ -31,18 +31,18 @@ from tests.sim.store.disk import FailingDisk
 from tests.sim.store.watchers import VirtualLoop, Watcher
 
 WATCH_HISTORY_SIZE = 60
-"""Changes that a hub keeps: so few that slow watchers must list again."""
+"""The number of changes that a hub retains. It is so small that slow watchers must list again."""
 SIZE_CONSTANTS = ("BATCH_BYTES", "CHUNK_BYTES")
 FAST_DISK_SECONDS = (0.0001, 0.004)
 FAST_NETWORK_SECONDS = (0.0002, 0.003)
 
 ReadFunction = Callable[["StoreWorld", "Member", Callable[[int | None], None]], None]
-"""How a member answers a read: calls back with the version of the state it answered from, or None."""
+"""Answers a read on a member. The callback receives the version of the state that was read, or ``None``."""
 
 
 @dataclass(frozen=True)
 class Components:
-    """The code under test, and what a seeded fault replaces of it."""
+    """The classes and functions under test, which a mutation can replace."""
 
     core: type[RaftCore] = RaftCore
     open_disk: Callable[[FailingDisk], OpenedJournal] = open_journal
@@ -55,7 +55,7 @@ class Components:
 
 
 class CheckedStateMachine(RecordingStateMachine):
-    """The real state machine of a member, compared with the others' at each command. Implements the port."""
+    """A wrapper around a member's real state machine that compares each result with the reference model."""
 
     def __init__(self, checker: RaftChecker, machine: ClusterStateMachine) -> None:
         super().__init__({})
@@ -68,9 +68,8 @@ class CheckedStateMachine(RecordingStateMachine):
     def apply(self, index: int, command: bytes) -> bytes:
         if index <= self.revision:
             raise Violation(f"state-machine safety: entry {index} was applied after {self.revision}")
-        expected = self.checker.reference.expected_response(
-            index, command
-        )  # first, so that watchers can be compared with it
+        # Update the reference first, so that watchers can be compared with it.
+        expected = self.checker.reference.expected_response(index, command)
         response = self.machine.apply(index, command)
         if response != expected:
             raise Violation(f"state-machine safety: entry {index} was answered in two ways")
@@ -102,7 +101,7 @@ class CheckedStateMachine(RecordingStateMachine):
 
 @dataclass
 class Member(Machine):
-    """One machine, with what its store process has while it runs, and its guard."""
+    """One machine, with its guard and the components of its store process while that runs."""
 
     world: StoreWorld = field(init=False, repr=False)
     disk: FailingDisk
@@ -115,7 +114,7 @@ class Member(Machine):
     boot_count: int = 0
     loop: VirtualLoop = field(init=False)
     opened: OpenedJournal | None = None
-    """What a stopped process would find; None: it runs."""
+    """The journal that a stopped process would find at startup, or ``None`` while the process runs."""
     wire_version: WireVersion = WireVersion.CURRENT
     wiped: bool = False
     seed_members: tuple[str, ...] = ()
@@ -126,7 +125,11 @@ class Member(Machine):
 
 
 class StoreWorld(World):
-    """``seed`` decides network, disks and clients; the plan (schedule.py) decides what else happens."""
+    """A simulated store cluster.
+
+    ``seed`` determines the behavior of the network, the disks and the clients. The plan (tests/sim/store/schedule.py)
+    determines the faults.
+    """
 
     machines: dict[str, Member]  # type: ignore[assignment]
 
@@ -138,20 +141,20 @@ class StoreWorld(World):
         self.leases = LeaseChecker()
         self.client_rng = random.Random(f"clients of {seed}")
         self.slow_links: dict[tuple[str, str], float] = {}
-        """(from, to): seconds that a message may take at most."""
+        """The maximum delay of a message, in seconds, for each pair of sender and receiver."""
         self.delay_probability = 0.0
-        """Probability that a message comes after up to two seconds."""
+        """The probability that a message is delayed by up to two seconds."""
         self.response_delay_probability = 0.0
-        """Probability of the same for an answer to a leader."""
+        """The same probability for a response to a leader."""
         self.traps: list[tuple[str, float]] = []
-        """(kind of message, seconds): whoever sends the next one loses its power so much later."""
+        """Pairs of a message kind and a delay. The next sender of that kind loses power after the delay."""
         self._connection_generations: dict[frozenset[str], int] = {}
         self._sequence = 0
         self.crashes = self.elections = self.snapshots = 0
         super().__init__(count, seed)
         self.initial_members = tuple(self.machines)
         self.present = set(self.initial_members)
-        """Machines that are switched on, or will be when they are repaired."""
+        """The machines that are powered on, or that will be once they are repaired."""
         joiner = f"n{count + 1}"
         self.machines[joiner] = self._make_machine(joiner)
         self.membership_changes = 0
@@ -176,9 +179,9 @@ class StoreWorld(World):
         if self.tracing:
             self.trace.append(f"{self.now:9.4f} {text}")
 
-    # ------------------------------------------------------------ processes
+    # ------------------------------------------------------------ Processes
     def bootstrap(self) -> None:
-        """Start everything and wait for the first leader: what fails during a first start is another story."""
+        """Start everything and wait for the first leader. Faults during the first start are out of scope."""
         for member in self.members():
             member.wire_version = self.rng.choice(tuple(WireVersion))
         for name in self.initial_members:
@@ -228,7 +231,7 @@ class StoreWorld(World):
             super().start(name)
 
     def restart_later(self, name: str, seconds: float) -> None:
-        """Start it, unless something else happened to it meanwhile."""
+        """Start the member after ``seconds``, unless it has been started or has crashed in the meantime."""
         incarnation = self.machines[name].incarnation
         self.at(seconds, lambda: self.start(name) if self.machines[name].incarnation == incarnation else None)
 
@@ -266,15 +269,15 @@ class StoreWorld(World):
             self.crash(machine.name, power=False)
             self.restart_later(machine.name, self.rng.uniform(0.05, 2.0))
 
-    # ------------------------------------------------------------ members
+    # ------------------------------------------------------------ Membership
     def membership(self) -> tuple[str, ...]:
-        """Voters and learners, as the leader has it; without a leader: of the seed."""
+        """Return the voters and learners according to the leader, or the initial members if there is no leader."""
         leader = self.leader()
         core = self.machines[leader].core if leader is not None else None
         return core.membership.names if core is not None else self.initial_members
 
     def _is_membership_committed(self) -> bool:
-        """Somebody leads, and the newest change of the members is committed."""
+        """Return whether there is a leader and its latest membership change is committed."""
         leader = self.leader()
         core = self.machines[leader].core if leader is not None else None
         return core is not None and core.members.changed_at <= core.commit_index
@@ -284,7 +287,7 @@ class StoreWorld(World):
         return member.core is not None and member.core.is_voting
 
     def change_members(self, change: Callable[[RaftCore, float], int]) -> bool:
-        """Ask the leader; False when it refuses."""
+        """Request a membership change from the leader. Return ``False`` if it refuses."""
         leader = self.leader()
         core = self.machines[leader].core if leader is not None else None
         if leader is None or core is None:
@@ -300,18 +303,18 @@ class StoreWorld(World):
         return True
 
     def retire(self, name: str) -> None:
-        """Switch a machine off for good, unless it is a member after all, or may be one again; its disk is gone."""
+        """Power a machine off permanently and wipe its disk, unless it is still a member or may become one again."""
         if self._is_membership_committed() and name not in self.membership():
             self.present.discard(name)
             self.crash(name, power=True, wipe=True)
             self.machines[name].wiped = False
 
-    # ------------------------------------------------------------ network
+    # ------------------------------------------------------------ Network
     def connection_generation(self, a: str, b: str) -> int:
         return self._connection_generations.get(frozenset((a, b)), 0)
 
     def drop_connections(self, a: str, b: str, seconds: float) -> None:
-        """Every connection between two members breaks: what is under way is lost, and none for a while."""
+        """Break all connections between two members, lose the messages in flight, and reconnect after ``seconds``."""
         self._connection_generations[frozenset((a, b))] = self.connection_generation(a, b) + 1
         self.log(f"the connections between {a} and {b} break")
         for name, other in ((a, b), (b, a)):
@@ -329,7 +332,7 @@ class StoreWorld(World):
                 self._pump(machine)
 
     def _make_delivery(self, sender: str, to: str, raw: bytes, network: int) -> Callable[[], None]:
-        """A member hears those that it knows."""
+        """Return a delivery callback that drops the message unless the receiver knows the sender."""
         inherited = super()._make_delivery(sender, to, raw, network)
 
         def arrive() -> None:
@@ -384,7 +387,7 @@ class StoreWorld(World):
             self.restart_later(member.name, self.rng.choice((0.001, 0.05, 0.5)))
 
     def send_datagram(self, sender: str, to: str, deliver: Callable[[Member], None]) -> None:
-        """Between guards and stores: may be lost, doubled, late."""
+        """Send a datagram between a guard and a store. It may be lost or delayed."""
         member = self.machines[to]
         if (sender, to) in self.cuts or self.rng.random() < self.loss:
             return
@@ -395,7 +398,7 @@ class StoreWorld(World):
 
         self.at(0.0001 if sender == to else self._message_delay(sender, to), arrive)
 
-    # ------------------------------------------------------------ checks
+    # ------------------------------------------------------------ Checks
     def _check(self, machine: Machine, core: RaftCore) -> None:
         if core.is_leader and core.term not in self.checker.leaders:
             self.elections += 1
@@ -409,7 +412,7 @@ class StoreWorld(World):
             leases.push_grants(member)
 
     def log_views(self, names: tuple[str, ...]) -> dict[str, LogView]:
-        """The logs of those among these members that vote."""
+        """Return the logs of the voters among ``names``."""
         views = {}
         for member in (self.machines[name] for name in names):
             core, opened = member.core, member.opened
@@ -419,9 +422,9 @@ class StoreWorld(World):
                 views[member.name] = LogView(opened.journal, running=False)
         return views
 
-    # ------------------------------------------------------------ clients
+    # ------------------------------------------------------------ Clients
     def propose(self, member: Member, command: bytes, on_done: Callable[[ApplyResult | ProposalFailure], None]) -> bool:
-        """Through a member that runs; its answer is checked."""
+        """Propose ``command`` through a running member and check its response."""
         if member.core is None or self.is_frozen(member):
             return False
 
@@ -434,9 +437,11 @@ class StoreWorld(World):
         self._pump(member)
         return True
 
-    # ------------------------------------------------------------ the end
+    # ------------------------------------------------------------ Final checks
     def settle(self, limit: float = 30.0) -> None:
-        """Everything is repaired: one leader, one state on every member, every watcher has seen everything."""
+        """Repair everything, and wait for one leader, identical state on all members, and watchers that have caught
+        up.
+        """
         self.log("everything is repaired")
         self.heal()
         self.slow_links.clear()
@@ -449,7 +454,8 @@ class StoreWorld(World):
             self.start(member.name)
         self.run_until(self._is_stable, limit)
         for name in sorted(self.present - set(self.membership())):
-            self.retire(name)  # it could not learn of its removal; its API would refuse, watchers here ask the hub
+            # It could not learn of its removal. Its API would refuse requests, but these watchers use the hub directly.
+            self.retire(name)
         self.workload.stop()
         self.run_until(self._has_converged, 10.0)
         self.run_until(lambda: all(w.has_seen_all() for w in self.watchers), 30.0)
@@ -478,7 +484,7 @@ class StoreWorld(World):
 
 @contextmanager
 def small_messages(rng: random.Random) -> Iterator[None]:
-    """Requests and snapshot chunks of a few hundred bytes, so that what needs several happens all the time."""
+    """Limit requests and snapshot chunks to a few hundred bytes in most histories, so that they are often split."""
     sizes = rng.choice(((65536, 262_144), (400, 700), (100, 300)))
     before = [getattr(leading, name) for name in SIZE_CONSTANTS]
     try:

@@ -1,4 +1,4 @@
-"""Members on loopback that share one in-memory state: one leads, the others pass on."""
+"""Run API servers on loopback that share one in-memory state. One is the leader; the others forward to it."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ NAMES = ("n1", "n2", "n3")
 
 
 def second_address(address: str) -> str:
-    """The other address of a member."""
+    """Return the address that the member with ``address`` has on the second network."""
     return address.replace("127.0.0.", "127.0.1.")
 
 
 @dataclass
 class TestMember:
-    """One API server with its engine."""
+    """An API server and its in-memory engine."""
 
     __test__ = False
     server: ApiServer
@@ -53,7 +53,7 @@ class TestMember:
 
 @dataclass
 class Cluster:
-    """Several members around one machine, as if replication were instant."""
+    """Several members that share one state machine, as if replication were instant."""
 
     authority: CertificateAuthority
     machine: ClusterStateMachine
@@ -75,7 +75,7 @@ class Cluster:
         return await self.stack.enter_async_context(Client(self.context(files, *servers, follow_leader=follow_leader)))
 
     def set_feature_level(self, level: int) -> None:
-        """What every member of the cluster is said to understand."""
+        """Store ``level`` as the feature level that every member of the cluster supports."""
         stored = self.machine.get(Ref("Cluster", "", "demo"))
         assert stored is not None
         updated = copy_object(stored)
@@ -90,7 +90,7 @@ class Cluster:
 
 @asynccontextmanager
 async def running_cluster(directory: Path, names: tuple[str, ...] = NAMES) -> AsyncIterator[Cluster]:
-    """Members that serve; the first leads."""
+    """Start an API server for each name and yield the cluster. The first member is the leader."""
     authority = CertificateAuthority(directory)
     addresses = [f"127.0.0.{number + 1}" for number in range(len(names))]
     specs = tuple(
@@ -119,7 +119,7 @@ async def running_cluster(directory: Path, names: tuple[str, ...] = NAMES) -> As
 
 
 def seed(engine: MemoryEngine, machine: ClusterStateMachine, members: tuple[Member, ...]) -> None:
-    """Node and Cluster objects, as the first leader writes them."""
+    """Write the Node and Cluster objects, as the first leader does."""
     mutations = []
     for member in members:
         obj = pb.Object()

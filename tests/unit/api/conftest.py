@@ -1,4 +1,4 @@
-"""Three members on loopback: real gRPC and TLS, an in-memory engine."""
+"""Provide a three-member cluster on loopback, with real gRPC and TLS and an in-memory engine."""
 
 from __future__ import annotations
 

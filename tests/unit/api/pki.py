@@ -1,4 +1,4 @@
-"""A small certificate authority for tests, and node configurations on loopback that use it."""
+"""Provide a small certificate authority for tests, and loopback node configurations that use it."""
 
 from __future__ import annotations
 
@@ -20,13 +20,15 @@ DAY = datetime.timedelta(days=1)
 
 @dataclass(frozen=True)
 class TlsFiles:
+    """The paths of a CA certificate, an issued certificate and its private key."""
+
     ca: Path
     certificate: Path
     key: Path
 
 
 class CertificateAuthority:
-    """Signs certificates into a folder."""
+    """A CA that writes the certificates and keys that it issues into a directory."""
 
     def __init__(self, directory: Path, *, cluster_id: str = CLUSTER_ID) -> None:
         directory.mkdir(parents=True, exist_ok=True)
@@ -56,7 +58,11 @@ class CertificateAuthority:
     def issue(
         self, name: str, role: str, *, lifetime: datetime.timedelta = DAY, cluster_id: str = "", common_name: str = ""
     ) -> TlsFiles:
-        """A certificate for ``name``; negative life: expired. ``common_name``: where it is none for a file."""
+        """Issue a certificate for ``name`` with the given role.
+
+        A negative ``lifetime`` gives an expired certificate. Pass ``common_name`` for a subject that is not a valid
+        file name.
+        """
         key = ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name(
             [
@@ -86,7 +92,7 @@ class CertificateAuthority:
 
 
 def node_config(directory: Path, name: str, members: tuple[Member, ...], files: TlsFiles) -> NodeConfig:
-    """The configuration of one member."""
+    """Return the configuration of the member ``name``."""
     return NodeConfig(
         path=directory / name / "node.yaml",
         cluster="demo",

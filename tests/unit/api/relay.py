@@ -1,4 +1,4 @@
-"""A relay of bytes that can stop passing them on: to a client what a frozen server is."""
+"""Provide a TCP relay that can stop forwarding, so that a server looks frozen to its client."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 
 class Relay:
-    """Listens on loopback and forwards to one server while ``flowing`` is set."""
+    """A relay that listens on loopback and forwards to one server while ``flowing`` is set."""
 
     def __init__(self, host: str, port: int) -> None:
         self._upstream = host, port
@@ -19,7 +19,7 @@ class Relay:
         self.target = ""
 
     async def accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """One connection."""
+        """Connect a client to the server and forward data in both directions."""
         upstream_reader, upstream_writer = await asyncio.open_connection(*self._upstream)
         self._writers += [writer, upstream_writer]
         for source, sink in ((reader, upstream_writer), (upstream_reader, writer)):
@@ -32,7 +32,7 @@ class Relay:
             writer.write(data)
 
     async def close(self) -> None:
-        """End every connection."""
+        """Close every connection."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -43,7 +43,7 @@ class Relay:
 
 @asynccontextmanager
 async def running_relay(target: str) -> AsyncIterator[Relay]:
-    """A running relay in front of ``IP:PORT``."""
+    """Start a relay in front of ``target``, which has the form ``IP:PORT``."""
     host, _, port = target.rpartition(":")
     relay = Relay(host, int(port))
     server = await asyncio.start_server(relay.accept, "127.0.0.1", 0)

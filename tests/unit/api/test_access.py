@@ -1,4 +1,4 @@
-"""What a person may do and see: the table of rights cell by cell, and what must not show."""
+"""Test authorization: every cell of the permission table, and the data that must stay hidden from a user."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ ROLES = (Role.VIEWER, Role.OPERATOR, Role.EDITOR, Role.ADMINISTRATOR)
 
 
 class AnyService:
-    """Serves every call with an empty answer."""
+    """A service stub that has an attribute for every RPC method."""
 
     def __getattr__(self, name: str) -> Any:
         return name
@@ -58,13 +58,13 @@ def access(user: str, role: Role, *groups: str, name: str = "", **labels: str) -
 
 
 def documented_permissions() -> list[tuple[str, str, list[str]]]:
-    """The rows of the page: call, subject, and what stands in each column."""
+    """Return the rows of the documented permission table as (call, subject, columns)."""
     rows = [line.strip("| ").split(" | ") for line in ACCESS_PAGE.read_text().splitlines() if line.startswith("| `")]
     return [(call.strip("`"), "" if subject == "every other" else subject, rest) for call, subject, *rest in rows]
 
 
 def request_for(call: str, subject: str) -> Any:
-    """One of that call about group ``web``, or node n1."""
+    """Return a request for ``call`` that refers to group ``web`` or node ``n1``."""
     request = METHODS[call].request()
     if call in ("Resources/Apply", "Resources/Delete"):
         kind = KINDS[subject or "Delay"]
@@ -97,6 +97,8 @@ def make_authorizer(log: CommandLog) -> Authorizer:
 
 
 def stub_method(method: RpcMethod) -> RpcMethod:
+    """Return ``method`` with a handler that gives an empty response."""
+
     async def serve(request: Any, call: CallContext) -> Any:
         response = method.response()
         if isinstance(response, pb.Object):
@@ -124,14 +126,14 @@ async def is_allowed(authorizer: Authorizer, caller: Caller, call: str, subject:
                 pass
     except Denied:
         return False
-    except NotFound:  # an empty answer is no object that anybody sees
+    except NotFound:  # the empty response is not a visible object
         pass
     return True
 
 
 def test_permission_table_covers_every_rpc_and_operation_type() -> None:
     assert {call for call, _ in PERMISSION_TABLE} == set(METHODS)
-    types = set(pb.OperationSpec.Type.keys()) - {"Unspecified", "Fence"}  # asked for by the leader alone
+    types = set(pb.OperationSpec.Type.keys()) - {"Unspecified", "Fence"}  # only the leader requests a fence
     assert {subject for call, subject in PERMISSION_TABLE if call == "Operations/Create"} == {*types, FORCED, DRILL}
 
 
@@ -154,7 +156,7 @@ async def test_node_permissions_match_permission_table(cluster: Cluster) -> None
     for (call, subject), rule in PERMISSION_TABLE.items():
         method = METHODS[call]
         if call.startswith(("Maintenance", "WhatIf")) or (method.stream is not None and rule.node is NodeAccess.YES):
-            continue  # not served here; or they last for ever
+            continue  # not served here, or an endless stream
         for subject_node in ("n1", "n3"):
             request = request_for(call, subject)
             if call == "Operations/Create":
@@ -177,7 +179,7 @@ async def test_node_permissions_match_permission_table(cluster: Cluster) -> None
             ), (call, subject)
 
 
-# ---------------------------------------------------------------- through real servers
+# ---------------------------------------------------------------- Tests against real servers
 
 
 def fingerprint(pem: bytes) -> str:
@@ -185,7 +187,7 @@ def fingerprint(pem: bytes) -> str:
 
 
 async def enroll_manager(cluster: Cluster, ceiling: Role, *servers: str, name: str = "office") -> Client:
-    """A web manager that was let in."""
+    """Enroll a web manager with the given role ceiling and return its client."""
     files = cluster.authority.issue(name, MANAGER)
     obj = pb.Object()
     obj.manager.metadata.name = name
@@ -201,7 +203,7 @@ def switchover(group_name: str = "web") -> pb.OperationSpec:
 
 @pytest.fixture
 async def two_groups(cluster: Cluster) -> Cluster:
-    """Groups ``web`` and ``db``; Kim has one of them."""
+    """Return a cluster with the groups ``web`` and ``db``. The tests usually give Kim access to one of them."""
     admin = await cluster.client()
     web = group("web")
     web.group.metadata.labels["team"] = "a"
@@ -214,7 +216,7 @@ async def test_operation_actor_names_user_and_manager(two_groups: Cluster, serve
     admin = await two_groups.client()
     await admin.apply([access("김철수", Role.OPERATOR, name="kim", team="a")])
     office = await enroll_manager(two_groups, Role.OPERATOR, server)
-    for name in ("김철수", normalize("NFD", "김철수")):  # as macOS writes it
+    for name in ("김철수", normalize("NFD", "김철수")):  # macOS uses NFD
         operation = await office.on_behalf(name).create_operation(switchover())
         assert operation.spec.actor == f"{name} via office"
     with pytest.raises(Denied, match=r"^manager/office may not move groups: it takes the role Operator in group web$"):
@@ -306,7 +308,7 @@ async def test_editor_can_change_settings_but_not_what_nodes_execute(two_groups:
 
 @proves("T71")
 async def test_editor_gets_filtered_inventory_and_cannot_try_script_monitor(two_groups: Cluster) -> None:
-    """Users, services and disks are of all who use the machine."""
+    """Users, services and disks are hidden because they belong to all tenants of the machine."""
     log = CommandLog()
     authorizer = make_authorizer(log)
     log.must_put(group("web", "n1"), group("db", "n2"), access("kim", Role.EDITOR, "web"))
@@ -369,7 +371,7 @@ async def test_scheduled_operation_is_authorized_again_when_it_starts(
 
 @proves("T71")
 async def test_unknown_fields_from_editor_are_not_stored(two_groups: Cluster) -> None:
-    """Else he could write today what somebody's upgrade runs."""
+    """An editor could otherwise store a field today that the nodes execute after an upgrade."""
     await (await two_groups.client()).apply([access("kim", Role.EDITOR, "web")])
     kim = (await enroll_manager(two_groups, Role.EDITOR)).on_behalf("kim")
     newer = vip("other", "web", "10.77.0.101/24")
@@ -447,7 +449,7 @@ async def test_other_certificate_with_manager_name_is_denied(two_groups: Cluster
 
 
 async def test_watch_follows_permission_changes(two_groups: Cluster) -> None:
-    """What comes to be seen is ADDED, what goes out of sight is DELETED."""
+    """An object that becomes visible is reported as ADDED, and one that becomes hidden as DELETED."""
     admin = await two_groups.client()
     await admin.apply([access("kim", Role.VIEWER, "web", name="kim")])
     kim = (await enroll_manager(two_groups, Role.OPERATOR)).on_behalf("kim")
@@ -526,7 +528,7 @@ async def test_only_members_can_forward_caller_identity(two_groups: Cluster, rol
 
 
 async def test_manager_without_impersonation_sees_every_event(two_groups: Cluster) -> None:
-    """It keeps them, and a missing number would be a hole."""
+    """The manager archives the events, so a missing event number would be a gap in its archive."""
     await (await two_groups.client()).apply([access("kim", Role.VIEWER, "web")])
     office = await enroll_manager(two_groups, Role.VIEWER)
     numbers = [int(obj.event.metadata.name[1:]) for obj in (await office.list("Event")).objects]

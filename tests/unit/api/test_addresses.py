@@ -1,4 +1,4 @@
-"""A25: a group may have another address at another site."""
+"""Test that a group can have a different virtual IP at another site (A25)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A load balancer fits to its address, its servers and the order of its group before it is stored."""
+"""Test that a load balancer is validated against its address, its servers and its group's start order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When the calls of many writers are served, under virtual time."""
+"""Test how the server batches concurrent write calls, in virtual time."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ COMMIT_SECONDS = 0.005
 
 
 class VirtualTimeLoop(asyncio.SelectorEventLoop):
-    """Time passes when all wait, and when a call says that it has worked."""
+    """An event loop whose clock advances only when all tasks wait or a call simulates work."""
 
     def __init__(self):
         self.now, self.iteration = 0.0, 0
@@ -41,10 +41,12 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
 
 
 class FakeServer:
+    """A server that passes calls through a ``WriteBatcher`` and records when each one starts."""
+
     def __init__(self, work_seconds=0.0):
         self.batcher, self.loop, self.work_seconds = WriteBatcher(), asyncio.get_running_loop(), work_seconds
         self.started = []
-        """Number, seconds waited and turn of the loop, of each call."""
+        """For each call: its number, the seconds that it waited and the loop iteration in which it started."""
 
     async def call(self, number, after=0.0):
         await asyncio.sleep(after)
@@ -61,6 +63,7 @@ class FakeServer:
         return await self.batcher.run(serve)
 
     async def send_calls(self, count, gap):
+        """Make ``count`` concurrent calls, ``gap`` seconds apart, and return their results."""
         return await asyncio.gather(*(self.call(number, number * gap) for number in range(count)))
 
     @property

@@ -1,4 +1,4 @@
-"""A manager's calls name the person for whom it asks."""
+"""Test the metadata with which a manager names the user that it impersonates."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who changed which setting is an event, and the way back is in it."""
+"""Test that a configuration change produces an event with the actor, the diff and the previous manifest."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""gRPC's health service: probes and load balancers learn where calls are served."""
+"""Test the gRPC health service, from which probes and load balancers learn which members serve calls."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The client: finds a server, survives those that are down, repeats what may be repeated, says what happened."""
+"""Test the API client: server selection, failover between servers, safe retries and error reporting."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ pytestmark = pytest.mark.anyio
 
 
 def hang_proposals(engine: Any) -> asyncio.Event:
-    """Its writes are never answered from now on. Returns what tells that one was begun."""
+    """Make all further proposals to ``engine`` hang. Return an event that is set when one starts."""
     proposed = asyncio.Event()
 
     async def hang_forever(command: bytes, *, timeout: float) -> object:
@@ -76,7 +76,7 @@ async def test_client_skips_older_server_that_does_not_know_caller_role(cluster:
 
 
 async def test_client_does_not_wait_for_unresponsive_server(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A listening socket that nobody serves: the connection opens and stays silent."""
+    """The socket listens but is never served, so the connection opens and receives nothing."""
     monkeypatch.setattr("hasys.api.client.connection.CONNECT_TIMEOUT", 60.0)
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
@@ -92,7 +92,7 @@ async def test_client_does_not_wait_for_unresponsive_server(cluster: Cluster, mo
 async def test_client_ignores_proxy_environment_variables(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    """Where the internet is reached through one, /etc/environment names it for every shell and program."""
+    """On hosts that reach the internet through a proxy, /etc/environment sets the proxy for every program."""
     monkeypatch.setenv(name, f"http://127.0.0.1:{free_port()}")
     assert len((await (await cluster.client()).list("Node", timeout=3)).objects) == 3
 
@@ -117,7 +117,7 @@ async def test_client_fails_long_before_timeout_when_no_server_is_reachable(clus
 
 
 async def test_node_process_retries_connection_until_call_timeout(cluster: Cluster) -> None:
-    """Its store may just be starting."""
+    """The store of the node may still be starting."""
     files = cluster.authority.issue("admin", "admin")
     target = f"127.0.0.1:{free_port()}"
     context = Context("demo", (target,), files.ca, files.certificate, files.key, patience=None)
@@ -187,7 +187,7 @@ async def test_agent_watch_returns_to_local_server_when_it_restarts(
     client = await cluster.client("node", "n2", "n2", "n3", follow_leader=False)
     own, other = client.context.servers
     watch = client.watch(["Group"])
-    await anext(watch)  # there is none yet
+    await anext(watch)  # no groups exist yet
     first_group = asyncio.ensure_future(anext(watch))
     await until_served_by(own)
     await cluster.members["n2"].stop()
@@ -202,7 +202,7 @@ async def test_agent_watch_returns_to_local_server_when_it_restarts(
 async def test_agent_watch_returns_to_local_server_once_it_knows_a_leader(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Who serves it meanwhile may be the very node that is lost next, and would be missed for seconds."""
+    """The server used in the meantime could be the next node to fail, and detecting that would take seconds."""
     monkeypatch.setattr(connection, "PENALTY_SECONDS", 60.0)
     monkeypatch.setattr("hasys.api.server.forwarding.ELECTION_WAIT_SECONDS", 0.01)
     served: list[str] = []
@@ -217,7 +217,7 @@ async def test_agent_watch_returns_to_local_server_once_it_knows_a_leader(
     client = await cluster.client("node", "n2", "n2", "n3", follow_leader=False)
     own, other = client.context.servers
     watch = client.watch(["Group"])
-    await anext(watch)  # there is none yet
+    await anext(watch)  # no groups exist yet
     assert served[-1] == other
     first_group = asyncio.ensure_future(anext(watch))
     cluster.members["n2"].engine.elect("n1")
@@ -271,7 +271,7 @@ async def test_timeout_error_warns_that_write_may_still_complete(cluster: Cluste
 
 
 async def test_anyio_timeout_cancels_only_the_call(cluster: Cluster) -> None:
-    """What cancels the call is told back to it: else its own scope takes it for the end of everything around it."""
+    """The client must re-raise the original cancellation, or the scope treats it as that of an outer scope."""
     client = await cluster.client()
     await client.list("Node")
     hang_proposals(cluster.members["n1"].engine)
@@ -298,7 +298,7 @@ async def test_call_is_retried_when_its_connection_is_retired(
 
 
 async def test_watch_resumes_when_its_connection_is_retired(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As it is some time after our certificate was renewed, or the members changed."""
+    """A connection is closed some time after the client certificate is renewed or the membership changes."""
     monkeypatch.setattr(connection, "RETIRE_GRACE_SECONDS", 0.05)
     client = await cluster.client()
     objects, status = client.watch(["Group"]), client.watch_status()
@@ -310,7 +310,7 @@ async def test_watch_resumes_when_its_connection_is_retired(cluster: Cluster, mo
     await client.apply([group()])
     async with asyncio.timeout(5):
         assert [c.object.group.metadata.name for c in (await anext(objects)).changes] == ["web"]
-        for _ in range(3):  # more than what had arrived before
+        for _ in range(3):  # more than were already buffered
             await anext(status)
 
 
@@ -361,7 +361,7 @@ async def test_watch_reports_only_differences_after_relist(cluster: Cluster) -> 
     assert [change.type for change in first.changes] == [WatchResponse.ADDED, WatchResponse.ADDED, WatchResponse.SYNCED]
     await client.delete(Ref("Group", "", "goes"))
     await client.apply([group("new")])
-    cluster.machine.restore(cluster.machine.revision, cluster.machine.snapshot())  # history is gone
+    cluster.machine.restore(cluster.machine.revision, cluster.machine.snapshot())  # discards the watch history
     changes: list[tuple[int, str]] = []
     while len(changes) < 2:
         changes += [
@@ -435,7 +435,7 @@ async def test_replaced_servers_are_no_longer_used(cluster: Cluster) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("lasting", [False, True])
 async def test_call_fails_over_from_frozen_server(cluster: Cluster, *, lasting: bool) -> None:
-    """Within 1.6 s, and by who stays connected for good after a few seconds."""
+    """A client detects the frozen server within 1.6 s; a long-lived client takes a few seconds."""
     files = cluster.authority.issue("admin", "admin")
     async with running_relay(cluster.context(files, "n1").servers[0]) as frozen:
         servers = (frozen.target, *cluster.context(files, "n2").servers)

@@ -1,4 +1,4 @@
-"""Connections end by age, and nobody notices."""
+"""Test connection age and stream limits, and how agents watch and reconnect as the cluster grows."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ async def test_calls_and_open_watch_survive_max_connection_age(tmp_path: Path, m
         watch_task = asyncio.create_task(watch())
         await synced.wait()
         local_ports: set[int] = set()
-        while len(local_ports) < 3:  # each call works, whichever connection it comes in on
+        while len(local_ports) < 3:  # every call succeeds on any connection
             await client.list("Group")
             local_ports |= {
                 conn.laddr.port
@@ -61,7 +61,7 @@ async def test_calls_and_open_watch_survive_max_connection_age(tmp_path: Path, m
 async def test_follower_forwards_more_watches_than_one_connection_carries(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else the next call through it would wait for ever."""
+    """With a single connection to the leader, the next forwarded call would block forever."""
     monkeypatch.setattr(forwarding, "MAX_CALLS_PER_CONNECTION", 2)
     options = {**dict(SERVER_OPTIONS), "grpc.max_concurrent_streams": 2}
     monkeypatch.setattr(serving, "SERVER_OPTIONS", tuple(options.items()))
@@ -80,13 +80,13 @@ async def test_agent_watch_narrows_in_large_cluster_and_widens_in_small_one(
     async with running_cluster(tmp_path) as cluster, asyncio.timeout(20):
         admin, agent = await cluster.client(), await cluster.client("node", "n2")
         await admin.apply([group("own", "n2"), group("other", "n1")])
-        cluster.elect("n1")  # as an engine tells it
+        cluster.elect("n1")  # notify listeners, as an engine does
         watch = agent.watch(["Group", "Event"], node="n2")
         assert [entry for entry in change_summary(await anext(watch)) if entry[1] in ("other", "own", "")] == [
             (ADDED, "other"), (ADDED, "own"), (SYNCED, ""),
         ]  # fmt: skip
         await agent.report("n2", events=[pb.Event(type="Normal", reason="X", message="m")])
-        assert (await anext(watch)).changes[0].object.event.reason == "X"  # each list anew names it as known
+        assert (await anext(watch)).changes[0].object.event.reason == "X"  # each relist names this event as known
         for threshold, change in ((2, DELETED), (3, ADDED)):
             monkeypatch.setattr(neighbourhoods, "SMALL_CLUSTER_MEMBERS", threshold)
             cluster.elect(None)

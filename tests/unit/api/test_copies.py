@@ -1,4 +1,7 @@
-"""Only the node with the group changes which copies of its database may take over, and the group goes to no other."""
+"""Test changes to the replica record of a database.
+
+Only the node that holds the group can change which replicas may take over, and the group moves only to those replicas.
+"""
 
 import pytest
 
@@ -46,6 +49,7 @@ async def node(cluster, concurrent):
 
 
 async def start_primary(node):
+    """Make n1 the primary on timeline 2, with n2 as its synchronous standby, and return the record."""
     await node.change_copies(change_request())
     await node.change_copies(change_request(generation=1, lead={"number": 2, "system": "7", "floor": 10}))
     return await node.change_copies(change_request(generation=2, pair={"partner": "n2", "floor": 20}))
@@ -71,7 +75,7 @@ async def test_change_is_applied_once_when_response_is_lost(node, cluster):
 
 
 async def test_change_is_refused_when_group_moves_concurrently(node, cluster, concurrent):
-    """The record and the assignment are one object: of two writes one comes second, and is judged anew."""
+    """The record and the assignment are in one object, so the second of two writes is validated again."""
     await start_primary(node)
     lose_first_response(cluster, lambda: assign(concurrent, cluster, "n2", 2), commit=False)
     with pytest.raises(Exception, match="n2 has epoch 2"):
@@ -80,7 +84,7 @@ async def test_change_is_refused_when_group_moves_concurrently(node, cluster, co
 
 
 async def test_standby_can_be_dropped_when_commits_must_wait_for_one(node, cluster):
-    """It must be made anew, or another one steps in. Until then they wait, which the primary sees to."""
+    """The standby must be rebuilt or replaced. Until then, the primary makes commits wait."""
     await (await cluster.client()).apply([database(alone=pb.PostgreSQLSpec.Wait)])
     await start_primary(node)
     record = await node.change_copies(change_request(generation=3, pair={"partner": "", "floor": 20}))

@@ -1,4 +1,7 @@
-"""Only the node with the group begins to write its directories, and only who writes changes who has everything."""
+"""Test changes to the in-sync set of replicated directories.
+
+Only the node that holds the group can become the primary, and only the primary can change the set.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ def change_request(node="n1", epoch=1, generation=1, **change):
 
 @pytest.fixture
 async def node(cluster):
-    """n1 has the group, and its copy is the first."""
+    """Return the client of n1, which holds the group and has the first replica."""
     await (await cluster.client()).apply([group("web")])
     concurrent = ConcurrentWriter(cluster)
     assign(concurrent, cluster, "n1", 1)

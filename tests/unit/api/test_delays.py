@@ -1,4 +1,4 @@
-"""How long a report was under way, found without a common clock."""
+"""Test the estimate of a report's transit time, which needs no synchronized clocks."""
 
 from __future__ import annotations
 
@@ -8,17 +8,18 @@ import random
 from hasys.api.server.clocks import DEADLINE_ROUNDING_SECONDS, SLICE_SECONDS, WINDOW_SECONDS, DelayEstimator
 
 CLOCK_OFFSET_SECONDS = 1_000_000.0
-"""Seconds that the receiver's clock is ahead of the sender's."""
+"""How far the receiver's clock is ahead of the sender's."""
 
 
 class SimulatedLink:
-    """Reports of one node, sent at a time of the sender's clock and under way for so long."""
+    """A link that delivers reports to a ``DelayEstimator`` with a chosen send time and transit time."""
 
     def __init__(self) -> None:
         self.now = 0.0
         self.estimator = DelayEstimator(lambda: self.now)
 
     def deliver(self, sent: float, transit: float, session: str = "a", spent: float = 60.0, node: str = "n1") -> float:
+        """Deliver a report that was sent at ``sent`` on the sender's clock, and return its estimated delay."""
         self.now = sent + CLOCK_OFFSET_SECONDS + transit
         return self.estimator.estimate(node, session, sent, spent)
 
@@ -48,7 +49,7 @@ def test_estimate_never_exceeds_transit_and_errs_by_at_most_fastest_transit() ->
 def test_estimate_adapts_to_paused_or_drifting_clock_within_window() -> None:
     link = SimulatedLink()
     link.deliver(0.0, 0.001)
-    paused = 30.0  # the sender's clock did not move for so long
+    paused = 30.0  # seconds that the sender's clock stood still
     assert link.deliver(3.0, 0.001 + paused, spent=0.002) <= 0.002 + DEADLINE_ROUNDING_SECONDS
     for step in itertools.count(2):
         sent_at = step * 3.0

@@ -1,4 +1,4 @@
-"""When a follower asks the leader over another network than the first."""
+"""Test when a follower forwards to the leader over a network other than the first."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from hasys.v1 import objects_pb2 as pb
         ((), {"eth0": "interface eth0 has no carrier"}, True),
         (("10.77.0.2",), {}, True),
         (("10.77.0.2 with large packets",), {}, True),
-        (("10.77.0.2 UDP port 7413",), {}, False),  # calls go by TCP
+        (("10.77.0.2 UDP port 7413",), {}, False),  # calls use TCP
         (("10.78.0.2", "10.78.0.2 with large packets"), {}, False),
     ],
 )

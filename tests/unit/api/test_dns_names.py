@@ -1,4 +1,4 @@
-"""A29: a name of the DNS fits to its group before it is stored, and leads to the addresses that a node has."""
+"""Test that a DnsName is validated against its group and resolves to the addresses of a node (A29)."""
 
 from __future__ import annotations
 

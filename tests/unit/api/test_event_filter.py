@@ -1,4 +1,7 @@
-"""Events by time, type, reason, node, group and text; and whoever was away gets what he missed, or is told."""
+"""Test event filters (time, type, reason, node, group, text) and cursors.
+
+A client that resumes from a cursor receives the events that it missed, or the number that were discarded.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What examples/ shows is what 'hasys apply' takes."""
+"""Test that ``hasys apply`` accepts the manifests in examples/."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ EXAMPLES = sorted((Path(__file__).parents[3] / "examples").glob("*.yaml"))
 
 @pytest.fixture(scope="module")
 def log() -> CommandLog:
-    """A cluster of the nodes that every example names."""
+    """Return a store with the nodes that the examples refer to."""
     log, objects = CommandLog(), []
     for number, name in enumerate(("n1", "n2", "n3"), start=1):
         node = pb.Object()

@@ -1,4 +1,4 @@
-"""What may be written of farms: each fault is one clear line."""
+"""Test the validation of farms. Each fault is reported in one clear line."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def test_single_node_resources_are_rejected_in_farm(log: CommandLog) -> None:
 
 
 def test_sticky_setting_can_change_only_while_farm_is_stopped(log: CommandLog) -> None:
-    """Two nodes that sort them differently would both answer one, or none would."""
+    """If two nodes distributed clients differently, a client would be answered by both or by neither."""
     log.must_put(farm())
     changed = farm()
     changed.group.spec.farm.sticky = True

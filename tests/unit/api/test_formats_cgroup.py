@@ -1,4 +1,4 @@
-"""``runsIn`` names the control group of one program: all that it holds is killed."""
+"""Test that ``runsIn`` accepts only the cgroup of a single program, because everything in it is killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What to write instead is right when it is copied as it stands."""
+"""Test that the corrections suggested in manifest errors are valid when they are copied verbatim."""
 
 from __future__ import annotations
 

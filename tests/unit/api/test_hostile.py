@@ -1,4 +1,7 @@
-"""What must not get in: wrong certificates, spoofed identities, garbage, messages over the limit. Nothing changes."""
+"""Test that the server rejects invalid certificates, spoofed identities, garbage and oversized messages.
+
+None of them may change the stored state.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ pytestmark = pytest.mark.anyio
 async def raw_apply(
     cluster: Cluster, files: TlsFiles, server: str, request: api_pb2.ApplyRequest, **metadata: str
 ) -> grpc.StatusCode:
-    """An apply without our client around it; the status that came back."""
+    """Call Apply over a plain gRPC channel, bypassing the hasys client, and return the status code."""
     target = cluster.context(files, server).servers[0]
     credentials = TlsIdentity(files.ca, files.certificate, files.key).client_credentials()
     options = [*CHANNEL_OPTIONS, ("grpc.max_send_message_length", -1)]
@@ -50,7 +53,7 @@ async def raw_apply(
 @proves("S4", "T8")
 @pytest.mark.parametrize("server", ["n1", "n2"])
 async def test_node_cannot_impersonate_admin(cluster: Cluster, server: str) -> None:
-    """Only a member that votes may pass on, so an outsider with an admin-less certificate gains nothing."""
+    """Only a voting member may forward calls, so any other node certificate gains nothing from the header."""
     request = api_pb2.ApplyRequest(objects=[group()])
     observer = cluster.authority.issue("n9", "node")
     code = await raw_apply(cluster, observer, server, request, hasys_forwarded="admin/root")
@@ -140,7 +143,7 @@ async def test_concurrent_calls_are_limited_and_ended_call_frees_its_slot(
         with pytest.raises(TooLarge, match="oncurrent"):
             await client.list("Node")
         await watches[0].aclose()  # type: ignore[attr-defined]
-        # The server reads of the end before it reads the next call, but acts on it when its handler has ended.
+        # The server receives the cancellation before the next call, but frees the slot only when the handler exits.
         async with asyncio.timeout(5):
             while not await _has_free_slot(client):  # noqa: ASYNC110
                 await asyncio.sleep(0)
@@ -197,7 +200,7 @@ async def test_health_and_reflection_services_respond(cluster: Cluster) -> None:
         assert {"hasys.v1.Resources", "hasys.v1.Operations", "hasys.v1.Status"} <= set(names)
 
 
-# ---------------------------------------------------------------- subjects
+# ---------------------------------------------------------------- Certificate subjects
 
 
 @proves("T2")

@@ -1,4 +1,4 @@
-"""Who names no interface gets the one that reaches the network of the address."""
+"""Test that a virtual IP without an interface gets the interface that is in the network of its address."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where the server listens: every own address, also one that appears later; a taken port is said at once."""
+"""Test that the server binds all its addresses, also those that appear later, and fails on a port in use."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.anyio
 
 @pytest.fixture
 def busy_port() -> Iterator[int]:
-    """A port of 127.0.0.1 on which somebody listens."""
+    """Yield a port of 127.0.0.1 on which another socket listens."""
     with socket.socket() as other:
         other.bind(("127.0.0.1", 0))
         other.listen()

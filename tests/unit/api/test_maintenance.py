@@ -1,4 +1,4 @@
-"""How many members there may be."""
+"""Test the checks and limits that apply when members are added or removed."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.unit.store.build import CommandLog, group
 
 @dataclass(frozen=True)
 class FakeMemberDirectory:
-    """A directory of these."""
+    """A member directory with a fixed list of members."""
 
     members: tuple[Member, ...]
 
@@ -31,7 +31,7 @@ class FakeMemberDirectory:
 
 
 def validate_new_member(others: list[Member], newcomer: Member) -> None:
-    """What AddMember looks at before it changes anything."""
+    """Run the checks that AddMember makes before it changes anything."""
     maintenance = MaintenanceService.__new__(MaintenanceService)
     maintenance._directory = cast(MemberDirectory, FakeMemberDirectory(tuple(others)))
     maintenance._validated_member(api_pb2.AddMemberRequest(name=newcomer.name, spec=spec_of(newcomer)))
@@ -49,7 +49,7 @@ def test_tenth_voter_is_refused_but_accepted_as_observer() -> None:
     with pytest.raises(Refused, match="9 voters are the most"):
         validate_new_member(voters, member(10, "Witness"))
     validate_new_member(voters, member(10, "Observer"))
-    validate_new_member(voters, Member("m9", "Voter", ("10.0.0.99",)))  # other addresses of one that is there
+    validate_new_member(voters, Member("m9", "Voter", ("10.0.0.99",)))  # new addresses for an existing voter
 
 
 @proves("bounds")
@@ -91,7 +91,7 @@ def test_refusal_to_remove_node_says_how_group_still_uses_it(name: str, message:
 
 @pytest.mark.anyio
 async def test_membership_is_fixed_under_two_node_policy() -> None:
-    """Every guard must say what it has the token of, and be asked."""
+    """A change would require querying every guard for the ownership tokens that it holds."""
     maintenance = MaintenanceService.__new__(MaintenanceService)
     maintenance._directory = cast(MemberDirectory, FakeMemberDirectory((member(1, "Voter"), member(2, "Voter"))))
     maintenance._config = cast(NodeConfig, SimpleNamespace(policy="safe"))

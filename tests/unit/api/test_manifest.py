@@ -1,4 +1,4 @@
-"""Manifests: the contract's examples, every kind of fault with its line, round trips, and arbitrary input."""
+"""Test manifest parsing: the reference example, each kind of fault with its line, round trips and fuzzing."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ spec: {duration: 500ms, after: [web-ip]}
 
 
 def faults(text: str) -> list[str]:
-    """What reading this text is refused with; fails when it is not."""
+    """Return the lines of the error that loading ``text`` raises. Fail the test if the text loads."""
     with pytest.raises(Refused) as raised:
         load([("m.yaml", textwrap.dedent(text))])
     return str(raised.value).splitlines()
@@ -132,7 +132,7 @@ def test_explicit_zero_is_not_replaced_by_default() -> None:
     assert to_json(obj)["spec"]["restart"]["retries"] == 0
 
 
-# ---------------------------------------------------------------- faults
+# ---------------------------------------------------------------- Faults
 
 
 RUN = "run: {command: [x]}"
@@ -286,7 +286,7 @@ def test_strings_that_look_like_other_yaml_types_round_trip(text: str) -> None:
     assert load([("m.yaml", to_yaml(obj))]).objects[0].application.spec.run.env["A"] == text
 
 
-# ---------------------------------------------------------------- properties
+# ---------------------------------------------------------------- Property tests
 
 labels = st.from_regex(r"[a-z0-9]([a-z0-9-]{0,10}[a-z0-9])?", fullmatch=True)
 texts = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0"), max_size=20)
@@ -295,7 +295,7 @@ durations = st.integers(100_000_000, 3_600_000_000_000)
 
 @st.composite
 def applications(draw: st.DrawFn) -> pb.Object:
-    """Any application that the rules allow."""
+    """Generate a valid Application."""
     obj = pb.Object()
     app = obj.application
     app.metadata.name, app.metadata.group = draw(labels), draw(labels)
@@ -318,7 +318,7 @@ def test_yaml_output_round_trips(obj: pb.Object) -> None:
 
 
 def error_lines(text: str) -> list[str]:
-    """Nothing when the text is read."""
+    """Return the lines of the error that loading ``text`` raises, or an empty list if the text loads."""
     try:
         load([("m.yaml", text)])
     except Refused as error:

@@ -1,4 +1,4 @@
-"""Monitors as objects: what is refused and where, what a report of them does, what status shows."""
+"""Test Monitor objects: validation, the handling of reported results, and what the status shows."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def log() -> CommandLog:
 
 
 def faults(spec: str, log: CommandLog) -> list[str]:
-    """What the client, or else the server, finds wrong with a monitor of this spec."""
+    """Return the faults that the client, or else the server, finds in a monitor with this spec."""
     try:
         loaded = load([("f", f"{MONITOR_HEADER}spec: {spec}\n")])
     except Refused as e:
@@ -191,11 +191,11 @@ def test_monitor_is_removed_immediately_when_it_or_its_group_is_deleted(log: Com
     log.must_put(monitor())
     assert log.apply(Mutation(delete=Ref("Group", "", "web").key())).done
     assert log.machine.get(Ref("Monitor", "web", "m")) is None
-    assert log.machine.group("web") is not None  # its resources have to be stopped first
+    assert log.machine.group("web") is not None  # its resources must be stopped first
 
 
 def report(log: CommandLog, node: str, **result: object) -> list[str]:
-    """Report a result and write what follows; returns what was refused."""
+    """Report a monitor result, apply the resulting mutations and return the refusals."""
     request = api.ReportRequest(node=node)
     request.monitors.add(key=Ref("Monitor", "web", "m").key(), result=mpb.MonitorResult(**result))  # type: ignore[arg-type]
     refused, mutations = plan_report(request, Caller("node", node), log.machine)
@@ -217,7 +217,7 @@ def test_results_are_stored_per_node(log: CommandLog) -> None:
     assert stored_states(log) == {"n1": "Ok", "n2": "Failed"}
     before = log.machine.revision
     report(log, "n1", state="Ok")
-    assert log.machine.revision == before  # nothing new is not written
+    assert log.machine.revision == before  # an unchanged result is not written
 
 
 def test_concurrent_reports_do_not_overwrite_each_other(log: CommandLog) -> None:
@@ -229,7 +229,7 @@ def test_concurrent_reports_do_not_overwrite_each_other(log: CommandLog) -> None
         requests.append(plan_report(request, Caller("node", node), log.machine)[1])
     assert log.apply(*requests[0]).done
     late = log.apply(*requests[1])
-    assert (late.done, late.code) == (False, "Conflict")  # the server reads again and repeats
+    assert (late.done, late.code) == (False, "Conflict")  # the server rereads and retries
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""A virtual address that a server has as its own is refused, as far as the nodes told."""
+"""Test that a virtual IP is rejected if a node has reported it as one of its own addresses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A leader that has just begun, and has not heard of the nodes' interfaces yet."""
+"""Test a newly elected leader that has not yet received the nodes' interfaces."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.anyio
 
 
 def mark_ready(cluster: Cluster, node: str) -> None:
-    """Its state as a leader stored it."""
+    """Store the state Ready for ``node``, as an earlier leader would have."""
     stored = cluster.machine.get(Ref("Node", "", node))
     assert stored is not None
     updated = copy_object(stored)

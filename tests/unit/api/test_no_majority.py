@@ -1,4 +1,7 @@
-"""Without a leader for some seconds: changes are refused at once, the status is told from what a member knows."""
+"""Test a cluster that has had no leader for several seconds.
+
+Writes are refused immediately, and each member serves the status from its local state.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ pytestmark = pytest.mark.anyio
 
 @pytest.fixture
 async def leaderless(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Cluster]:
-    """For long enough; the clients' own patience is shortened."""
+    """Yield a cluster that counts as leaderless at once, with a shortened search for a quorum in its clients."""
     monkeypatch.setattr("hasys.api.server.forwarding.LEADERLESS_SECONDS", 0.0)
     monkeypatch.setattr("hasys.api.client.calling.QUORUM_SEARCH_SECONDS", 0.05)
     async with running_cluster(tmp_path) as cluster:
@@ -100,7 +103,7 @@ async def test_status_watch_never_combines_leader_with_local_state(leaderless: C
 
 
 async def test_server_with_majority_is_preferred(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The first server of the list is cut off from the others, but not from the client."""
+    """The first server in the list is partitioned from the other members, but not from the client."""
     monkeypatch.setattr("hasys.api.server.forwarding.LEADERLESS_SECONDS", 0.0)
     async with running_cluster(tmp_path) as cluster:
         for name, member in cluster.members.items():
@@ -113,7 +116,7 @@ async def test_server_with_majority_is_preferred(tmp_path: Path, monkeypatch: py
 
 
 async def test_status_watch_moves_to_server_with_majority(leaderless: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As the server at another site is, when the first site is back and the line is not."""
+    """This happens to a remote site's server when the primary site is back but the WAN link is still down."""
     monkeypatch.setattr("hasys.api.client.calling.LEADER_POLL_SECONDS", 0.01)
     client = await leaderless.client("admin", "admin", "n2", "n1")
     watch = client.watch_status()
@@ -130,7 +133,7 @@ async def test_status_watch_moves_to_server_with_majority(leaderless: Cluster, m
 async def test_client_leaves_partitioned_server_even_if_next_one_is_unreachable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An agent kept to its own node's server, which answered that there is no leader, and never tried the third."""
+    """An agent must go on to the third server instead of returning to its local one, which has no leader."""
     monkeypatch.setattr("hasys.api.server.forwarding.LEADERLESS_SECONDS", 0.0)
     async with running_cluster(tmp_path) as cluster:
         for name, member in cluster.members.items():

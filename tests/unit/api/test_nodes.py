@@ -1,4 +1,4 @@
-"""Questions about one machine are answered there, whichever server is asked, with or without a leader."""
+"""Test that a request about a node is answered by that node, through any server, with or without a leader."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ else:
 
 @pytest.fixture(autouse=True)
 def fake_helper(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """In the place of the one that looks at this machine."""
+    """Replace the helper program that inspects the machine with ``HELPER_SCRIPT``."""
     file = tmp_path / "tells.py"
     file.write_text(HELPER_SCRIPT)
     monkeypatch.setattr(nodes, "HELPER_COMMAND", (sys.executable, str(file)))

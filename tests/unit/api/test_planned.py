@@ -1,4 +1,4 @@
-"""Operations with a time, as servers take them."""
+"""Test how the server validates and stores operations that have a start or end time."""
 
 from __future__ import annotations
 

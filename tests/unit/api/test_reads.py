@@ -1,4 +1,4 @@
-"""Linearizable reads wait for a majority's word, stale ones for nobody."""
+"""Test that a linearizable read waits for a majority to confirm the leader, and a stale read does not."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.unit.api.cluster import Cluster
 pytestmark = pytest.mark.anyio
 
 NO_RESPONSE_ERRORS = (Unavailable, TimedOut)
-"""How a client that gives up after a moment says that nobody answered: it depends on where the moment ends."""
+"""The errors of a client that times out without a response. Which one depends on when the deadline expires."""
 
 
 def group(name: str) -> pb.Object:
@@ -29,11 +29,11 @@ def group(name: str) -> pb.Object:
 
 
 class DeposedLeader:
-    """Stands for a leader that believes in itself while no majority does."""
+    """A patch that makes n1 believe that it leads, while no majority confirms its leadership."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.confirm_calls = 0
-        setattr(cluster.members["n1"].engine, "confirm_leadership", self.confirm)  # noqa: B010  (a method)
+        setattr(cluster.members["n1"].engine, "confirm_leadership", self.confirm)  # noqa: B010  # replaces a method
 
     async def confirm(self, *, timeout: float) -> None:
         self.confirm_calls += 1
@@ -63,13 +63,13 @@ async def test_deposed_leader_reports_neither_not_found_nor_unchanged(cluster: C
 
 @proves("S2")
 async def test_deposed_leader_reports_unknown_outcome_as_unknown(cluster: Cluster) -> None:
-    """The new leader may have the entry, and commit it."""
+    """The new leader may have the entry and commit it."""
     client = await cluster.client("admin", "admin", "n1", follow_leader=False)
 
     async def propose(command: bytes, *, timeout: float) -> ApplyResult:
         raise Unknown("the leader changed before it answered: the change may have been made")
 
-    setattr(cluster.members["n1"].engine, "propose", propose)  # noqa: B010  (a method)
+    setattr(cluster.members["n1"].engine, "propose", propose)  # noqa: B010  # replaces a method
     DeposedLeader(cluster)
     with pytest.raises(Unknown, match="may have been made"):
         await client.apply([group("web")])

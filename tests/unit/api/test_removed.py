@@ -1,4 +1,4 @@
-"""A member that was removed serves nobody any more, and its certificate is worth nothing to the others."""
+"""Test that a removed member stops serving and that the other members reject its certificate."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.unit.api.cluster import Cluster, running_cluster
 
 pytestmark = pytest.mark.anyio
 TIMEOUT_SECONDS = 30.0
-"""Seconds; far more than it takes, for busy machines."""
+"""Far longer than needed, to allow for busy machines."""
 
 
 @pytest.fixture
@@ -27,7 +27,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
 
 
 def remove_member(cluster: Cluster, name: str) -> None:
-    """As the log of the others says it."""
+    """Remove ``name`` from the member lists of the other servers, as their logs would."""
     remaining = tuple(member for member in cluster.specs if member.name != name)
     for other, member in cluster.members.items():
         if other != name:

@@ -1,4 +1,4 @@
-"""Times of events: one clock, the leader's, whatever the reporters' and its own wall clocks do."""
+"""Test that events are timestamped by the leader's clock, despite wrong or jumping wall clocks."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def stored_event(event: pb.Event, receipt: Receipt = DEFAULT_RECEIPT) -> pb.Even
 
 def test_event_time_is_leader_time_minus_age_and_transit_delay() -> None:
     event = pb.Event(reason="ResourceStarted", cause="a\nb", age=duration(100.0))
-    event.time.FromSeconds(1)  # the reporter's wall clock is wrong by decades
+    event.time.FromSeconds(1)  # the reporter's clock is decades off
     before = convert.event_time().ToNanoseconds()
     recorded = stored_event(event, Receipt("n3", delay=20.0))
     after = convert.event_time().ToNanoseconds()
@@ -33,6 +33,7 @@ def test_event_time_is_leader_time_minus_age_and_transit_delay() -> None:
 
 
 def test_event_without_age_keeps_timestamp_of_its_node() -> None:
+    """A node reports such an event after a long period without a leader."""
     event = pb.Event(reason="OathSworn", clock="n3")
     event.time.FromSeconds(7)
     assert (stored_event(event).time.ToSeconds(), stored_event(event).clock) == (7, "")

@@ -1,4 +1,4 @@
-"""What a node may say about ``hasys run``: its own commands, once, while they run, within bounds."""
+"""Test reports of ``hasys run`` results: only for the node's own running command, once, and bounded in size."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.unit.store.build import CommandLog
 
 
 def store_with_operation(state: str, **spec: object) -> CommandLog:
-    """A store with the operation run-x of n1."""
+    """Return a store that holds the operation ``run-x`` for n1 in the given state."""
     log, obj = CommandLog(), pb.Object()
     obj.operation.metadata.name = "run-x"
     fields = {"type": pb.OperationSpec.Run, "node": "n1", "command": ["true"], **spec}

@@ -1,4 +1,4 @@
-"""A client that got no answer sends its request again: it is done once, and nobody is told that it was not."""
+"""Test that a request that is retried after a lost response is applied once and never reported as failed."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.anyio, proves("S2")]
 
 
 class ConcurrentWriter:
-    """Writes of other clients, committed at once."""
+    """A writer that commits mutations immediately, as another client would."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._engine, self._count = cluster.members["n1"].engine, 0
@@ -39,12 +39,15 @@ class ConcurrentWriter:
 def lose_first_response(
     cluster: Cluster, after_loss: Callable[[], None] = lambda: None, *, commit: bool = True
 ) -> None:
-    """The next proposal is committed (if ``commit``), its answer is lost, and something else happens."""
+    """Make the next proposal lose its response.
+
+    The proposal is committed first if ``commit`` is true. ``after_loss`` runs before the error is raised.
+    """
     engine = cluster.members["n1"].engine
     original = engine.propose
 
     async def propose(command: bytes, *, timeout: float) -> ApplyResult:
-        setattr(engine, "propose", original)  # noqa: B010  (a method)
+        setattr(engine, "propose", original)  # noqa: B010  # replaces a method
         if commit:
             await original(command, timeout=timeout)
         after_loss()
@@ -112,7 +115,7 @@ async def test_retry_reports_success_even_if_request_is_now_invalid(cluster: Clu
 
 
 async def test_conflict_after_lost_attempt_reports_unknown_outcome(cluster: Cluster) -> None:
-    """The first one may still be under way, to another leader."""
+    """The first attempt may still be in flight to another leader."""
     client, concurrent = await cluster.client(), ConcurrentWriter(cluster)
     await client.apply([labeled_group("web", "old")])
     desired = copy_object(await client.get("Group", "web"))
@@ -147,7 +150,7 @@ async def test_resource_version_of_unchanged_object_is_checked_at_commit(cluster
 
     async def propose(command: bytes, *, timeout: float) -> ApplyResult:
         setattr(engine, "propose", original)  # noqa: B010
-        concurrent.write(store_pb2.Mutation(put_spec=labeled_group("a", "theirs")))  # committed just before ours
+        concurrent.write(store_pb2.Mutation(put_spec=labeled_group("a", "theirs")))  # committed just before our write
         return await original(command, timeout=timeout)
 
     setattr(engine, "propose", propose)  # noqa: B010
@@ -157,7 +160,7 @@ async def test_resource_version_of_unchanged_object_is_checked_at_commit(cluster
 
 
 async def test_request_does_not_conflict_with_its_own_changes(cluster: Cluster) -> None:
-    """A step that comes to a group changes the group's version."""
+    """Adding a resource to a group changes the resource version of the group."""
     client = await cluster.client()
     await client.apply([group("web")])
     unchanged = copy_object(await client.get("Group", "web"))

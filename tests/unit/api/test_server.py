@@ -1,4 +1,4 @@
-"""The API end to end on loopback: real gRPC and TLS, an in-memory engine."""
+"""Test the API end to end on loopback, with real gRPC and TLS and an in-memory engine."""
 
 from __future__ import annotations
 

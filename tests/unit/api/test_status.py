@@ -1,4 +1,4 @@
-"""The Status service: whatever the size of the cluster, its process goes on with everything else."""
+"""Test the Status service: delta streams, shared snapshots, and yielding to other tasks in large clusters."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ DEMO = api_pb2.ClusterView(name="demo")
 
 
 def slow_source(response: api_pb2.StatusResponse, group: str) -> Iterator[None]:
-    """Ten groups, each of which takes as long as may be worked at a stretch."""
+    """Add ten groups to the response, using up a whole time slice for each."""
     for number in range(GROUP_COUNT):
         until = time.monotonic() + SLICE_SECONDS
         while time.monotonic() < until:
@@ -52,7 +52,7 @@ async def test_building_large_status_yields_to_other_tasks() -> None:
 
 
 class FakeStatusSource:
-    """A source of the status that the test changes."""
+    """A status source whose content the test controls."""
 
     def __init__(self) -> None:
         self.status = api_pb2.StatusResponse()
@@ -68,7 +68,7 @@ class FakeStatusSource:
 def open_watches(
     source: FakeStatusSource, count: int = 1, **request: object
 ) -> tuple[StatusService, list[AsyncIterator[api_pb2.StatusResponse]]]:
-    """Streams of one service, each opened with this request."""
+    """Create a service and return it with ``count`` watch streams, each opened with the given request."""
     service = StatusService(ClusterStateMachine(), source, StreamLimiter())
     status_request = api_pb2.StatusRequest(**request)  # type: ignore[arg-type]
     return service, [service.watch(status_request, CallContext(Caller(ADMIN, "bob"), None)) for _ in range(count)]
@@ -155,7 +155,7 @@ async def test_watchers_share_one_snapshot() -> None:
 
 
 def test_client_merge_of_deltas_equals_server_status() -> None:
-    """Whatever comes, changes and goes; also for a stream that misses looks."""
+    """Groups appear, change and disappear at random, and each stream skips some snapshots."""
     random = Random(1)
     snapshot, streams = (
         StatusSnapshot(),

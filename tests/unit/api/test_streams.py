@@ -1,4 +1,4 @@
-"""Streams are bounded, for all and for one caller."""
+"""Test the limits on open streams, in total and per caller."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def test_streams_are_limited_per_caller() -> None:
             stack.enter_context(streams.track(Caller("admin", "alice")))
         with pytest.raises(TooLarge, match="alice has 3 watches open"):
             stack.enter_context(streams.track(Caller("admin", "alice")))
-        stack.enter_context(streams.track(Caller("node", "alice")))  # a node of that name is somebody else
+        stack.enter_context(streams.track(Caller("node", "alice")))  # a different caller with the same name
 
 
 @proves("bounds")

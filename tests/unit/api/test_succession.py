@@ -1,4 +1,7 @@
-"""What one object gives up and another takes, in one apply: judged as the state after it, and never at two nodes."""
+"""Test an apply in which one object takes over a name, address or device from another.
+
+The apply is validated against the resulting state, and the claim is never active on two nodes.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ def unit(name: str, group_name: str = "web") -> pb.Object:
 
 
 def assign(cluster: Cluster, name: str, node: str) -> None:
-    """The group is on that node: what is deleted of it is gone only when the node says so."""
+    """Assign the group to ``node``, so that its deleted resources remain until the node has released them."""
     old = cluster.machine.get(Ref("Group", "", name))
     assert old is not None
     new = copy_object(old)

@@ -1,4 +1,4 @@
-"""From recorded events to the timeline of a failover."""
+"""Test how the timeline of a failover is built from recorded events."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def event(
 
 
 def lost_node_events(clock: str = "n3") -> list[pb.Event]:
-    """n1 had web and died at 0; a record of each part of the failover, in the order in which it is committed."""
+    """Return the events of a failover of ``web`` after n1 died at time 0, in commit order."""
     agent = "agent/n2"
     return [
         event("GroupAssigned", -100, 1, node="n1"),

@@ -1,4 +1,4 @@
-"""What only the whole can tell: names, groups, nodes, arrows, addresses; and operations before anybody acts on them."""
+"""Test validation across objects (names, groups, nodes, dependencies, addresses) and of operations."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def log() -> CommandLog:
 def faulty_fields(
     objects: Sequence[pb.Object], machine: ClusterStateMachine, removed: Sequence[Ref] = ()
 ) -> list[tuple[str, str]]:
-    """Name and field of each fault."""
+    """Validate ``objects`` and return the object name and field of each fault."""
     for obj in objects:
         fill_defaults(obj)
     return [(fault.ref.name, fault.field) for fault in check_objects(objects, machine, removed=removed)]
@@ -180,7 +180,7 @@ def test_arbitrary_messages_are_validated_without_exception(data: bytes) -> None
     obj = pb.Object()
     try:
         obj.group.MergeFromString(data)
-    except DecodeError:  # bytes that are no message never come this far
+    except DecodeError:  # invalid bytes never reach validation
         return
     fill_defaults(obj)
     check_objects([obj], ClusterStateMachine())
@@ -232,7 +232,7 @@ def test_state_machine_accepts_whatever_validation_accepts(history: list[list[pb
 
 
 def groups_first(objects: Sequence[pb.Object]) -> list[pb.Object]:
-    """Groups before their resources, as the server sends them."""
+    """Sort groups before their resources, as the server does before it proposes them."""
     return sorted(objects, key=lambda obj: ref_of(obj).kind != "Group")
 
 

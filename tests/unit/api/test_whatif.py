@@ -1,4 +1,4 @@
-"""The WhatIf service: what an operation or a lost node would do, from the state of a leader."""
+"""Test the WhatIf service, which predicts the effect of an operation or a node loss from the leader's state."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Spec = pb.OperationSpec
 
 
 async def make_service(env: ControllerHarness) -> WhatIfService:
-    """Of a leader that has led for a while, with a group that n1 has; the witness is away."""
+    """Return the service of an established leader. The group runs on n1, and the witness is unreachable."""
     await env.apply_group()
     await env.settle()
     env.leases.holding["web"] = frozenset({"n1"})

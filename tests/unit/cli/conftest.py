@@ -1,4 +1,4 @@
-"""A command line that runs in the test's own process, and a cluster's folders as ``init`` writes them."""
+"""Fixtures that run the CLI in the test's own process and create cluster directories with ``hasys init``."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Run = Callable[..., Result]
 
 @pytest.fixture(autouse=True, scope="session")
 def utc_timezone() -> Iterator[None]:
-    """The zone of the machine that shows times."""
+    """Set the local time zone to UTC, so that printed times are the same on every machine."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("TZ", "UTC")
         time.tzset()
@@ -27,7 +27,10 @@ def utc_timezone() -> Iterator[None]:
 
 @pytest.fixture
 def hasys(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Run:
-    """Run one command: ``hasys("get", "vip")``. Its home, environment and /etc/hasys are the test's own."""
+    """Return a function that runs one command, for example ``hasys("get", "vip")``.
+
+    The user's configuration directory, the context variable and /etc/hasys are isolated for each test.
+    """
     monkeypatch.delenv("HASYS_CONTEXT", raising=False)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
     monkeypatch.setattr("hasys.cli.context.CLUSTERS_DIR", tmp_path / "etc")
@@ -40,7 +43,7 @@ def hasys(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Run:
 
 @pytest.fixture
 def cluster_dir(hasys: Run, tmp_path: Path) -> Path:
-    """The folders of a cluster of two nodes and a witness, all on loopback."""
+    """Return the ``hasys init`` output directory of a cluster with two nodes and a witness, all on loopback."""
     out = tmp_path / "cluster"
     nodes = ["--node", "n1=127.0.0.1:21411", "--node", "n2=127.0.0.1:21421", "--witness", "w=127.0.0.1:21431"]
     result = hasys("init", "--cluster", "demo", *nodes, "--out", out)
@@ -50,7 +53,7 @@ def cluster_dir(hasys: Run, tmp_path: Path) -> Path:
 
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
-    """The cluster that every command of the test speaks to."""
+    """Return the fake cluster that every command in the test connects to."""
     fake = FakeCluster()
     monkeypatch.setattr("hasys.cli.session.connect", lambda: fake)
     return fake

@@ -1,4 +1,4 @@
-"""Homes of a cluster on loopback, with a real door; each door ends with its test."""
+"""Fixtures for a loopback cluster with a real join server, which is killed when the test ends."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.unit.cli.conftest import Run
 
 
 class JoinableCluster:
-    """``base_dir`` is the one of n1, where init ran; n2 and w may join."""
+    """A cluster that n2 and w can join. ``base_dir`` is the base directory of n1, where ``hasys init`` ran."""
 
     def __init__(self, hasys: Run, base_dir: Path, port: int, kill: Callable[[], None]) -> None:
         self._hasys, self.base_dir, self.port, self.kill = hasys, base_dir, port, kill
@@ -26,21 +26,21 @@ class JoinableCluster:
         assert result.exit_code == 0, result.output
 
     def invite(self, *names: str) -> list[str]:
-        """Their tokens."""
+        """Invite the named members and return their join tokens."""
         result = self.run("invite", *names, "--door-port", self.port)
         assert result.exit_code == 0, result.output
         return re.findall(r"hasys join (\S+)", result.stdout)
 
     def run(self, *args: object) -> Result:
-        """A command on n1."""
+        """Run a command on n1."""
         return self._hasys("--context", self.base_dir / "client" / "client.yaml", *args)
 
 
 class JoinServerPids(list[int]):
-    """Of the doors that were opened."""
+    """The process IDs of the join servers that a test started."""
 
     def kill(self) -> None:
-        """None is left."""
+        """Kill and reap all of the join servers."""
         while self:
             pid = self.pop()
             os.kill(pid, signal.SIGKILL)
@@ -49,7 +49,7 @@ class JoinServerPids(list[int]):
 
 @pytest.fixture
 def doors_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[JoinServerPids]:
-    """No door outlives the test, and no systemd seems to run."""
+    """Track the join servers that the test starts and kill them afterwards. Make systemd appear absent."""
     pids = JoinServerPids()
     spawn = dooropen._spawn_join_server
     monkeypatch.setattr(dooropen, "_spawn_join_server", lambda *args: pids.append(spawn(*args)))

@@ -1,4 +1,4 @@
-"""A cluster in memory with the client's methods: what the commands say to it, and what it lets them see."""
+"""An in-memory cluster with the API client's methods, which records requests and returns prepared responses."""
 
 from __future__ import annotations
 
@@ -17,30 +17,33 @@ from hasys.v1 import objects_pb2 as pb
 
 @dataclass
 class FakeCluster:
-    """Answers from ``objects`` and ``view``; a watch first tells what there is, then ``changes``, then is silent."""
+    """A fake API client that responds from ``objects`` and ``view``.
+
+    A watch first yields the existing objects, then ``changes``, and then blocks.
+    """
 
     objects: dict[Ref, pb.Object] = field(default_factory=dict)
     view: api.StatusResponse = field(default_factory=api.StatusResponse)
     later_views: list[api.StatusResponse] = field(default_factory=list)
-    """What ``watch_status`` says after ``view``."""
+    """The views that ``watch_status`` yields after ``view``."""
     changes: list[Callable[[FakeCluster], Sequence[api.Change]]] = field(default_factory=list)
     operations: list[pb.OperationSpec] = field(default_factory=list)
     what_if_requests: list[api.WhatIfRequest] = field(default_factory=list)
     forecasts: dict[str, api.WhatIfResponse] = field(default_factory=dict)
-    """Of the loss of a node; under no name: of an operation."""
+    """The what-if responses by the name of the lost node. The empty key holds the response for an operation."""
     applied: list[tuple[list[str], bool, bool]] = field(default_factory=list)
     deleted: list[Ref] = field(default_factory=list)
     tried_monitors: list[tuple[str, str, str, mpb.MonitorSpec | None]] = field(default_factory=list)
     monitor_errors: dict[str, str] = field(default_factory=dict)
-    """What a monitor that is tried finds, by node."""
+    """The error that a monitor reports when it is tried, by node."""
     deferred: list[Ref] = field(default_factory=list)
-    """An object that the first ``apply`` leaves out, and what it waits for."""
+    """An object that the first ``apply`` defers, followed by the object that it waits for."""
     connect_error: Exception | None = None
     watch_error: Exception | None = None
-    """What a watch ends with after ``changes``: every server was lost once the change was made."""
+    """The error that a watch raises after ``changes``, as if all servers were lost after the change was made."""
     ends_watch: bool = False
     status_watch_hangs: bool = False
-    """``watch_status`` goes on without a word when it has said everything, as a lost server does."""
+    """Whether ``watch_status`` blocks after its last view, as it does when the server is lost."""
 
     async def __aenter__(self) -> Self:
         if self.connect_error:
@@ -75,7 +78,7 @@ class FakeCluster:
         self, kind: str = "", group: str = "", *, limit: int = 0, stale: bool = False,
         events: api.EventFilter | None = None, labels: Mapping[str, str] | None = None,
     ) -> api.ListResponse:  # fmt: skip
-        """As an older server, which knows no filter and no labels."""
+        """List objects like an older server, which ignores the event filter and the labels."""
         matching = [
             obj
             for ref, obj in sorted(self.objects.items())
@@ -150,7 +153,7 @@ class FakeCluster:
 def operation_ends(
     state: str, message: str = "", milliseconds: int = 0
 ) -> Callable[[FakeCluster], Sequence[api.Change]]:
-    """The change that brings the one operation to its end."""
+    """Return a change that moves the most recently requested operation to ``state``."""
 
     def change(cluster: FakeCluster) -> Sequence[api.Change]:
         operation = pb.Operation(spec=cluster.operations[-1])
@@ -164,17 +167,17 @@ def operation_ends(
 
 
 def modified(message: pb.Group | pb.VirtualIP) -> Callable[[FakeCluster], Sequence[api.Change]]:
-    """The change that an object looks like this now."""
+    """Return a change that reports ``message`` as the object's new state."""
     return lambda _: [api.Change(type=api.WatchResponse.MODIFIED, object=wrap(message))]
 
 
 def deleted(message: pb.Group | pb.VirtualIP) -> Callable[[FakeCluster], Sequence[api.Change]]:
-    """The change that an object is gone."""
+    """Return a change that reports the deletion of the object."""
     return lambda _: [api.Change(type=api.WatchResponse.DELETED, object=wrap(message))]
 
 
 def web_group(phase: str = "Running", reason: str = "") -> pb.Group:
-    """The contract's example group, on n1."""
+    """Return the example group of the public contract, assigned to n1."""
     group = pb.Group()
     group.metadata.name = "web"
     group.spec.nodes.add(name="n1", priority=100)
@@ -185,7 +188,7 @@ def web_group(phase: str = "Running", reason: str = "") -> pb.Group:
 
 
 def web_ip(state: str = "Running", generation: int = 1, observed: int = 1, message: str = "") -> pb.VirtualIP:
-    """The contract's example address."""
+    """Return the example virtual IP of the public contract."""
     address = pb.VirtualIP()
     address.metadata.name, address.metadata.group, address.metadata.generation = "web-ip", "web", generation
     address.spec.address, address.spec.interface.name = "10.77.0.100/24", "eth0"
@@ -195,7 +198,7 @@ def web_ip(state: str = "Running", generation: int = 1, observed: int = 1, messa
 
 
 def contract_view() -> api.StatusResponse:
-    """The status that the contract shows as JSON."""
+    """Return the status that the public contract uses as its JSON example."""
     view = api.StatusResponse()
     view.cluster.name, view.cluster.leader, view.cluster.term = "demo", "n1", 4
     view.cluster.quorum, view.cluster.voters, view.cluster.profile = True, 3, "default"

@@ -1,4 +1,4 @@
-"""What an import made, and whether a cluster would take it."""
+"""Helpers that inspect the result of an import and validate it as a cluster would."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ from tests.unit.store.build import CommandLog
 
 
 def specs(result: ImportResult) -> dict[str, dict[str, Any]]:
+    """Return the specs of the imported objects, keyed by ``Kind/name``."""
     return {f"{o['kind']}/{o['metadata']['name']}": o["spec"] for o in result.objects}
 
 
 def validation_errors(result: ImportResult) -> list[str]:
-    """What 'apply --dry-run' would say against what was made."""
+    """Return the errors that ``hasys apply --dry-run`` would report for the imported objects."""
     log = CommandLog()
     nodes = []
     for number, name in enumerate(("n1", "n2"), start=1):

@@ -1,4 +1,4 @@
-"""A cluster of real store processes on loopback, made and changed by the command line alone."""
+"""A cluster of real store processes on loopback that is created and changed only through the CLI."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from tests.warm import Process, shared_fork_server
 
 STORES = ("n1", "n2", "w")
 TIMEOUT_SECONDS = 20.0
-"""Seconds that any change may take before it counts as stuck."""
+"""The time that any change may take before it counts as stuck."""
 
 
 @dataclass
 class RealCluster:
-    """``n1`` and ``n2`` are nodes, ``w`` a witness; later members get the next addresses."""
+    """A cluster with the nodes ``n1`` and ``n2`` and the witness ``w``. Later members get the next addresses."""
 
     hasys: Run
     directory: Path
@@ -30,23 +30,23 @@ class RealCluster:
     processes: dict[str, Process] = field(default_factory=dict)
     names: list[str] = field(default_factory=lambda: list(STORES))
     init_options: tuple[object, ...] = ()
-    """More words for ``hasys init``."""
+    """Additional arguments for ``hasys init``."""
 
     def address(self, name: str) -> str:
-        """Where that member is, or will be."""
+        """Return the address of a member, and allocate one if the member is new."""
         if name not in self.names:
             self.names.append(name)
         return f"{self.network}.{self.names.index(name) + 1}"
 
     def init(self, stores: Sequence[str] = STORES) -> None:
-        """Folders as ``hasys init`` writes them, all started, the first election over."""
+        """Run ``hasys init``, start all stores and wait for the first leader election."""
         options = [w for n in stores for w in ("--witness" if n == "w" else "--node", f"{n}={self.address(n)}")]
         self.run_ok("init", "--cluster", "real", *options, *self.init_options, "--out", self.directory)
         self.start(stores)
         self.wait_until(lambda: self.states().get("n1") in ("Leader", "Follower"), "a leader")
 
     def start(self, names: Iterable[str]) -> None:
-        """Start these stores."""
+        """Start the stores of the named members."""
         for name in names:
             config = self.directory / name / "node.yaml"
             if "runDir" not in config.read_text():
@@ -55,7 +55,7 @@ class RealCluster:
             self.processes[name] = shared_fork_server().start_store(config, self.directory / f"{name}.log")
 
     def kill(self, *names: str) -> None:
-        """SIGKILL, all before waiting for any."""
+        """Send SIGKILL to all of the named stores before waiting for any of them."""
         dying = [self.processes.pop(name) for name in names]
         for process in dying:
             process.kill()
@@ -63,39 +63,39 @@ class RealCluster:
             process.wait()
 
     def wipe(self, name: str) -> None:
-        """The disk of a stopped member is lost."""
+        """Delete the data of a stopped member, as if its disk were lost."""
         shutil.rmtree(self.directory / name / "data")
 
     def close(self) -> None:
         self.kill(*self.processes)
 
     def run(self, *args: object, text: str | None = None) -> Result:
-        """One command as administrator."""
+        """Run a command as the administrator."""
         return self.hasys("--context", self.directory / "client" / "client.yaml", *args, text=text)
 
     def run_ok(self, *args: object, text: str | None = None) -> str:
-        """One that must succeed; its output."""
+        """Run a command that must succeed and return its standard output."""
         result = self.hasys(*args) if args[0] == "init" else self.run(*args, text=text)
         assert result.exit_code == 0, result.output
         return result.stdout
 
     def run_refused(self, *args: object) -> str:
-        """One that must be refused with exit status 1 and one line; the line."""
+        """Run a command that must be refused with exit status 1 and a single error line. Return that line."""
         result = self.run(*args)
         assert result.exit_code == 1, result.output
         assert result.stderr.count("\n") == 1, result.stderr
         return result.stderr
 
     def add_args(self, name: str, *args: object) -> tuple[object, ...]:
-        """The words that add this member."""
+        """Return the command-line arguments that add the member."""
         return ("member", "add", name, *self.member_options(name), *args)
 
     def member_options(self, name: str) -> tuple[object, ...]:
-        """The options that say where a newcomer is and who vouches for it."""
+        """Return the options that give a new member's address, its CA and its output directory."""
         return ("--address", self.address(name), "--ca", self.directory / "ca", "--out", self.directory)
 
     def states(self) -> dict[str, str]:
-        """``hasys member list``; empty while nobody answers."""
+        """Return the member states from ``hasys member list``, or an empty dictionary if no server responds."""
         result = self.run("member", "list", "-o", "json")
         return {m["name"]: m["state"] for m in json.loads(result.stdout)["members"]} if result.exit_code == 0 else {}
 
@@ -103,7 +103,7 @@ class RealCluster:
         return next(name for name, state in self.states().items() if state == "Leader")
 
     def wait_until(self, condition: Callable[[], object], description: str) -> None:
-        """Ask again until it holds."""
+        """Poll until ``condition`` holds. Fail after ``TIMEOUT_SECONDS``."""
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while not condition():
             if time.monotonic() > deadline:

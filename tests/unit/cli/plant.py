@@ -1,4 +1,4 @@
-"""A factory's cluster on a bad day, as its servers answer: long names, IPv6, a partition, a program that fails."""
+"""API responses of a degraded factory cluster, with long names, IPv6, a partition and a failing program."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from hasys.v1 import objects_pb2 as pb
 
 NODE_A, NODE_B, WITNESS = "plant-a-server-01", "plant-a-server-02", "plant-a-witness"
 DAY_START = 1766448000
-"""2025-12-23T00:00:00Z."""
+"""The Unix time of 2025-12-23T00:00:00Z."""
 CAUSE = f"{NODE_A} is lost: no keep-alive"
 FAILURE_MESSAGE = (
     "exit status 1: could not bind to [fd00:10:77::100]:5432: Cannot assign requested address; "
@@ -19,7 +19,7 @@ FAILURE_MESSAGE = (
 
 
 def view() -> api.StatusResponse:
-    """One of two servers is cut off; one group moved, one has failed, one is paused."""
+    """Return a status in which one of two nodes is partitioned. One group has moved, one has failed, one is paused."""
     response = api.StatusResponse()
     cluster = response.cluster
     cluster.name, cluster.leader, cluster.term, cluster.quorum = "plant-a-production", NODE_B, 17, True
@@ -70,7 +70,7 @@ def _group(name: str, phase: str, active: str, epoch: int) -> api.GroupView:
 
 
 def failover_events() -> list[pb.Event]:
-    """The failover, and what came of it."""
+    """Return the events of the failover and its consequences."""
     wms = {"group": "warehouse-management-database", "node": NODE_B}
     rows = [
         (-86400 * 40, "GroupRunning", "Group", {"group": "cctv", "node": NODE_B}, 1500),
@@ -122,12 +122,12 @@ def _event(number: int, second: int, reason: str, kind: str, fields: dict[str, s
 
 
 def timestamp(second: int) -> Timestamp:
-    """Seconds after the beginning of the day."""
+    """Return the time ``second`` seconds after ``DAY_START``."""
     return Timestamp(seconds=DAY_START + second, nanos=787_000_000)
 
 
 def operations() -> list[pb.Operation]:
-    """What operators ordered."""
+    """Return the operations that operators requested."""
     result = []
     rows = (
         (-7200, "Pause", "cctv", "", "Succeeded", "cctv is paused: nothing moves by itself", "new cameras"),
@@ -154,7 +154,7 @@ def operations() -> list[pb.Operation]:
 
 
 def failed_group() -> pb.Group:
-    """One of its groups, as it is stored."""
+    """Return a failed group of the cluster as it is stored."""
     stored = pb.Group()
     stored.metadata.name = "web"
     stored.spec.nodes.add(name=NODE_A, priority=100)

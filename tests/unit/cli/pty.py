@@ -1,4 +1,4 @@
-"""A real terminal of 80x24 around a command: what it prints, and keys that are typed into it."""
+"""Run a command on a real 80x24 pseudo-terminal, read its output and send it keystrokes."""
 
 from __future__ import annotations
 
@@ -16,13 +16,15 @@ from typing import Self
 
 
 class Terminal:
-    """``with Terminal(["top"], environment) as terminal``. A wait ends with the words or with the command; the test's
-    own time limit ends it otherwise."""
+    """A hasys command on a pseudo-terminal, used as ``with Terminal(["top"], environment, cwd) as terminal``.
+
+    A wait ends when the expected text appears or the command exits. Otherwise only the test's timeout ends it.
+    """
 
     def __init__(
         self, args: Sequence[str], environment: Mapping[str, str], cwd: Path, prefix: Sequence[str] = ()
     ) -> None:
-        """``prefix``: what stands before the command, as of nsenter."""
+        """Start the command. ``prefix`` is a wrapper command that precedes it, such as nsenter."""
         self._master_fd, slave_fd = pty.openpty()
         fcntl.ioctl(slave_fd, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
         self.process = subprocess.Popen(
@@ -44,17 +46,17 @@ class Terminal:
         os.close(self._master_fd)
 
     def press(self, keys: str) -> None:
-        """Type."""
+        """Send keystrokes to the command."""
         os.write(self._master_fd, keys.encode())
 
     def expect(self, text: str) -> None:
-        """Read until these words were printed since the last call; an end before that is a failure."""
+        """Read until ``text`` appears after the previous match. Fail if the command exits first."""
         while text.encode() not in self.pending:
             assert self._read(), f"ended before it printed {text!r}: {self.pending.decode(errors='replace')}"
         self.pending = self.pending[self.pending.index(text.encode()) + len(text.encode()) :]
 
     def read_to_end(self) -> str:
-        """Everything until the end of the command."""
+        """Wait for the command to exit and return the output that follows the last match."""
         while self._read():
             pass
         self.process.wait()
@@ -63,7 +65,7 @@ class Terminal:
     def _read(self) -> bool:
         try:
             chunk = os.read(self._master_fd, 65536)
-        except OSError:  # EIO: the other end is closed
+        except OSError:  # EIO: the other end is closed.
             return False
         self.pending += chunk
         self.transcript += chunk

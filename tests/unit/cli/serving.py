@@ -1,4 +1,7 @@
-"""A server with the state in memory, for the command line's tests, run as a process of its own: FOLDER of a node."""
+"""An API server with in-memory state that the CLI tests run as a separate process.
+
+The only argument is the configuration directory of a node.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ async def serve(config: NodeConfig) -> None:
     seed(engine, machine, tuple(Member(name, "Voter", (f"10.77.0.{i}",)) for i, name in enumerate(("n1", "n2"), 1)))
     server = ApiServer(config, engine, machine, WatchHub(machine), _status)
     server_task = asyncio.ensure_future(server.run())
-    while not server.bound and not server_task.done():  # noqa: ASYNC110  it has no event for this
+    while not server.bound and not server_task.done():  # noqa: ASYNC110  # The server has no event for this.
         await asyncio.sleep(0)
     print("serving", flush=True)
     await server_task

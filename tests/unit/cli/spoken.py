@@ -1,4 +1,4 @@
-"""The sentences that stand in hasys's code, as they are read: what is filled in is a name in braces."""
+"""Extract user-facing messages from the hasys source. An interpolated value appears as its name in braces."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ ERROR_CALLABLES = frozenset({
     "Refused", "ConfigRefused", "NotFound", "Conflict", "Unavailable", "NoMajority", "Unreached", "Unknown", "TimedOut",
     "UsageError", "BadParameter", "ClickException", "Invalid", "TimingRefused", "fail",
 })  # fmt: skip
-"""What ends a command with a line on stderr."""
+"""The exceptions and functions that end a command with a line on stderr."""
 
 
 class SourceMessage(NamedTuple):
-    """A sentence and where it stands."""
+    """A message and its location in the source."""
 
     location: str
     text: str
 
 
 def find_messages(*paths: str) -> Iterator[SourceMessage]:
-    """Every text of several words that functions of these files and folders make, but those about the code itself."""
+    """Yield every multi-word string in the functions under ``paths``, except strings meant for developers."""
     for file in _source_files(paths):
         tree = ast.parse(file.read_text())
         developer_nodes = {id(part) for node in ast.walk(tree) if _is_for_developers(node) for part in ast.walk(node)}
@@ -36,7 +36,7 @@ def find_messages(*paths: str) -> Iterator[SourceMessage]:
 
 
 def find_error_messages(*paths: str) -> Iterator[SourceMessage]:
-    """The texts of errors that are raised there."""
+    """Yield the messages of the errors that are raised under ``paths``."""
     for file in _source_files(paths):
         for node in ast.walk(ast.parse(file.read_text())):
             if isinstance(node, ast.Call) and _last_name(node.func) in ERROR_CALLABLES and node.args:
@@ -50,7 +50,7 @@ def _source_files(paths: tuple[str, ...]) -> Iterator[Path]:
 
 
 def _outermost_strings(tree: ast.AST) -> Iterator[ast.expr]:
-    """Strings that are no part of a longer one."""
+    """Yield the string literals that are not part of an f-string, and the f-strings themselves."""
     for node in ast.iter_child_nodes(tree):
         if isinstance(node, ast.JoinedStr) or (isinstance(node, ast.Constant) and isinstance(node.value, str)):
             yield node
@@ -59,7 +59,7 @@ def _outermost_strings(tree: ast.AST) -> Iterator[ast.expr]:
 
 
 def _is_for_developers(node: ast.AST) -> bool:
-    """Docstrings, assertions, logs and programming errors."""
+    """Return whether the node is a docstring, an assertion, a log call, option help or a programming error."""
     if isinstance(node, ast.Expr):
         return isinstance(node.value, ast.Constant) or (
             isinstance(node.value, ast.Call)
@@ -94,7 +94,7 @@ def _render(node: ast.expr) -> str:
 
 
 def _last_name(node: ast.expr) -> str:
-    """The last word of an expression."""
+    """Return the last identifier of an expression."""
     if isinstance(node, ast.Attribute):
         return node.attr
     if isinstance(node, ast.Call):

@@ -1,4 +1,7 @@
-"""A supervisor over tiny children, run as a process of its own by the tests: RUN_DIR [child commands as JSON]."""
+"""A supervisor of ``tiny_child.py`` processes that the tests run as a separate process.
+
+The only argument is a JSON object with the run directory, the roles and the modes of the children.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A systemctl for tests, on a machine that seems to be run by systemd."""
+"""A fake systemctl that makes the machine appear to run systemd."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ import pytest
 
 
 class FakeSystemctl:
-    """A systemctl that keeps what it is asked, and fails at one word."""
+    """A systemctl that records its invocations and can be made to fail for one subcommand."""
 
     def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self._call_log, self._directory = directory / "asked", directory
         monkeypatch.setenv("PATH", f"{directory}:{os.environ['PATH']}")
         monkeypatch.setattr("hasys.cli.systemd.RUNTIME_DIR", directory)
-        monkeypatch.setattr("hasys.cli.remains.clean_up", lambda config: True)  # of the machine that runs the tests
+        monkeypatch.setattr("hasys.cli.remains.clean_up", lambda config: True)  # Spare the host that runs the tests.
         self.fail_on("never")
 
     def fail_on(self, subcommand: str) -> None:
-        """When asked for this."""
+        """Make systemctl fail when it is called with ``subcommand``."""
         program = self._directory / "systemctl"
         program.write_text(
             f'#!/bin/sh\necho "$@" >>{self._call_log}\n[ "$1" != {subcommand} ] || {{ echo no way >&2; exit 1; }}\n'
@@ -28,5 +28,5 @@ class FakeSystemctl:
 
     @property
     def calls(self) -> list[str]:
-        """What it was asked so far."""
+        """The arguments of each invocation so far."""
         return self._call_log.read_text().splitlines() if self._call_log.exists() else []

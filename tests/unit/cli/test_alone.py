@@ -1,4 +1,4 @@
-"""Without a majority: who may swear, where, and what is said before."""
+"""Tests for quorum overrides: which user may start one, on which machine, and after which warning."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ NO_MAJORITY = NoMajority("no majority: 1 of 3 voters see each other (this one)")
 
 @pytest.fixture
 def no_quorum(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, cluster_dir: Path, cluster: FakeCluster) -> Path:
-    """No majority, on the very node, as root; returns the run directory."""
+    """Simulate root on the node itself in a cluster without a majority. Return the run directory."""
     cluster.connect_error = NO_MAJORITY
     (tmp_path / "guard.sock").touch()
     monkeypatch.setenv("HASYS_CONTEXT", str(cluster_dir / "client"))
@@ -99,7 +99,7 @@ def test_override_is_not_started_when_operation_was_stored(
 
 
 class FakeFarmGuard:
-    """Of a node that has its seat of ``web``, and perhaps answers for the farm."""
+    """The guard of a node that may hold its own instance of the farm ``web``, and the farm itself."""
 
     def __init__(self, *held: str) -> None:
         self.held, self.overridden = {*held}, list[str]()

@@ -1,4 +1,4 @@
-"""``hasys init`` on a terminal: the same checks, one answer at a time."""
+"""Tests for interactive ``hasys init``, which validates each answer as it does the corresponding option."""
 
 from __future__ import annotations
 

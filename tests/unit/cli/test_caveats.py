@@ -1,4 +1,4 @@
-"""What is worth a word when it is applied."""
+"""Tests for the warnings that are printed when a manifest is applied."""
 
 from __future__ import annotations
 

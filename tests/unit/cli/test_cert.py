@@ -1,4 +1,4 @@
-"""``hasys cert``: what it shows, renews and issues."""
+"""Tests for showing, renewing and issuing certificates with ``hasys cert``."""
 
 from __future__ import annotations
 

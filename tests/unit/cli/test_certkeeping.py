@@ -1,4 +1,4 @@
-"""A member's own certificate: when something is due, what is done, what the cluster is told."""
+"""Tests for the automatic renewal of a member's certificate and for the expiry reports to the cluster."""
 
 from __future__ import annotations
 
@@ -39,11 +39,11 @@ def test_warning_stage_rises_as_expiry_approaches(days_left: float, stage: int) 
     ("last_report", "day", "expected"),
     [
         (None, 100, False),
-        (None, 700, True),  # the first member of a cluster that is nearly two years old
+        (None, 700, True),  # First member of a cluster that is almost two years old.
         (ExpiryReport(LIFETIME_SECONDS, 2), 702, False),
         (ExpiryReport(LIFETIME_SECONDS, 2), 720, True),
-        (ExpiryReport(LIFETIME_SECONDS - 700 * SECONDS_PER_DAY, 3), 100, True),  # renewed by hand
-        (ExpiryReport(LIFETIME_SECONDS, 2), -1, False),  # by a clock that is wrong
+        (ExpiryReport(LIFETIME_SECONDS - 700 * SECONDS_PER_DAY, 3), 100, True),  # Renewed manually.
+        (ExpiryReport(LIFETIME_SECONDS, 2), -1, False),  # The clock is wrong.
     ],
 )
 def test_each_warning_stage_and_each_renewal_is_reported_once(
@@ -61,7 +61,7 @@ def config(hasys: Run, tmp_path: Path) -> NodeConfig:
 
 
 class ReportRecorder:
-    """What the cluster is told, in place of the API."""
+    """A replacement for the API call that records the expiry reports to the cluster."""
 
     def __init__(self) -> None:
         self.reports: list[tuple[int, bool]] = []

@@ -1,4 +1,4 @@
-"""``hasys check``: what a monitoring system reads, and nothing else."""
+"""Tests for ``hasys check``, which prints only the line that a monitoring system expects."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PLUGIN_OUTPUT = re.compile(
 
 @pytest.fixture
 def view(cluster: FakeCluster) -> api.StatusResponse:
-    """All is well."""
+    """Return the status of a healthy cluster."""
     cluster.view.cluster.quorum = True
     for name in ("n1", "n2"):
         node = cluster.view.nodes.add(name=name, state="Ready")
@@ -64,7 +64,7 @@ def test_problem_is_reported_in_one_line(
 
 
 def _add_remote_replica(view: api.StatusResponse, state: str = "Following", age: int = 0) -> None:
-    """The group survives the loss of its node; of its site, there is this copy."""
+    """Add a replica at another site. The group already survives a node failure; this replica covers a site failure."""
     replica = view.groups[0].resources.add(name="files").copies.add(node="dr1", state=state, why="its node is lost")
     replica.age.FromSeconds(age)
 

@@ -1,4 +1,4 @@
-"""Terminals that write EUC-KR: they show what hasys says, and what is typed there can be stored."""
+"""Tests for EUC-KR terminals, which must display the output of hasys and whose input must be storable."""
 
 from __future__ import annotations
 

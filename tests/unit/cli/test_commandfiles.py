@@ -1,4 +1,4 @@
-"""A20: files as commands: what each means for this node, and that each counts once."""
+"""Tests for command files (A20): the operations that each file requests for this node, and that each runs once."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ pytestmark = proves("A20")
 
 
 def status() -> api.StatusResponse:
-    """n1 has web and is a candidate for db, which n2 has; mail is none of its business."""
+    """Return a status in which n1 is Active for web, Standby for db (Active on n2) and not a node of mail."""
     response = api.StatusResponse()
     response.groups.add(name="web", mode="Mirror", active="n1", nodes={"n1": "Active", "n2": "Down", "n3": "Standby"})
     response.groups.add(name="db", mode="Mirror", active="n2", nodes={"n1": "Standby", "n2": "Active"})

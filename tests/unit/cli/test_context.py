@@ -1,4 +1,4 @@
-"""Which cluster a command speaks to when nobody says it."""
+"""Tests for how a command chooses its cluster when no context is given."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.unit.cli.conftest import Run
 
 
 def write_settings(cluster: str) -> Path:
-    """As they lie on a member."""
+    """Write client settings where they are located on a member, and return their path."""
     directory = context.CLUSTERS_DIR / cluster / "client"
     directory.mkdir(parents=True)
     file = directory / "client.yaml"
@@ -46,7 +46,7 @@ def test_user_settings_take_precedence(hasys: Run, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("root_only", [True, False])
 def test_non_root_user_is_advised_to_use_sudo(hasys: Run, monkeypatch: pytest.MonkeyPatch, root_only: bool) -> None:
-    if root_only:  # as the packages make it
+    if root_only:  # The packages create the directory this way.
         context.CLUSTERS_DIR.mkdir()
         monkeypatch.setattr("hasys.cli.context.os.access", lambda path, mode: False)
     else:

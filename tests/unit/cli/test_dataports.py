@@ -1,4 +1,4 @@
-"""The doctor knows the ports that replicated databases and volumes need in a firewall."""
+"""Tests that the doctor finds the firewall ports that replicated databases and volumes need."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hasys docs``: whatever a message names is there for who installed hasys."""
+"""Tests for ``hasys docs``. Every page that a message refers to must be available in an installation."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PAGE_REFERENCE = re.compile(r"hasys docs ([a-z][\w/.-]*)")
 
 @cache
 def source_strings() -> list[str]:
-    """Texts of the modules that are no docstrings: what they say to people."""
+    """Return all string literals of the package except docstrings. These include the messages to users."""
     strings = []
     for source in sorted((ROOT / "hasys").rglob("*.py")):
         nodes = list(ast.walk(ast.parse(source.read_text("utf-8"))))

@@ -1,4 +1,4 @@
-"""``hasys doctor``: every finding names what it looked at, and each that is not fine says how to mend it."""
+"""Tests for ``hasys doctor``. Every finding names its check, and every problem comes with a fix."""
 
 from __future__ import annotations
 
@@ -157,7 +157,7 @@ def test_kernel_without_required_hooks_is_reported(release: str, state: str, mon
 
 
 def test_kernel_that_rejects_the_guards_rules_is_bad(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Before Linux 5.16 there is no egress hook, and the guard takes no address."""
+    """Kernels before Linux 5.16 have no egress hook, so the guard accepts no address on them."""
 
     class OldKernelNft:
         def run(self, commands: str) -> str:
@@ -217,7 +217,7 @@ def test_arbiter_policy_without_valid_disk_is_refused_on_load(
 def test_directory_replication_ports_are_checked_before_first_resync(cluster_dir: Path, tmp_path: Path) -> None:
     config = replace(load(cluster_dir / "n1"), data_dir=tmp_path / "data", run_dir=tmp_path / "run")
     assert not has_directory_replica(config)
-    (tmp_path / "run" / "directories").mkdir(parents=True)  # its worker waits for a writer
+    (tmp_path / "run" / "directories").mkdir(parents=True)  # The worker waits for a primary.
     assert has_directory_replica(config)
 
 

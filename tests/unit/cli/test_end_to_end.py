@@ -1,4 +1,4 @@
-"""The commands against a real server on loopback, with the folders that ``hasys init`` wrote."""
+"""Tests that run commands against a real server on loopback, with the directories that ``hasys init`` wrote."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _COLOR_ESCAPE = re.compile(rb"\x1b\[(\d+;)*([34][0-8]|9\d|10\d)[;m]")
 
 @pytest.fixture
 def context(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """Client settings of a server that runs."""
+    """Start a server and return the path of its client settings."""
     out = tmp_path / "c"
     node = f"n1=127.0.0.1:{free_port()}"
     assert hasys("init", "--cluster", "demo", "--node", node, "--out", out).exit_code == 0
@@ -46,7 +46,7 @@ def test_apply_get_change_and_delete(hasys: Run, context: Path) -> None:
     dry = hasys("apply", "-f", "-", "--dry-run", text=changed).stdout
     assert "Group/web configured (dry run)" in dry
     diff_lines = [line.strip() for line in dry.splitlines() if line.startswith(("  +", "  -"))]
-    assert diff_lines == ["-    priority: 50", "+    priority: 60"]  # defaults and identity are no difference
+    assert diff_lines == ["-    priority: 50", "+    priority: 60"]  # Defaults and identity fields are not in the diff.
     assert hasys("apply", "-f", "-", text=WEB_MANIFEST).stdout.startswith("Group/web unchanged")
 
     shown = json.loads(hasys("get", "vip/web-ip", "-o", "json").stdout)
@@ -144,6 +144,7 @@ def test_top_without_server_reports_error_and_leaves_terminal_untouched(hasys: R
 def test_site_recover_does_not_fall_back_to_another_server(
     hasys: Run, context: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """Only the store of the site that is to take over may respond to ``hasys site recover``."""
     monkeypatch.setattr("os.geteuid", lambda: 0)
     unreachable_node = f"n1=127.0.0.1:{free_port()}"
     assert hasys("init", "--cluster", "off", "--node", unreachable_node, "--out", tmp_path / "off").exit_code == 0

@@ -1,4 +1,4 @@
-"""A cluster whose state is in a real etcd: made, changed, saved and restored by the command line alone."""
+"""Tests that create, change, back up and restore a cluster on a real etcd, using only the CLI."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ CLUSTER_ARGS = ("--cluster", "c", "--node", "n1=127.0.0.1:21411", "--node", "n2=
 
 
 def etcd_args(files: CertificateFiles, *endpoints: str) -> tuple[object, ...]:
-    """What ``hasys init`` is told of an etcd."""
+    """Return the ``hasys init`` arguments that select an etcd as the store."""
     servers = [arg for endpoint in endpoints for arg in ("--etcd", endpoint)]
     tls = ("--etcd-ca", files.ca, "--etcd-cert", files.certificate, "--etcd-key", files.key)
     return ("--store", "etcd", *servers, *tls)
@@ -87,7 +87,7 @@ def test_etcd_options_without_etcd_store_are_a_usage_error(hasys: Run, tmp_path:
     assert "go with --store etcd" in result.stderr
 
 
-# ---------------------------------------------------------------- with a real one
+# ---------------------------------------------------------------- Tests with a real etcd.
 @pytest.fixture
 def cluster(hasys: Run, tmp_path: Path) -> Iterator[RealCluster]:
     server = EtcdServer(tmp_path)
@@ -115,7 +115,7 @@ def test_members_can_be_added_and_removed_online(cluster: RealCluster) -> None:
     cluster.wait_until(lambda: "is no member any more" in cluster.log(leader), "it knows")
     assert group_names(cluster) == {"before"}
     _, *others = sorted({"n1", "n2", "w"} - {leader})
-    cluster.kill("n4", *others)  # etcd has the majority: one member is enough
+    cluster.kill("n4", *others)  # etcd provides the quorum, so one member is enough.
     cluster.wait_until(cluster.states, "it leads")
     apply_group(cluster, "after", "n4")
 

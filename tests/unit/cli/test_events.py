@@ -1,4 +1,4 @@
-"""``hasys events`` with filters, and the times that people write."""
+"""Tests for the filters of ``hasys events`` and for parsing time arguments."""
 
 from __future__ import annotations
 

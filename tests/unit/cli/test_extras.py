@@ -1,4 +1,7 @@
-"""Without the libraries of an extra its command says in one line how to get them; all else works."""
+"""Tests that a command whose optional libraries are missing prints one line on how to install them.
+
+Everything else must work without these libraries.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A farm on the command line: one group, whose parts show when they are named."""
+"""Tests for farms in the CLI. A farm appears as one group, and its instances appear only when they are named."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.unit.cli.fake import FakeCluster, contract_view, operation_ends, web_
 
 
 def add_farm(cluster: FakeCluster) -> None:
-    """The farm ``web`` with its part on n2."""
+    """Add the farm ``web`` and its instance on n2."""
     cluster.put(web_group(), web_ip())
     group, address = pb.Group(), pb.VirtualIP()
     group.CopyFrom(web_group())

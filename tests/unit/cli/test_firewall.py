@@ -1,4 +1,4 @@
-"""A firewall that keeps the other members out is named with the line that lets them in."""
+"""Tests that the doctor reports a firewall that blocks other members, with the command that opens the ports."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ UFW = (
 
 @pytest.fixture
 def bin_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A folder with the only programs there are, beside the shell's own."""
+    """Return a directory of fake firewall programs. ``PATH`` contains only this directory and the default path."""
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.defpath}")
     for name in ("firewall-cmd", "ufw"):
         write_script(tmp_path / name, "#!/bin/sh\nexit 1\n")

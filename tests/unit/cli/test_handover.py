@@ -1,4 +1,4 @@
-"""What a node does before it stops: it gives its groups away, and it stops all the same when it cannot."""
+"""Tests for the handover at shutdown. A node moves its groups away first, and stops even if that fails."""
 
 from __future__ import annotations
 

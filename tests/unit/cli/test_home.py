@@ -1,4 +1,4 @@
-"""A node's folder on a machine that it is not for."""
+"""Tests for a node's configuration directory on a machine that it does not belong to."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.unit.cli.conftest import Run
 
 
 class FakeMachine:
-    """Its addresses at each look; what was said, and how often it was looked at."""
+    """A machine with a scripted set of addresses for each check. It records the messages and counts the sleeps."""
 
     def __init__(self, *address_sets: set[str]) -> None:
         self.address_sets = list(address_sets)
@@ -63,7 +63,7 @@ def test_one_local_address_is_enough(config: NodeConfig) -> None:
 
 def test_node_starts_again_after_losing_its_networks(config: NodeConfig) -> None:
     FakeMachine({"192.0.2.1"}).wait(config)
-    FakeMachine().wait(config)  # not even looked at
+    FakeMachine().wait(config)  # The addresses are not even checked.
 
 
 def test_marker_from_previous_boot_is_ignored(config: NodeConfig) -> None:

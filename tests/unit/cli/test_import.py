@@ -1,4 +1,4 @@
-"""``hasys import hasys-v5``: what becomes a manifest, what is named as left out, and nothing else."""
+"""Tests for ``hasys import hasys-v5``. Every setting either becomes part of the manifest or is listed as skipped."""
 
 from __future__ import annotations
 
@@ -151,7 +151,7 @@ def test_value_that_needs_shell_evaluation_is_skipped(text: str) -> None:
     assert assignment.error
 
 
-# ---------------------------------------------------------------- any input
+# ---------------------------------------------------------------- Arbitrary input.
 
 names = st.sampled_from([
     "HB_INTERVAL", "HB_COUNT", "HB_FAIL_TIME", "HB_X", "SHARED_DISK_MANAGEMENT_WAIT_TIME",

@@ -1,4 +1,6 @@
-"""``hasys import`` keeps the meaning of common configuration idioms, and refuses the files of other products."""
+"""Tests that ``hasys import`` preserves the meaning of common configuration idioms and refuses other products'
+files.
+"""
 
 from __future__ import annotations
 

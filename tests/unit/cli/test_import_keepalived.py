@@ -1,4 +1,4 @@
-"""``hasys import keepalived``: each line is carried over or named, as keepalived.conf(5) means it."""
+"""Tests for ``hasys import keepalived``. Each line is translated as keepalived.conf(5) defines it, or is reported."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ vrrp_instance alone { state BACKUP
 
 
 def import_instance(body: str, before: str = "", nodes: list[str] = NODES) -> ImportResult:
-    """One instance with an address, and these lines in it."""
+    """Import a configuration with one VRRP instance that has an address and the lines in ``body``."""
     text = f"{before}\nvrrp_instance VI_1 {{\ninterface eth0\nvirtual_ipaddress {{ 192.0.2.10/24 }}\n{body}\n}}\n"
     return keepalived.translate(text, nodes)
 
@@ -63,7 +63,7 @@ def test_instances_become_groups_and_notify_scripts_become_command_with_undo() -
         "run": {"command": ["/etc/keepalived/up.sh", "now"]},
         "undo": {"command": ["/etc/keepalived/down.sh"]},
         "onStartFailure": "Continue",
-        "after": ["ip-192-0-2-10", "ip-192-0-2-11", "ip-2001-db8-5"],  # the addresses are there when it runs
+        "after": ["ip-192-0-2-10", "ip-192-0-2-11", "ip-2001-db8-5"],  # The addresses are up when it runs.
     }
     assert imported["VirtualIP/ip-192-0-2-10"] == {"address": "192.0.2.10/24", "interface": "ens4"}
     assert imported["VirtualIP/ip-192-0-2-11"]["address"] == "192.0.2.11/32"
@@ -77,7 +77,7 @@ def test_instances_become_groups_and_notify_scripts_become_command_with_undo() -
     ]
 
 
-# ---------------------------------------------------------------- the text
+# ---------------------------------------------------------------- Parsing.
 def preprocess(text: str, host: str = "n1") -> list[str]:
     return [line.text for line in lines.preprocess(text, host).effective]
 
@@ -144,14 +144,14 @@ def test_unparsable_input_is_reported_with_line_number(text: str, fault: str) ->
     assert [line for line in skipped if line.startswith(fault)], skipped
 
 
-# ---------------------------------------------------------------- scripts
+# ---------------------------------------------------------------- Scripts.
 @pytest.mark.parametrize(
     ("setting", "run"),
     [
         ("/x.sh ops dba", {"command": ["/x.sh"], "user": "ops"}),
         ("\"/x.sh a 'b c'\" ops", {"command": ["/x.sh", "a", "b c"], "user": "ops"}),
         ("'/x.sh a'", {"command": ["/x.sh", "a"]}),
-        (r'"/x.sh \"a b\""', {"command": ["/x.sh", '"a', 'b"']}),  # as the manual has it
+        (r'"/x.sh \"a b\""', {"command": ["/x.sh", '"a', 'b"']}),  # As in the keepalived manual.
         ('"/one.sh && /two.sh"', {"command": ["/bin/sh", "-c", "/one.sh && /two.sh"]}),
         ('"/x.sh > /dev/null 2>&1"', {"command": ["/bin/sh", "-c", "/x.sh > /dev/null 2>&1"]}),
         ('"</dev/tcp/127.0.0.1/80"', {"command": ["/bin/bash", "-c", "</dev/tcp/127.0.0.1/80"]}),
@@ -190,7 +190,7 @@ def test_first_duplicate_notify_script_wins_as_in_keepalived() -> None:
     assert result.skipped == ["line 6: notify_master /b: keepalived takes the one on line 5 alone"]
 
 
-# ---------------------------------------------------------------- who is preferred
+# ---------------------------------------------------------------- Node preference.
 @pytest.mark.parametrize(
     ("body", "priorities", "failback"),
     [
@@ -214,7 +214,7 @@ def test_priority_state_and_preemption_determine_preferred_node_and_failback(
     assert validation_errors(result) == []
 
 
-# ---------------------------------------------------------------- addresses, routes, rules
+# ---------------------------------------------------------------- Addresses, routes and rules.
 def test_address_options_other_than_interface_and_prefix_are_reported() -> None:
     result = import_instance("""virtual_ipaddress {
         192.0.2.11/24 dev eth1 label eth1:1 scope global
@@ -262,7 +262,7 @@ def test_routes_and_rules_become_ip_commands_with_undo() -> None:
     assert validation_errors(result) == []
 
 
-# ---------------------------------------------------------------- what is tracked
+# ---------------------------------------------------------------- Tracking.
 def test_tracked_scripts_processes_and_interfaces_become_monitors() -> None:
     before = """
 vrrp_script chk { script "killall -0 nginx"
@@ -292,11 +292,11 @@ vrrp_script idle { script /bin/true }"""
         "track_script: lost: nothing in this file has that name: keepalived ignores it",
     ]
     line = next(note for note in result.notes if "weights are not added up" in note).partition(":")[0]
-    assert line == "line 14"  # where it is tracked
+    assert line == "line 14"  # The line that tracks the script.
     assert validation_errors(result) == []
 
 
-# ---------------------------------------------------------------- virtual servers
+# ---------------------------------------------------------------- Virtual servers.
 VIRTUAL_SERVER = """virtual_server 192.0.2.10 443 {
     delay_loop 6
     lb_algo rr
@@ -432,7 +432,7 @@ def test_virtual_server_without_address_is_reported_with_advice() -> None:
     assert result.objects == []
 
 
-# ---------------------------------------------------------------- the other settings
+# ---------------------------------------------------------------- Other settings.
 @pytest.mark.parametrize(
     ("body", "reason"),
     [
@@ -465,7 +465,7 @@ def test_interface_tracking_and_arp_refresh_are_translated() -> None:
     assert imported["VirtualIP/ip-192-0-2-10"]["announceInterval"] == "60s"
 
 
-# ---------------------------------------------------------------- any input
+# ---------------------------------------------------------------- Arbitrary input.
 names = st.sampled_from([
     "vrrp_instance A", "vrrp_instance B", "vrrp_sync_group G", "group", "virtual_ipaddress", "virtual_routes",
     "track_script", "track_process", "track_interface", "vrrp_script chk", "vrrp_track_process p", "global_defs",
@@ -498,9 +498,9 @@ def test_any_input_becomes_a_loadable_manifest(text: str) -> None:
 @settings(max_examples=50, deadline=None)
 @given(st.lists(blocks, max_size=8))
 def test_no_line_is_silently_dropped(parts: list[str]) -> None:
-    """A setting that nobody knows is put behind each line: wherever it lands, it is named."""
-    text = "\n".join(parts).replace("virtual_server", "other")  # which is carried over whole
-    for char in "#\"'":  # would take the rest of a line
+    """An unknown setting is inserted after each line. It must be reported, whichever block it lands in."""
+    text = "\n".join(parts).replace("virtual_server", "other")  # These blocks are copied verbatim.
+    for char in "#\"'":  # These would swallow the rest of a line.
         text = text.replace(char, "")
     marked = "".join(f"{line}\nzz{number}.\n" for number, line in enumerate(text.split("\n")))
     manifest = keepalived.translate(marked, NODES).render_manifest("x")

@@ -1,4 +1,4 @@
-"""``hasys init``: what it writes is what the rest reads, and what it refuses it refuses whole."""
+"""Tests for ``hasys init``. The other components can load what it writes, and it writes nothing when it refuses."""
 
 from __future__ import annotations
 
@@ -50,6 +50,7 @@ def test_members_share_the_same_cluster_settings(cluster_dir: Path) -> None:
 
 @pytest.mark.parametrize("profile", PROFILES)
 def test_profile_timings_are_written_explicitly(hasys: Run, tmp_path: Path, profile: str) -> None:
+    """A later version with different profile defaults must read the same timings."""
     out = tmp_path / "c"
     assert hasys("init", "--cluster", "c", *TWO_NODES_AND_WITNESS, "--profile", profile, "--out", out).exit_code == 0
     assert node_config.load(out / "n1").timing == PROFILES[profile]
@@ -75,7 +76,7 @@ def test_observer_gets_node_secret_but_not_lease_secret(hasys: Run, tmp_path: Pa
     assert (out / "o" / "node.secret").exists()
     assert node_config.load(out / "o").me.role == "Observer"
     servers = yaml.safe_load((out / "client" / "client.yaml").read_text())["servers"]
-    assert "10.77.0.4:7411" not in servers  # it has no store
+    assert "10.77.0.4:7411" not in servers  # An observer has no store.
 
 
 @proves("T55")
@@ -244,7 +245,7 @@ def _certificate(path: Path) -> x509.Certificate:
 
 
 def _handshake(server_dir: Path, client_dir: Path) -> bool:
-    """A mutual TLS handshake in memory. Raises ``ssl.SSLError`` when a side refuses the other."""
+    """Perform a mutual TLS handshake in memory. Raise ``ssl.SSLError`` if either side rejects the other."""
     server = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=str(server_dir / "ca.crt"))
     server.verify_mode = ssl.CERT_REQUIRED
     server.load_cert_chain(server_dir / "node.crt", server_dir / "node.key")

@@ -1,4 +1,4 @@
-"""``hasys install``: one unit per process of a member, and one that hands over when it stops."""
+"""Tests for ``hasys install``, which writes one unit per process and a node unit that hands over on stop."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ CLOUD_NETWORK_UNITS = {
     "cloud-init-network.service": "After=networking.service\nBefore=sysinit.target network-online.target",
     "cloud-init-local.service": "After=systemd-remount-fs.service\nBefore=network-pre.target sysinit.target",
 }
-"""The network of a cloud image, cut down to its order."""
+"""The network units of a cloud image, reduced to their ordering dependencies."""
 
 
 @pytest.mark.slow
@@ -94,7 +94,7 @@ def test_guard_restarts_immediately_after_kill_and_with_delay_after_failure(clus
     command = [arg.replace("$$", "$") for arg in post]
 
     def is_delayed(status: str) -> bool:
-        """With a ``sleep`` that only tells that it was called, as systemd.exec(5) gives the end of the process."""
+        """Run ``ExecStopPost`` with a stub ``sleep``, passing the exit status as systemd.exec(5) specifies."""
         script, env = f"sleep() {{ echo slept; }}; {command[2]}", {"EXIT_STATUS": status, "PATH": "/nowhere"}
         process = subprocess.run([*command[:2], script], env=env, capture_output=True, check=True)
         return process.stdout == b"slept\n"
@@ -176,7 +176,7 @@ def test_node_unit_hands_over_before_any_process_stops(cluster_dir: Path) -> Non
     assert "ExecStop=" in node_unit
     assert "node hand-over" in node_unit
     after = next(line for line in node_unit.splitlines() if line.startswith("After="))
-    for role in ("store", "guard", "agent"):  # systemd stops in the reverse of After
+    for role in ("store", "guard", "agent"):  # systemd stops units in reverse ``After`` order.
         assert f"hasys-demo-n1-{role}.service" in after
 
 

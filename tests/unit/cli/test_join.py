@@ -1,4 +1,4 @@
-"""``hasys join`` against a real door on loopback: once, by one machine, whole or not at all."""
+"""Tests for ``hasys join`` with a real join server on loopback. A join is atomic, and a token admits one machine."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def test_token_admits_one_machine_and_join_is_idempotent(hasys: Run, joinable: J
 def test_interrupted_join_resumes_with_same_token(
     hasys: Run, joinable: JoinableCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost: str
 ) -> None:
-    """Killed with the folder on its disk, and nobody or only the door knew it."""
+    """The join is killed after it wrote the directory, either before or after the join server learned of that."""
     [token] = joinable.invite("n2")
     args = ("join", token, "--home", tmp_path / "second")
     node_dir = tmp_path / "second" / "n2"
@@ -250,7 +250,7 @@ def test_join_server_dying_midway_is_reported_and_join_can_be_retried(
 
 
 def test_join_server_inherits_no_descriptors_from_caller(joinable: JoinableCluster) -> None:
-    """Who reads a pipe to its end would wait for an hour."""
+    """Otherwise a caller that reads a pipe until end of file would block for an hour."""
     read_fd, write_fd = os.pipe()
     os.set_inheritable(write_fd, True)
     with open(read_fd, "rb") as pipe:

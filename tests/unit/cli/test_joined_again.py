@@ -1,4 +1,4 @@
-"""A member whose machine lost its disk comes back under its name, by a token, to real stores on loopback."""
+"""Tests that a member that lost its disk rejoins under the same name with a token. The stores are real."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_machine_with_empty_disk_rejoins_as_same_member_with_new_keys(hasys: Run
 
 
 def test_lost_member_directory_is_recreated_before_first_election(hasys: Run, tmp_path: Path) -> None:
-    """Without this member the cluster never begins, so nobody could be asked."""
+    """The cluster cannot start without this member, so no server can be queried for its settings."""
     base_dir = tmp_path / "first"
     nodes = ("--node=n1=127.0.0.1:21411", "--node=n2=127.0.0.2:21411")
     assert hasys("init", "--cluster", "demo", *nodes, "--profile", "fast", "--out", base_dir).exit_code == 0

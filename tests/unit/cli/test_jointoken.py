@@ -1,4 +1,4 @@
-"""Tokens: typed by people, from one screen to another."""
+"""Tests for join tokens, which users read from one screen and type into another."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Korean: complete, correct by its own rules, and only for who reads it."""
+"""Tests that the Korean translation is complete, follows its own rules and is used only when it is selected."""
 
 from __future__ import annotations
 
@@ -28,23 +28,23 @@ ENGLISH_WORD = re.compile(
     r"(?<![-=\w'])(the|is|are|was|of|it|its|not|no|this|that|which|and|or|with|by|for|from|there|has|does|in|on|at|to)"
     r"(?![-\w'])"
 )
-"""Words that no sentence does without, but those of a command or its options."""
+"""Matches words that nearly every English sentence contains, unless they are part of a command or an option."""
 MAX_UNTRANSLATED_ERRORS = 20
-"""So many new refusals may wait for somebody who writes Korean; reasons, states and events may not."""
+"""The number of new error messages that may await translation. Reasons, states and events must be translated."""
 PLACEHOLDER = re.compile(r"\{(\w+)\}")
 REASON_SOURCES = (
     "placement", "monitors", "reconciler", "resources", "store/status.py", "store/gates.py", "guard/core.py",
     "guard/alone.py",
     "guard/disks.py", "guard/fence.py", "guard/notes.py", "guard/watchdog.py", "cli/machine.py", "cli/doctor.py",
 )  # fmt: skip
-"""What says why something is as it is."""
+"""The source files and directories whose messages explain a state."""
 IGNORED_FRAGMENTS = (
     " and {it} more", " and stays so: {why}", " in {stronger}", " on {node}", "{what} and stays: {blocker}: unmount it",
     "{names} {stay} on {node}, no other node can take {them}: {why}; {move} when one can", "blocked by ", "this node",
     "{join} has {device}", "the list of processes", "{by} with {agent}: {why}",
     "last known objects not kept", "a report did not leave", "0+0 records in",
 )  # fmt: skip
-"""Of sentences that are in the catalogue as a whole, or in no message."""
+"""Fragments that are translated as part of a whole sentence, or that appear in no message."""
 
 
 @pytest.fixture(scope="module")
@@ -59,7 +59,7 @@ def _read_translations() -> dict[str, str]:
 
 def _untranslated(messages: Iterable[SourceMessage], korean: Catalog) -> Iterator[str]:
     for location, text in messages:
-        stripped = re.sub(r"(?<=[\w)])\{\w+\}", "", text)  # an end that may be missing
+        stripped = re.sub(r"(?<=[\w)])\{\w+\}", "", text)  # Drop optional suffixes.
         sample = PLACEHOLDER.sub("n1", stripped).removeprefix("; ").removeprefix(": ")
         if text not in IGNORED_FRAGMENTS and "\n" not in text and ENGLISH_WORD.search(korean.translate(sample)):
             yield f"{location}: {text!r}"

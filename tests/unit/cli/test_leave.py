@@ -1,4 +1,4 @@
-"""``hasys leave``: what speaks against it is said before anything moves."""
+"""Tests for ``hasys leave``, which reports every obstacle before it changes anything."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.unit.cli.members import RealCluster
 
 
 def members(**states: str) -> list[api.MemberView]:
-    """``n2="Silent"``; w is a witness, o an observer."""
+    """Build member views from states such as ``n2="Silent"``. ``w`` is a witness and ``o`` is an observer."""
     roles = {"w": "Witness", "o": "Observer"}
     return [api.MemberView(name=n, role=roles.get(n, "Voter"), state=state) for n, state in states.items()]
 
@@ -58,7 +58,7 @@ def test_leave_on_non_member_is_refused(hasys: Run) -> None:
 
 @pytest.fixture
 def cluster(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RealCluster]:
-    """Real stores, on a machine without systemd."""
+    """Start a cluster of real stores on a machine without systemd."""
     monkeypatch.setattr("hasys.cli.systemd.RUNTIME_DIR", tmp_path / "none")
     monkeypatch.setattr("hasys.cli.install.UNIT_DIR", tmp_path / "none")
     real_cluster = RealCluster(hasys, tmp_path / "c")
@@ -90,7 +90,7 @@ def test_leave_removes_node_from_groups_and_cluster_and_is_resumable(cluster: Re
     assert (cluster.directory / "n2").exists()
     cluster.kill("n2")
     drop_in_dir = tmp_path / "none" / "hasys-real-n2-agent.service.d"
-    drop_in_dir.mkdir(parents=True)  # as 'systemctl edit' does
+    drop_in_dir.mkdir(parents=True)  # As ``systemctl edit`` does.
     assert "keeps the authority" in cluster.run_ok(*args)
     assert not (cluster.directory / "n2").exists()
     assert not drop_in_dir.exists()
@@ -98,7 +98,7 @@ def test_leave_removes_node_from_groups_and_cluster_and_is_resumable(cluster: Re
 
 @pytest.mark.slow
 def specs(cluster: RealCluster) -> dict[tuple[str, str], object]:
-    """What people asked for; states change by themselves."""
+    """Return the specs of all objects. Statuses are omitted because they change on their own."""
     objects = yaml.safe_load_all(cluster.run_ok("get", "all", "-o", "yaml"))
     return {(obj["kind"], obj["metadata"]["name"]): obj["spec"] for obj in objects if "spec" in obj}
 

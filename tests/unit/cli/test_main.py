@@ -1,4 +1,4 @@
-"""What holds for every command: exit statuses, one line of error, quick start."""
+"""Tests for properties of all commands: exit statuses, one-line errors and fast startup."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.unit.cli.conftest import Run
 
 
 class _FailingCommand(LazyCommand):
-    """A command that ends with an error."""
+    """A command that raises ``error``."""
 
     error: BaseException
 
@@ -163,7 +163,7 @@ def test_every_error_class_has_a_status() -> None:
     statuses = {kind: exits.exit_code_for(kind("x")) for kind in HasysError.__subclasses__()}
     unknown_outcome = {kind for kind, status in statuses.items() if status == exits.TIMED_OUT}
     assert unknown_outcome == {Unknown}
-    assert set(statuses.values()) == {exits.REFUSED, exits.TIMED_OUT}  # the third is of a subclass
+    assert set(statuses.values()) == {exits.REFUSED, exits.TIMED_OUT}  # The third status belongs to a subclass.
 
 
 def test_root_command_is_lazy() -> None:

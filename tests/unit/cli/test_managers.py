@@ -1,4 +1,4 @@
-"""``hasys manager``: a web manager is let in by one token, and shut out again."""
+"""Tests for ``hasys manager``, which enrolls a web manager with a single-use token and revokes it."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ __all__ = ["doors_end", "joinable"]
 
 @pytest.fixture
 def upgraded_cluster(cluster: FakeCluster) -> FakeCluster:
-    """Two servers and a witness, all of this version."""
+    """Return a cluster with two nodes and a witness that all run the current version."""
     cluster_object = pb.Cluster(metadata=pb.Metadata(name="demo"), status=pb.ClusterStatus(level=level.LEVEL))
     cluster.put(cluster_object)  # type: ignore[arg-type]
     for number, name in enumerate(("n1", "n2", "w"), 1):
@@ -37,7 +37,7 @@ def upgraded_cluster(cluster: FakeCluster) -> FakeCluster:
 
 
 def invite_manager(doors: JoinableCluster, *args: str) -> str:
-    """The token."""
+    """Invite a manager and return its token."""
     result = doors.run("manager", "invite", *args, "--door-port", doors.port)
     assert result.exit_code == 0, result.output
     return result.stdout.splitlines()[-1]

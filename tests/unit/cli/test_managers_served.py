@@ -1,4 +1,4 @@
-"""A web manager and real stores: let in by a token, acting for a person, shut out."""
+"""Tests with real stores for a web manager that enrolls with a token, acts on behalf of a user and is revoked."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def test_manager_acts_on_behalf_of_user_until_revoked(cluster: RealCluster, tmp_
             watch = kim.watch(["Group"])
             assert (await anext(watch)).changes
             all_servers = office.context.servers
-            office.set_servers(all_servers[:1])  # as if the others had come later
+            office.set_servers(all_servers[:1])  # As if the other servers had joined later.
             await keep_servers(office, directory)
             assert set(load_context(directory).servers) == set(office.context.servers) == set(all_servers)
             await asyncio.to_thread(revoke)
@@ -92,7 +92,7 @@ def test_manager_acts_on_behalf_of_user_until_revoked(cluster: RealCluster, tmp_
 def test_manager_learns_remote_site_server_as_last_endpoint(
     tmp_path: Path,
 ) -> None:
-    """It comes last: as long as there is another one, that is asked."""
+    """That server is the only one left if the primary site is lost. It comes last, so that others are tried first."""
     members = [
         api_pb2.MemberView(name="dr1", role="Observer", addresses=["198.51.100.7"], api_port=7411, copies=True),
         api_pb2.MemberView(name="n1", role="Voter", addresses=["192.0.2.11"], api_port=7411),

@@ -1,4 +1,4 @@
-"""``hasys member``, ``backup``, ``restore`` against real stores on loopback: killed, wiped, added, removed."""
+"""Tests for ``hasys member``, ``backup`` and ``restore`` with real stores that are killed, wiped, added and removed."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_replace_swaps_dead_voter_and_restores_fault_tolerance(cluster: RealClus
     assert replacing.returncode == 0
     assert "n2 is replaced by n4" in output
     assert cluster.states().keys() == {"n1", "n4", "w"}
-    cluster.kill("w")  # two of the three of today are left, one of the three of yesterday
+    cluster.kill("w")  # Two of the three current voters remain, but only one of the original three.
     apply_group(cluster, "after")
     assert group_names(cluster) == {"before", "after"}
 
@@ -118,7 +118,7 @@ def test_unsafe_membership_changes_are_refused_with_reason(cluster: RealCluster,
     assert "the authority of another cluster" in cluster.run_refused(*foreign, "--out", cluster.directory)
     cluster.kill("n2")
     cluster.wait_until(lambda: cluster.states().get("n2") == "Silent", "n2 is missed")
-    for survivor in ("n1", "w"):  # one of them leads
+    for survivor in ("n1", "w"):  # One of them is the leader.
         output = cluster.run_refused("member", "remove", survivor)
         assert f"cannot remove {survivor}" in output
         assert "a majority of 2 is needed" in output
@@ -152,7 +152,7 @@ def test_wiped_voter_rejoins_as_new_incarnation_with_all_acknowledged_writes(
 
 @proves("S2")
 def test_wiped_voter_does_not_count_for_quorum_while_another_is_down(cluster: RealCluster) -> None:
-    """Two that would agree, one of which has forgotten everything: no majority."""
+    """Two running voters are no majority if one of them has lost all of its state."""
     apply_group(cluster, "before")
     states = cluster.states()
     lost = next(name for name, state in states.items() if state == "Follower")

@@ -1,4 +1,4 @@
-"""``hasys member`` when a server's answer is lost: what is kept, and what is said."""
+"""Tests for the files that ``hasys member`` keeps and the messages that it prints when a response is lost."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.unit.cli.conftest import Run
 
 @dataclass
 class FakeMembership:
-    """A cluster that answers about its members, until it is to fail."""
+    """A fake client that serves membership requests and raises the configured errors."""
 
     add_error: HasysError | None = None
     remove_error: HasysError | None = None
@@ -48,7 +48,7 @@ class FakeMembership:
 
 @pytest.fixture
 def membership(monkeypatch: pytest.MonkeyPatch) -> FakeMembership:
-    """The cluster that the commands of the test speak to; a folder is just made."""
+    """Return the fake cluster that the commands connect to. A new member's directory is created empty."""
 
     def create_member_dir(new: member.NewMember, existing: api.ListMembersResponse) -> Path:
         target = new.out / new.member.name
@@ -80,7 +80,7 @@ def test_add_with_unknown_outcome_keeps_directory_and_explains_next_step(
 
 @pytest.fixture
 def ctrl_c() -> Iterator[None]:
-    """SIGINT means what it does at a terminal; tests that run in the background were started with it ignored."""
+    """Restore the default SIGINT handler. Tests that run in the background start with SIGINT ignored."""
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     yield
     signal.signal(signal.SIGINT, before)

@@ -1,4 +1,4 @@
-"""``hasys module``: from a few answers to objects, and nothing without a yes."""
+"""Tests for ``hasys module``, which turns a few parameters into objects and changes nothing without confirmation."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ INSTALL_MARIADB = ("module", "install", "mariadb", "--set", "address=192.0.2.9/2
 
 @pytest.fixture(autouse=True)
 def server_commands(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str]]:
-    """What is asked on which server of n1 and n2; each answers yes."""
+    """Record the commands that are run on n1 and n2, as pairs of node and command. Every command succeeds."""
     commands: list[tuple[str, str]] = []
 
     async def check_servers(
@@ -54,7 +54,7 @@ def test_install_can_write_manifest_instead_of_applying(hasys: Run, cluster: Fak
     assert hasys(*INSTALL_MARIADB, "--group", "db", "--out", file).exit_code == 0
     assert "metadata: {name: db-server, group: db}" in file.read_text()
     assert cluster.applied == []
-    assert "firstCopy: n2 " in file.read_text()  # where it was typed
+    assert "firstCopy: n2 " in file.read_text()  # The node where the command ran.
 
 
 def test_missing_parameters_are_listed_with_descriptions(hasys: Run) -> None:
@@ -101,7 +101,7 @@ def test_upgrade_keeps_parameters_and_prunes_obsolete_objects(
     assert (dry, prune) == (True, True)
     assert "SystemdUnit/db/db-server" in refs or any("db-server" in name for name in refs)
     assert "disable" not in result.stdout
-    assert not any("192.0.2" in command for _, command in server_commands)  # the group itself has the address
+    assert not any("192.0.2" in command for _, command in server_commands)  # The group itself holds the address.
     assert Ref("Group", "", "db") in cluster.objects
 
 
@@ -115,7 +115,7 @@ def test_custom_module_is_created_checked_signed_and_installed(
     assert "nothing wrong" in hasys("module", "check", module_dir, "--times", "0").stdout
     packed = hasys("module", "pack", module_dir, "--out", file)
     signer = packed.stdout.partition("signed by ")[2].partition("\n")[0]
-    assert hasys("module", "show", file).exit_code == 0  # who only looks at it trusts nobody
+    assert hasys("module", "show", file).exit_code == 0  # Viewing a module requires no trust.
     refused = hasys("module", "install", file, *parameters, "--out", tmp_path / "a.yaml")
     assert f"signed by {signer}: compare that with its maker" in refused.stderr
     assert hasys("module", "install", file, *parameters, "--key", signer, "--out", tmp_path / "a.yaml").exit_code == 0
@@ -158,7 +158,8 @@ def test_install_without_confirmation_runs_only_preflight_checks_on_servers(
 ) -> None:
     hasys(*INSTALL_MARIADB)
     assert {node for node, _ in server_commands} == {"n1", "n2"}
-    assert any(command.endswith(" 192.0.2.9") for _, command in server_commands)  # does a machine have the address?
+    # The check whether the address is in use.
+    assert any(command.endswith(" 192.0.2.9") for _, command in server_commands)
     assert not any("disable" in command for _, command in server_commands)
 
 
@@ -196,7 +197,7 @@ INSTALL_ON_VOLUME = (*INSTALL_MARIADB, "--set", "folder=/srv/db", "--set", "data
 
 @pytest.fixture
 def servers(monkeypatch: pytest.MonkeyPatch) -> FakeVolumeCluster:
-    """Two of them, each with an empty /dev/sdb1 of 8 GiB; n2 has 1 GiB of data."""
+    """Return two servers, each with an empty /dev/sdb1 of 8 GiB. n2 has 1 GiB of data."""
 
     def respond(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | str:
         return {"used": {"bytes": 1 << 30}, "fill": {"filled": True}}.get(step) or respond_ready(step, node, arguments)
@@ -224,7 +225,7 @@ def test_empty_disk_becomes_volume_and_is_filled_after_service_stops(
     volume = servers.objects[Ref("ReplicatedVolume", "mariadb", "mariadb-data")].replicated_volume
     assert (volume.spec.drbd_resource, volume.spec.device) == ("mariadb-data", "/dev/drbd2")
     parameters = servers.objects[Ref("Group", "", "mariadb")].group.spec.module.answers
-    assert parameters["device"] == "/dev/drbd2"  # an upgrade makes no second one
+    assert parameters["device"] == "/dev/drbd2"  # An upgrade must not create a second volume.
 
 
 def test_disk_is_untouched_without_confirmation(hasys: Run, servers: FakeVolumeCluster) -> None:

@@ -1,4 +1,4 @@
-"""What those type who come from kubectl, pcs, crm or systemctl, and what a shell offers them."""
+"""Tests for shell completion and for the argument forms that users know from kubectl, pcs, crm and systemctl."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ Completer = Callable[[str], list[str]]
 
 @pytest.fixture
 def populated_cluster(cluster: FakeCluster) -> FakeCluster:
-    """Two groups, an address, two nodes."""
+    """Return a cluster with two groups, one virtual IP and two nodes."""
     mail, nodes = web_group(), [pb.Node(metadata=pb.Metadata(name=name)) for name in ("n1", "n2")]
     mail.metadata.name = "mail"
     mail.metadata.labels["team"] = "post"
@@ -34,7 +34,7 @@ def populated_cluster(cluster: FakeCluster) -> FakeCluster:
 
 @pytest.fixture
 def complete(populated_cluster: FakeCluster) -> Completer:
-    """What Tab offers at the end of a line."""
+    """Return a function that lists the completions for the end of a command line."""
 
     def completions(line: str) -> list[str]:
         *args, incomplete = line.split(" ")

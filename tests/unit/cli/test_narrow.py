@@ -1,4 +1,4 @@
-"""What operators look at on a terminal of 80 columns, with the long names of a real factory."""
+"""Tests for output on narrow terminals, such as 80 columns, with the long names of a real factory."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def factory_cluster(cluster: FakeCluster) -> FakeCluster:
 
 @pytest.fixture(params=[60, 80, 132])
 def width(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
-    """Of the terminal that the commands of the test write to."""
+    """Return the width of the terminal that the commands of the test write to."""
     columns: int = request.param
     terminal = Console(file=io.StringIO(), force_terminal=True, color_system=None, width=columns, highlight=False)
     for module in (output, status):

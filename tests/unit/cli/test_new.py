@@ -1,4 +1,4 @@
-"""``hasys new postgresql``: what it refuses before it touches a disk, and that its manifest can be applied."""
+"""Tests for ``hasys new postgresql``: the checks before it touches a disk, and the validity of its manifest."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ def test_server_without_exactly_one_cluster_suggests_next_step(
 
 
 def test_initial_password_is_not_on_any_command_line(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Everybody on the machine sees those, and PostgreSQL may write statements into its log."""
+    """Every user of the machine can see command lines, and PostgreSQL may write statements to its log."""
     recorded_args: list[str] = []
     monkeypatch.setattr(copies, "run_command", lambda *args: recorded_args.extend(args) or "t")
     password = copies.set_initial_password(SimpleNamespace(socket_dir=tmp_path, port=5432))

@@ -1,4 +1,4 @@
-"""``hasys new directory`` takes a path as people type it."""
+"""Tests for ``hasys new directory``: how it normalizes the path, and which addresses it creates for other sites."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_trailing_slash_relative_path_and_symlink_resolve_to_directory(
 
 
 def test_manifest_suggests_address_and_dns_name_for_remote_site() -> None:
-    """As it is written it can be applied; so it can without the marks of the comments."""
+    """The manifest is valid as written, and also with the suggestions uncommented."""
     address, nodes = ip_interface("192.0.2.120/24"), ["n1", "n2", "dr1"]
     text = directory.render_manifest(Path("f"), "/srv", "web", nodes, "", GroupAddresses(address, {"dr1": "busan"}))
     kinds = ["group", "replicated_directory", "virtual_ip"]
@@ -48,7 +48,7 @@ def test_manifest_suggests_address_and_dns_name_for_remote_site() -> None:
 
 @pytest.mark.anyio
 async def test_each_site_gets_own_address_without_dns(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
-    """Only where the first one does not work: dr2 has the same network."""
+    """A site gets its own address only if the first address does not work there. dr2 is on the same network."""
     for name, site, node_address in (
         ("n1", "", "192.0.2.1"),
         ("dr1", "busan", "198.51.100.7"),

@@ -1,4 +1,4 @@
-"""The commands of ``hasys manager notifier`` that need no cluster."""
+"""Tests for the ``hasys manager notifier`` commands that need no cluster."""
 
 from __future__ import annotations
 

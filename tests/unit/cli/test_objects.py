@@ -1,4 +1,4 @@
-"""``apply``, ``get``, ``describe``, ``delete``, ``events`` and ``history`` against a cluster in memory."""
+"""Tests for ``apply``, ``get``, ``describe``, ``delete``, ``events`` and ``history`` with an in-memory cluster."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def manifest(tmp_path: Path) -> Path:
     return path
 
 
-# ---------------------------------------------------------------- apply
+# ---------------------------------------------------------------- The apply command.
 
 
 def test_apply_prints_action_for_each_object(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
@@ -90,7 +90,7 @@ def test_apply_json_shows_each_object_before_and_after(
 def test_apply_json_with_wait_tolerates_group_stopped_by_operator(
     hasys: Run, cluster: FakeCluster, manifest: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Automation runs also during maintenance."""
+    """Automation also runs during maintenance."""
     group = web_group("Stopped")
     group.status.assignment.stopped = True
     cluster.put(group, web_ip("Stopped"))
@@ -98,7 +98,7 @@ def test_apply_json_with_wait_tolerates_group_stopped_by_operator(
 
     async def apply_keeping_status(*args: Any, **options: Any) -> api.ApplyResponse:
         response = await apply(*args, **options)
-        cluster.put(group, web_ip("Stopped"))  # a status is the cluster's
+        cluster.put(group, web_ip("Stopped"))  # The cluster owns the status.
         return response
 
     monkeypatch.setattr(cluster, "apply", apply_keeping_status)
@@ -194,7 +194,7 @@ def test_unreadable_input_is_reported_in_one_line(hasys: Run, cluster: FakeClust
         assert result.stderr.count("\n") == 1
 
 
-# ---------------------------------------------------------------- get and describe
+# ---------------------------------------------------------------- The get and describe commands.
 
 
 def test_get_prints_plain_columns(hasys: Run, cluster: FakeCluster) -> None:
@@ -205,7 +205,7 @@ def test_get_prints_plain_columns(hasys: Run, cluster: FakeCluster) -> None:
 
 
 def test_last_report_of_lost_node_is_not_shown_as_current(hasys: Run, cluster: FakeCluster) -> None:
-    """What all nodes said of one object, in the order of the sentence: its copies, a monitor, an address."""
+    """The test covers the replicas of a database, a monitor and a virtual IP."""
     states = {"n1": "Ready", "n2": "Lost"}
     nodes = [pb.Node(metadata=pb.Metadata(name=n), status=pb.NodeStatus(state=s)) for n, s in states.items()]
     replicas = {"n1": pb.CopyStatus(state="Primary"), "n2": pb.CopyStatus(state="InStep")}
@@ -346,7 +346,7 @@ def test_initially_empty_watch_prints_heading_before_first_row(hasys: Run, clust
     assert line.index("Mirror") == heading.index("MODE")
 
 
-# ---------------------------------------------------------------- delete
+# ---------------------------------------------------------------- The delete command.
 
 
 def test_delete_waits_until_the_object_is_gone(hasys: Run, cluster: FakeCluster) -> None:
@@ -458,7 +458,7 @@ def test_delete_without_exactly_one_selection_is_a_usage_error(
         assert hasys(*args).exit_code == 2
 
 
-# ---------------------------------------------------------------- events and history
+# ---------------------------------------------------------------- The events and history commands.
 
 
 def test_events_are_oldest_first_and_json_carries_cause_epoch_and_duration(hasys: Run, cluster: FakeCluster) -> None:

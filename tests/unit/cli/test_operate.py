@@ -1,4 +1,4 @@
-"""The commands that ask for something: what they ask, and how they end."""
+"""Tests for the commands that request operations: the spec that each one sends, and its output and exit status."""
 
 from __future__ import annotations
 

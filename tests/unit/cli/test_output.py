@@ -1,4 +1,4 @@
-"""Tables on terminals: no word of them is lost, however narrow the terminal is."""
+"""Tests that tables lose no text on a terminal, however narrow the terminal is."""
 
 from __future__ import annotations
 

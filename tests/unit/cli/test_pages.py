@@ -1,4 +1,4 @@
-"""Pages of the manual on a terminal: nothing is broken where people read or copy it."""
+"""Tests that manual pages are reflowed for a terminal without breaking text that users read or copy."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hasys get --previous``: the way back after a change."""
+"""Tests for ``hasys get --previous``, which prints an earlier version of an object so that a change can be undone."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def record_change(cluster: FakeCluster, number: int, before: object = None, grou
 
 @pytest.fixture
 def changed_cluster(cluster: FakeCluster) -> FakeCluster:
-    """Changed twice; then something was told of it that is no change."""
+    """Return a cluster in which an object was changed twice, followed by an event without an earlier version."""
     for number, before in enumerate(({**PREVIOUS_VERSION, "spec": {"x": 0}}, PREVIOUS_VERSION, None), start=1):
         record_change(cluster, number, before)
     return cluster

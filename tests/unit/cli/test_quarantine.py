@@ -1,4 +1,4 @@
-"""``hasys quarantine``, and the commands that must not remove its index."""
+"""Tests for ``hasys quarantine`` and for the commands that must not remove the quarantine index."""
 
 from __future__ import annotations
 

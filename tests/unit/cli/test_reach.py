@@ -1,4 +1,4 @@
-"""Why no server was reached: the certificates are told apart from silence."""
+"""Tests for diagnosing why no server was reached, which distinguishes certificate errors from unreachable servers."""
 
 from __future__ import annotations
 
@@ -23,13 +23,18 @@ from tests.unit.cli.conftest import Run
 
 @pytest.fixture(autouse=True)
 def long_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    """On a busy machine a handshake can outlast the default timeout, and the server would then count as unreachable."""
+    """Raise the timeout. On a busy machine a handshake can outlast the default, and the server would seem
+    unreachable.
+    """
     monkeypatch.setattr("hasys.cli.reach._TIMEOUT_SECONDS", waiting.LIMIT_SECONDS)
 
 
 @contextmanager
 def tls_server(directory: Path, *, http2: bool = True) -> Iterator[str]:
-    """A TLS server with the certificate of a node's folder that greets one client, as HTTP/2 servers do."""
+    """Run a TLS server with a node's certificate that greets one client, as an HTTP/2 server does.
+
+    Yield its address.
+    """
     tls_context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=str(directory / "ca.crt"))
     tls_context.verify_mode = ssl.CERT_REQUIRED
     tls_context.load_cert_chain(directory / "node.crt", directory / "node.key")
@@ -78,7 +83,7 @@ def test_server_that_rejects_client_certificate_is_reported(cluster_dir: Path, f
 
 
 def test_non_api_port_is_distinguished_from_rejected_certificate(cluster_dir: Path) -> None:
-    """The port of consensus speaks TLS with the same certificates, and closes on an administrator."""
+    """The consensus port uses TLS with the same certificates, and closes the connection of an administrator."""
     with tls_server(cluster_dir / "n1", http2=False) as target:
         diagnosis = diagnose_unreachable(_context(cluster_dir, target))
     assert "refuses our certificate" not in diagnosis

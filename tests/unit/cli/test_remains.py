@@ -1,4 +1,4 @@
-"""What a removed node leaves behind: nothing, unless something of a group is here still."""
+"""Tests that a removed node leaves no runtime state behind, unless part of a group may still be present."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from hasys.processes import RoleLock
 
 @pytest.fixture
 def removed_node(cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[NodeConfig, list[str]]:
-    """A node whose guard has kept a book, and what nftables is told."""
+    """Return the configuration of a node whose guard has saved its state, and a list that records nftables commands."""
     nft_commands: list[str] = []
     monkeypatch.setattr(
         remains, "Nft", lambda: type("Nft", (), {"run": lambda _, command: nft_commands.append(command)})()

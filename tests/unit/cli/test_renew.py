@@ -1,4 +1,4 @@
-"""``hasys renew``: processes are replaced one after the other, each only when nothing is lost by it."""
+"""Tests for ``hasys renew``, which restarts the processes one at a time, each only when that is safe."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ from tests.unit.cli.systemctl import FakeSystemctl
 
 
 def _status(**states: str) -> api.StatusResponse:
-    """A cluster whose members are Ready but for these, with the group web on n1."""
+    """Return a status with the group web on n1. Members are Ready unless ``states`` gives another state."""
     nodes = [api.NodeView(name=name, state=states.get(name, "Ready")) for name in ("n1", "n2", "w")]
     groups = [api.GroupView(name="web", active="n1", redundant="n2" not in states)]
     return api.StatusResponse(cluster=api.ClusterView(quorum=True, voters=3), nodes=nodes, groups=groups)
 
 
 class Simulation:
-    """A wall clock that only sleeping moves, and a cluster that follows a script."""
+    """A wall clock that advances only by sleeping, and a cluster that returns scripted statuses."""
 
     def __init__(self, *responses: api.StatusResponse | Exception) -> None:
         self.now, self.responses, self.guard_start_seconds, self.lease_seconds = 0.0, list(responses), 0.1, 1.1
@@ -133,7 +133,7 @@ def test_only_voter_is_not_restarted_while_groups_run(cluster_dir: Path) -> None
 
 @pytest.fixture
 def unit_dir(hasys: Run, cluster_dir: Path, tmp_path: Path) -> Path:
-    """Where the units of n1 are, with command files."""
+    """Install the units of n1, including the unit for command files, and return their directory."""
     directory = tmp_path / "units"
     directory.mkdir()
     args = ["--context", cluster_dir / "client" / "client.yaml", "--command-files", tmp_path / "in"]
@@ -244,7 +244,7 @@ def test_remove_deletes_all_units_of_this_installation(
 
 
 class _Level3Client:
-    """A client of a cluster whose members all understand level 3."""
+    """A fake client for a cluster whose members all support level 3."""
 
     def __init__(self, context: object) -> None:
         pass
@@ -280,7 +280,7 @@ def test_installation_is_verified_before_any_process_stops(monkeypatch: pytest.M
 
 @pytest.fixture
 def store_runs(cluster_dir: Path) -> Iterator[None]:
-    """The test itself is the store of n1."""
+    """Hold the store's role lock, so that the test process appears to be the store of n1."""
     lock = RoleLock(load(cluster_dir / "n1").run_dir, "store")
     lock.acquire()
     yield
@@ -292,13 +292,13 @@ def store_runs(cluster_dir: Path) -> Iterator[None]:
 def test_needed_restarts_only_processes_older_than_installed_version(
     hasys: Run, unit_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, dry: bool
 ) -> None:
-    """An upgrade that ended half-way goes on where it was, and one that is done does nothing."""
+    """An interrupted upgrade resumes where it stopped, and a completed upgrade does nothing."""
     monkeypatch.setattr(RestartPreconditions, "wait", lambda self, role: None)
     monkeypatch.setattr(renew, "_verify_installation", lambda: None)
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
     args = ["renew", "--unit-dir", unit_dir, "--needed", "-o", "json", *(["--dry-run"] if dry else [])]
 
-    monkeypatch.setattr(renew.hasys, "__file__", click.__file__)  # files that were there before this process
+    monkeypatch.setattr(renew.hasys, "__file__", click.__file__)  # These files are older than this process.
     assert json.loads(hasys(*args).stdout) == {"replaced": {"n1": []}}
     assert systemctl.calls == []
 

@@ -1,4 +1,4 @@
-"""How long the processes of a node may be away, as ``hasys node run`` sees to it."""
+"""Tests for the limits that ``hasys node run`` puts on the restart delay of a node's processes."""
 
 from __future__ import annotations
 
@@ -18,6 +18,6 @@ def test_crash_looping_agent_restarts_long_before_guard_fences(hasys: Run, tmp_p
     nodes = ["--node", "n1=127.0.0.1:21411", "--node", "n2=127.0.0.1:21421", "--witness", "w=127.0.0.1:21431"]
     assert hasys("init", "--cluster", "demo", "--profile", profile, *nodes, "--out", out).exit_code == 0
     config = load(out / "n1")
-    # It may die three times in a row before it has said a word to the guard.
+    # The agent may crash three times in a row before it first contacts the guard.
     assert 3 * max_restart_delay(config, "agent") <= config.seed_timing().agent_grace / 3
     assert max_restart_delay(config, "guard") < config.seed_timing().ttl / 2

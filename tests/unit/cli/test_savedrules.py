@@ -1,4 +1,4 @@
-"""The doctor finds hasys's tables in a saved firewall, and the command that it suggests removes only those."""
+"""Tests that the doctor finds hasys tables in a saved firewall and suggests a command that removes only those."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Several conversations in one command."""
+"""Tests for commands that open several client sessions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When all nodes shut down together, the last one does not wait for a drain whose end no leader can record."""
+"""Tests that the last node of a cluster-wide shutdown does not wait for a drain that no leader can complete."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hasys site recover`` announces the loss of every kind of data before it asks."""
+"""Tests that ``hasys site recover`` reports the loss of every kind of data before it prompts for confirmation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hasys site move`` stops nothing before the replicas are in sync, and ends a useless outage early."""
+"""Tests that ``hasys site move`` stops nothing before the replicas are in sync and ends a futile outage early."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ REPLICA_BEHIND = "db: dr1: its replica is behind"
 
 
 class FakeLeader:
-    """A leader whose replica on dr1 is in sync from ``in_sync_at`` on, unless the stop leaves it behind."""
+    """A leader whose replica on dr1 is in sync from ``in_sync_at`` on, unless stopping the group leaves it behind."""
 
     def __init__(self, in_sync_at: float, *, stop_leaves_it_behind: bool = False) -> None:
         self.operations: list[tuple[str, str, float]] = []

@@ -1,4 +1,4 @@
-"""A25: the checklist for the day on which a site is lost fits on one printed page, in both languages."""
+"""Tests that the checklist for the loss of a site (A25) fits on one printed page in both languages."""
 
 from __future__ import annotations
 
@@ -16,12 +16,15 @@ from tests.unit.store.build import vip
 
 pytestmark = proves("A25")
 MAX_LINES = 60
-"""Of a page of A4 as printers fill it."""
+"""The number of lines on a printed A4 page."""
 
 
 @pytest.fixture
 def two_site_cluster(cluster: FakeCluster) -> FakeCluster:
-    """n1, n2 and a witness at the first site; dr1 in busan, with ten services and one that only the first site has."""
+    """Return a cluster with n1, n2 and a witness at the primary site, and dr1 in busan.
+
+    Ten groups can run at both sites, and one can run only at the primary site.
+    """
     view = cluster.view
     view.Clear()
     view.cluster.name = "shop"

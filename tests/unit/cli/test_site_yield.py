@@ -1,4 +1,4 @@
-"""``hasys site yield`` ends the site that answers, and no service of the other one."""
+"""Tests that ``hasys site yield`` stops the site that responds, and no service of the other site."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.anyio
 
 
 class AlreadyYieldedSite:
-    """A site, and then the other one: the first has made room by itself."""
+    """A fake client for a site that has already yielded on its own, so that the other site responds in its place."""
 
     def __init__(self, phase: str) -> None:
         self.phase, self.operations = phase, list[tuple[str, str]]()
@@ -47,7 +47,7 @@ async def test_blocked_group_is_not_stopped_because_it_may_run_at_other_site() -
 async def test_named_site_yields_regardless_of_which_server_responds_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each site says of itself that it is home."""
+    """Each site reports itself as the primary site."""
     (tmp_path / "client.yaml").write_text("cluster: shop\nservers: ['192.0.2.1:7411', '198.51.100.7:7411']\n")
 
     @asynccontextmanager

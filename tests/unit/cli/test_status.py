@@ -1,4 +1,4 @@
-"""``hasys status``: JSON exactly as docs/reference/json.md shows it, and pages that people can read."""
+"""Tests for ``hasys status``: JSON that matches docs/reference/json.md, and human-readable output."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ CONTRACT = JSON_REFERENCE[
 
 
 def _contains(actual: Any, expected: Any) -> bool:
-    """Every field of the contract is there with its value; additions are free."""
+    """Return whether ``actual`` has every field of ``expected`` with the same value. Additional fields are allowed."""
     if isinstance(expected, dict):
         return isinstance(actual, dict) and all(k in actual and _contains(actual[k], v) for k, v in expected.items())
     if isinstance(expected, list):
@@ -128,7 +128,7 @@ def test_json_watch_prints_one_object_per_line(hasys: Run, cluster: FakeCluster)
 def test_json_watch_prints_nothing_when_only_time_and_metrics_change(hasys: Run, cluster: FakeCluster) -> None:
     later, changed = contract_view(), contract_view()
     later.cluster.time.seconds = 1
-    later.nodes[0].figures.cpu = 50.0  # lives; it is shown with the next change
+    later.nodes[0].figures.cpu = 50.0  # Changes constantly; shown with the next change.
     changed.groups[0].phase = "Degraded"
     cluster.view, cluster.later_views = contract_view(), [later, changed]
     lines = hasys("status", "-w", "-o", "json").stdout.splitlines()

@@ -1,4 +1,7 @@
-"""``hasys node run`` with tiny children: what ends, what goes on, in which order. Real processes, no sleeps."""
+"""Tests for the supervisor of ``hasys node run``: which processes stop, which keep running, and in which order.
+
+The tests use real child processes (``tiny_child.py``) and do not sleep.
+"""
 
 from __future__ import annotations
 
@@ -23,11 +26,11 @@ from hasys.processes import AlreadyRunning, ProcessIdentity, RoleLock
 pytestmark = pytest.mark.slow
 
 _TIMEOUT_SECONDS = 20.0
-"""Seconds until something that should be printed counts as missing."""
+"""The time after which expected output counts as missing."""
 
 
 class SupervisorProcess:
-    """One supervisor process; its printed lines are what the tests wait for."""
+    """A supervisor process. The tests synchronize on the lines that it prints."""
 
     def __init__(self, run_dir: Path, role_options: dict[str, dict[str, float]], modes: dict[str, list[str]]) -> None:
         roles = ["store", "guard", "agent"]
@@ -39,7 +42,7 @@ class SupervisorProcess:
         self._unread = b""
 
     def expect(self, text: str) -> str:
-        """Read what is printed until a line contains the text; that line."""
+        """Read output until a line contains ``text``, and return that line."""
         deadline = time.monotonic() + _TIMEOUT_SECONDS
         lines = []
         while (line := self._read_line(deadline)) is not None:
@@ -49,7 +52,7 @@ class SupervisorProcess:
         raise AssertionError(f"{text!r} was not printed, but: {lines}")
 
     def expect_hellos(self, *roles: str) -> None:
-        """Read until the first line of each of these children, in any order."""
+        """Read until each of these children has printed its first line, in any order."""
         waiting = set(roles)
         while waiting:
             waiting.discard(self.expect("hello from").rsplit(" ", 1)[1])
@@ -91,20 +94,20 @@ class SupervisorProcess:
 
 
 class SupervisorFactory:
-    """Starts nodes in one run directory and clears them away."""
+    """Starts supervisors in one run directory and tracks them for cleanup."""
 
     def __init__(self, run_dir: Path) -> None:
         self.run_dir = run_dir
         self.started: list[SupervisorProcess] = []
 
     def start(self, role_options: dict[str, dict[str, float]] | None = None, **modes: list[str]) -> SupervisorProcess:
-        """``role_options``: further settings of roles, by role."""
+        """Start a supervisor. ``role_options`` holds additional settings for each role."""
         node = SupervisorProcess(self.run_dir, role_options or {}, modes)
         self.started.append(node)
         return node
 
     def start_and_wait(self, **modes: list[str]) -> SupervisorProcess:
-        """A node whose three children have all printed their first line."""
+        """Start a supervisor and wait until all three children have printed their first line."""
         node = self.start(None, **modes)
         node.expect_hellos("store", "guard", "agent")
         return node
@@ -138,7 +141,7 @@ def test_killed_child_is_restarted(nodes: SupervisorFactory) -> None:
 
 
 def test_child_that_exited_before_inspection_still_has_an_identity() -> None:
-    """Its exit status can still be told, and it counts once."""
+    """Its exit status can still be reported, and its start is counted once."""
     child = subprocess.Popen(["/bin/true"])
     os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
     assert ProcessIdentity.of(child.pid) is None
@@ -247,12 +250,12 @@ def test_unread_terminal_does_not_block_supervisor(nodes: SupervisorFactory) -> 
     os.kill(node.pid("guard"), signal.SIGKILL)
     assert select.select([pidfd], [], [], _TIMEOUT_SECONDS)[0]
     os.close(pidfd)
-    node.expect_hellos("guard", "agent")  # read only now: what could not be printed was kept
+    node.expect_hellos("guard", "agent")  # First read; the unprinted output was retained.
 
 
 @pytest.fixture
 def notify_socket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
-    """The socket that a service of Type=notify speaks to; it wants a sign of life each 0.1 s."""
+    """Return the socket that a ``Type=notify`` service reports to. It expects a watchdog ping every 0.1 s."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         listener.settimeout(_TIMEOUT_SECONDS)
         listener.bind(str(tmp_path / "notify"))
@@ -262,7 +265,7 @@ def notify_socket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[s
 
 
 def _receive_until(listener: socket.socket, expected: bytes) -> set[bytes]:
-    """What is said before the word."""
+    """Receive messages until ``expected`` arrives, and return those that came before it."""
     before = set()
     while (message := listener.recv(100)) != expected:
         before.add(message)
@@ -273,7 +276,7 @@ def test_systemd_is_notified_ready_once_every_child_is_ready(
     nodes: SupervisorFactory, notify_socket: socket.socket
 ) -> None:
     node = nodes.start({"guard": {"vital": True}}, agent=["waits"])
-    assert notify_socket.recv(100) == b"WATCHDOG=1"  # the guard's signs of life; the agent is not ready
+    assert notify_socket.recv(100) == b"WATCHDOG=1"  # The guard's ping; the agent is not ready yet.
     node.expect_hellos("store", "guard", "agent")
     os.kill(node.pid("agent"), signal.SIGUSR1)
     assert _receive_until(notify_socket, b"READY=1") <= {b"WATCHDOG=1"}

@@ -1,4 +1,4 @@
-"""The file for somebody who helps from afar: all that he needs, and no secret."""
+"""Tests for the support bundle, which contains everything that remote support needs and no secrets."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_environment_and_fence_options_are_always_redacted() -> None:
 
 @pytest.fixture
 def degraded_cluster(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
-    """A cluster of which n2 does not answer."""
+    """Return a cluster in which n2 does not respond."""
     cluster.view = contract_view()
     cluster.view.nodes.add(name="n2", role="Voter", state="Lost")
     program = pb.Application(metadata=pb.Metadata(name="app", group="web"))

@@ -1,4 +1,4 @@
-"""``hasys version`` and what ``hasys doctor`` says of Python and the libraries."""
+"""Tests for ``hasys version`` and for the checks of Python and the libraries in ``hasys doctor``."""
 
 from __future__ import annotations
 

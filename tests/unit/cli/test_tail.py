@@ -1,4 +1,4 @@
-"""Output of the children: repeated in whole lines, never blocking, bounded on disk."""
+"""Tests for tailing the logs of child processes: complete lines only, no blocking, and bounded disk usage."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from hasys.config import LogConfig
 
 
 class PipeTerminal:
-    """A terminal that is a pipe of one page."""
+    """A terminal that is backed by a pipe with a buffer of one page."""
 
     def __init__(self) -> None:
         self.read_fd, self.write_fd = os.pipe()

@@ -1,4 +1,4 @@
-"""What a machine says of itself: an inventory, and the log of hasys's own processes."""
+"""Tests for the diagnostics of a machine: its inventory and the logs of the hasys processes."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def test_path_is_classified_as_file_directory_or_missing(tmp_path: Path) -> None
 
 @pytest.fixture
 def node_config_path(tmp_path: Path) -> Path:
-    """node.yaml of a node that somebody made."""
+    """Create a cluster with ``hasys init`` and return the path of the node.yaml of n1."""
     args = [
         "init",
         "--cluster",

@@ -1,4 +1,4 @@
-"""``hasys history GROUP``: text, JSON and picture of a failover."""
+"""Tests for the failover timeline of ``hasys history GROUP`` as text, JSON and SVG."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A21: ``hasys top`` on a terminal of 80x24: what is seen, what the keys do, and that nothing is done without a yes."""
+"""Tests for ``hasys top`` (A21) on an 80x24 terminal: the display, the keys, and the confirmation of every action."""
 
 from __future__ import annotations
 
@@ -50,8 +50,11 @@ Tab: next table   Enter: all about a line   Escape: back
 
 
 async def wait_for_screen(pilot: Pilot[None], *texts: str) -> str:
-    """The screen, once it shows these words; the test's own time limit ends the wait. A key that moves the focus is
-    waited for in this way before the next one is pressed: each widget has its own queue of keys."""
+    """Wait until the screen shows all of ``texts`` and return it. Only the test's timeout bounds the wait.
+
+    After a key that moves the focus, call this function before pressing the next key, because each widget has its own
+    key queue.
+    """
     app = pilot.app
     assert isinstance(app, TopApp)
     while True:
@@ -184,16 +187,15 @@ async def test_lost_server_is_reported_and_last_state_stays_visible() -> None:
         await wait_for_screen(pilot, "quorum")
         app.feed.last_response_at -= 10
         app.redraw()
-        await wait_for_screen(
-            pilot, "demo: no server has answered for 1", " s; trying on", "web    Running"
-        )  # or 11, or 12
+        # 10 s, 11 s or 12 s.
+        await wait_for_screen(pilot, "demo: no server has answered for 1", " s; trying on", "web    Running")
         app.feed.last_response_at = asyncio.get_running_loop().time() + 600
         app.redraw()
         await wait_for_screen(pilot, "leader n1 (term 4)")
 
 
 class _FlakyCluster(FakeCluster):
-    """Its first watches fail."""
+    """A cluster whose first status watches fail."""
 
     make_error: Callable[[], Exception] = staticmethod(lambda: Unavailable("no leader"))
     failures_left = 1

@@ -1,4 +1,4 @@
-"""A21, A11: what ``hasys top`` asks for is carried out by a real store, and its end is told on a real terminal."""
+"""Tests that a real store executes the actions of ``hasys top`` and a real terminal shows the results (A21, A11)."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from tests.unit.cli.test_objects import WEB_MANIFEST
 pytestmark = [pytest.mark.slow, proves("A11", "A21")]
 
 DOWN, ENTER = "\x1b[B", "\r"
-"""Keys, as a terminal sends them."""
+"""The keys as a terminal sends them."""
 
 
 @pytest.fixture
 def store(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """The store of n1, the only voter, with the group web; nobody is heard of n1's guard, nor of n2, an observer."""
+    """Run the store of n1, the only voter, with the group web. Neither n1's guard nor the observer n2 is running."""
     out = tmp_path / "c"
     members = ("--node", f"n1=127.0.0.1:{free_port()}", "--observer", "n2=127.0.0.2")
     assert hasys("init", "--cluster", "demo", *members, "--out", out).exit_code == 0
@@ -46,6 +46,7 @@ def store(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterat
 def test_forced_failover_needs_typed_confirmation_and_results_are_shown(
     hasys: Run, store: None, tmp_path: Path
 ) -> None:
+    """A warning precedes the confirmation. The results of both the failover and a drain appear on the screen."""
     with Terminal(["top"], {"NO_COLOR": "1"}, tmp_path) as terminal:
         terminal.expect("Force")
         for typed in ("wbe", "web"):

@@ -1,4 +1,4 @@
-"""``hasys top`` apart from its widgets: which lines, which words, which questions."""
+"""Tests for the logic of ``hasys top`` without its widgets: table rows, detail pages and action prompts."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def _changes(
 
 
 def example_snapshot() -> ClusterSnapshot:
-    """What a watch of the example tells."""
+    """Return the snapshot that a watch of the example cluster produces."""
     added = [api.Change(type=api.WatchResponse.ADDED, object=obj) for obj in example_cluster().objects.values()]
     return ClusterSnapshot().with_status(example_view()).with_changes(added)
 

@@ -1,4 +1,4 @@
-"""``hasys try`` and ``hasys networks``: one look, and the picture of the networks."""
+"""Tests for ``hasys try``, which runs a monitor once, and ``hasys networks``, which shows the network paths."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ spec: {http: {url: "http://127.0.0.1/"}, on: All}
 
 @pytest.fixture
 def monitored_cluster(cluster: FakeCluster) -> FakeCluster:
-    """``web`` on n1, with a monitor that looks there."""
+    """Return a cluster with ``web`` on n1 and a monitor that checks it there."""
     cluster.put(web_group())
     obj = pb.Object()
     obj.monitor.metadata.CopyFrom(pb.Metadata(name="port", group="web"))

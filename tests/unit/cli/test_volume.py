@@ -1,4 +1,4 @@
-"""``hasys volume``: what is planned for two nodes, what DRBD and systemd are told, and what is refused beforehand."""
+"""Tests for ``hasys volume``: the plan for two nodes, the DRBD and systemd files, and the preflight checks."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ CREATE_ARGS = ("volume", "create", "data", "-g", "db", "--mount", "/srv/db")
 
 
 class FakeVolumeCluster(FakeCluster):
-    """Its nodes answer each step from ``respond``: what a step prints, or the line of a refusal."""
+    """A cluster whose nodes answer each step by calling ``respond``, which returns the output or an error line."""
 
     def __init__(self, respond: Callable[[str, str, dict[str, Any]], dict[str, Any] | str]) -> None:
         super().__init__()
@@ -63,7 +63,7 @@ class FakeVolumeCluster(FakeCluster):
 
 
 def respond_ready(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | str:
-    """Two nodes on which nothing is in the way."""
+    """Respond to a step as a node on which all checks pass."""
     if step != "check":
         return {}
     numbers = {"minors": [0] if node == "n1" else [1], "ports": [7788]}
@@ -154,7 +154,7 @@ def test_interrupted_create_resumes_with_existing_plan(hasys: Run, monkeypatch: 
 
 
 def test_interrupted_create_identifies_disk_by_stable_name(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Else ``--disk /dev/sdb1`` would be another disk than the one that the plan names."""
+    """Otherwise ``--disk /dev/sdb1`` would not match the disk in the plan."""
     monkeypatch.setattr(here, "stable_name", lambda path, _: f"/dev/disk/by-id/wwn-{path[-4:]}")
     for name, response in {"version": 8, "taken": ([], []), "plan_of": PLAN}.items():
         monkeypatch.setattr(machine, name, lambda *_, response=response: response)

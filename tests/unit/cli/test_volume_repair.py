@@ -1,4 +1,4 @@
-"""``hasys volume``: copies that have lost each other, that should be compared, get more room or are taken apart."""
+"""Tests for resolving a split brain, and for verifying, growing and removing a volume with ``hasys volume``."""
 
 from __future__ import annotations
 
@@ -24,14 +24,17 @@ Responses = dict[str, Any]
 
 
 def replica_state(role: str = "Secondary", connection: str = "StandAlone", behind: int = 0) -> Responses:
-    """What a node says of the volume."""
+    """Return the state of the volume as one node reports it."""
     peer = {"name": "", "state": connection, "role": "Unknown", "disk": "UpToDate", "behind": behind, "left": None}
     return {"role": role, "disk": "UpToDate", "size": 1 << 20, "peers": [peer]}
 
 
 @pytest.fixture
 def make_cluster(monkeypatch: pytest.MonkeyPatch) -> Callable[..., FakeVolumeCluster]:
-    """A cluster with the volume data of the group db; each step is answered by name, or by name and node."""
+    """Return a factory for a cluster with the volume ``data`` in the group ``db``.
+
+    The keyword arguments give the response to each step, as ``STEP`` for both nodes or ``STEP_NODE`` for one.
+    """
 
     def make(**responses: Any) -> FakeVolumeCluster:
         def respond(step: str, node: str, _: Responses) -> Responses | str:
@@ -165,7 +168,7 @@ VOLUME_BYTES = (3 << 20) + 8192
 
 @pytest.fixture
 def backing_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """What lies below a volume that is alone and Secondary."""
+    """Return the backing disk of a volume that is StandAlone and Secondary."""
     disk, size = tmp_path / "disk", VOLUME_BYTES
     disk.write_bytes(os.urandom(1 << 20) + bytes(1 << 20) + os.urandom((1 << 20) + 8192) + b"metadata" * 512)
     volume = Volume("Secondary", "UpToDate", size // 1024, (Peer("", "StandAlone", "Unknown", "DUnknown", 4),))
@@ -190,7 +193,7 @@ def test_backup_image_is_byte_identical_and_resumable(
 
 
 def test_concurrent_backup_neither_uses_nor_damages_partial_image(tmp_path: Path, backing_disk: Path) -> None:
-    """Whose image is not whole would throw the victim's changes away."""
+    """A command that accepted an incomplete image would discard the victim's changes."""
     part = tmp_path / "data.part"
     part.write_bytes(b"half of it")
     with part.open() as first:
@@ -215,7 +218,7 @@ def test_volume_cannot_shrink_or_outgrow_free_space(tmp_path: Path) -> None:
 
 
 def test_removed_volume_keeps_mountable_image_unless_erased(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its loop device went with the service: DRBD's mark is taken off the file itself."""
+    """The loop device disappears with the service, so the DRBD signature is wiped from the image file itself."""
     image, commands = tmp_path / "data.img", []
     image.write_bytes(b"data")
     side = replace(PLAN.sides[0], disk="/dev/loop1003", image=str(image))

@@ -1,4 +1,4 @@
-"""``--wait``: what still is missing, and when waiting is hopeless."""
+"""Tests for ``--wait``: which conditions are still unmet, and when further waiting is pointless."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ async def test_wait_is_refused_for_group_stopped_by_operator(ref: Ref) -> None:
 
 @pytest.mark.parametrize(("second", "runs"), [("Running", True), ("Starting", False), ("Blocked", True)])
 async def test_wait_for_farm_application_covers_its_instances(second: str, runs: bool) -> None:
-    """On all that can have it now."""
+    """The application must run on every node that can currently run it."""
     cluster, farm, program = FakeCluster(), web_group(), pb.Application()
     farm.spec.mode = pb.GroupSpec.Farm
     program.metadata.name, program.metadata.group, program.metadata.generation = "nginx", "web", 1

@@ -1,4 +1,4 @@
-"""``hasys what-if`` and ``--dry-run``: what would happen, in words, and nothing done."""
+"""Tests for ``hasys what-if`` and ``--dry-run``, which describe what would happen and change nothing."""
 
 from __future__ import annotations
 

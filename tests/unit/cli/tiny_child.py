@@ -1,4 +1,7 @@
-"""A child for the supervisor's tests: RUN_DIR ROLE [mode]. Writes what happens to it to RUN_DIR/journal."""
+"""A minimal child process for the supervisor tests, which logs its lifecycle to ``RUN_DIR/journal``.
+
+Usage: ``tiny_child.py RUN_DIR ROLE [MODE...]``.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ def main() -> int:
     write_journal(run_dir, f"{role} started {os.getpid()}")
     inherited = inherited_fds()
     notifier, stored_fds = Notifier.from_environment(), {}
-    if "keeps" in modes:  # the first one opens a file, the others find it open, and write to it
+    if "keeps" in modes:  # The first child opens a file; later children inherit it and write to it.
         file = inherited.get("file") or os.open(run_dir / "kept", os.O_WRONLY | os.O_CREAT | os.O_EXCL)
         os.write(file, f"{os.getpid()}\n".encode())
         stored_fds = {"file": file}
@@ -46,7 +49,7 @@ def main() -> int:
     while True:
         if notifier.period and "waits" not in modes:
             notifier.send(ALIVE, **stored_fds)
-            time.sleep(notifier.period)  # a signal ends it
+            time.sleep(notifier.period)  # A signal ends the process.
         else:
             signal.pause()
 

@@ -1,4 +1,4 @@
-"""What ``hasys top`` shows, read from its screen: the same characters that a terminal gets, without colours."""
+"""An example cluster for ``hasys top``, and a helper that reads its screen as plain characters without colors."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.fake import FakeCluster, contract_view, web_group, web_ip
 
 TERMINAL_SIZE = (80, 24)
-"""The smallest terminal that must do."""
+"""The smallest terminal that must be supported."""
 
 
 def screen_text(app: TopApp) -> str:
-    """Every line of the screen."""
+    """Return the text of all lines on the screen."""
     strips = app.screen._compositor.render_strips(app.size)
     return "\n".join(strip.text.rstrip() for strip in strips).rstrip()
 
 
 def web_app(state: str = "Running") -> pb.Application:
-    """A program of the group, after its address."""
+    """Return an application of the group ``web`` that starts after its virtual IP."""
     program = pb.Application()
     program.metadata.name, program.metadata.group = "web-app", "web"
     program.spec.after.append("web-ip")
@@ -27,7 +27,7 @@ def web_app(state: str = "Running") -> pb.Application:
 
 
 def make_event(number: int, reason: str, message: str, group: str = "web", node: str = "n1") -> pb.Event:
-    """The event with that number."""
+    """Return an event whose name, version and time derive from ``number``."""
     result = pb.Event(type="Normal", reason=reason, message=message, node=node)
     result.metadata.name, result.metadata.resource_version = f"e{number}", number
     result.regarding.kind, result.regarding.name = "Group", group
@@ -36,7 +36,7 @@ def make_event(number: int, reason: str, message: str, group: str = "web", node:
 
 
 def example_view() -> api.StatusResponse:
-    """The contract's example with a second node, a witness, a program that failed, and a monitor."""
+    """Return the contract's example status with a second node, a witness, a failed application and a monitor."""
     status = contract_view()
     status.nodes.add(name="n2", role="Voter", state="Ready", version="0.1.0").guard.armed = True
     status.nodes.add(name="w", role="Witness", state="Ready", version="0.1.0")
@@ -46,7 +46,7 @@ def example_view() -> api.StatusResponse:
 
 
 def example_cluster() -> FakeCluster:
-    """A cluster that looks like ``example_view``."""
+    """Return a fake cluster whose objects match :func:`example_view`."""
     fake = FakeCluster(view=example_view(), status_watch_hangs=True)
     program = web_app("Failed")
     program.status.exit_code, program.status.exited = 3, True

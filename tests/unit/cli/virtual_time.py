@@ -11,6 +11,8 @@ _T = TypeVar("_T")
 
 
 class _JumpingSelector(selectors.SelectSelector):
+    """A selector that advances the virtual clock by the timeout instead of waiting."""
+
     now = 0.0
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
@@ -20,6 +22,8 @@ class _JumpingSelector(selectors.SelectSelector):
 
 
 class _VirtualLoop(asyncio.SelectorEventLoop):
+    """An event loop that reads its time from a :class:`_JumpingSelector`."""
+
     def __init__(self) -> None:
         self._clock = _JumpingSelector()
         super().__init__(self._clock)

@@ -1,4 +1,4 @@
-"""Many small files: what is done in one go is what the single steps would do."""
+"""Test that bulk operations on small files have the same result as the individual steps."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ FILE_STATE = ObjectState(FIRST_ID, 0o100750, Attributes(0o750, 7, 8, 3, 5, 1_000
 
 
 class InlineLoop:
-    """Nothing takes long."""
+    """A fake event loop that completes every job immediately."""
 
     def run_in_thread(self, job: Callable[[], Any], on_done: Callable[[Any], None]) -> None:
         on_done(job())
@@ -35,7 +35,7 @@ class InlineLoop:
 
 @pytest.fixture(params=["fast", "python"])
 def disk(tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> DiskStore:
-    """Both ways do the same."""
+    """Return an object store, once with the native fast path and once in pure Python."""
     if request.param == "python":
         monkeypatch.setattr(fastpath, "DISABLED_REASON", "left out")
     elif fastpath.DISABLED_REASON:
@@ -59,7 +59,7 @@ def test_bulk_created_file_equals_one_created_step_by_step(disk: DiskStore, tmp_
 
 
 def read_state(disk: DiskStore, name: bytes, id: bytes) -> ObjectState:
-    """Step by step."""
+    """Read an object's state with the individual operations."""
     disk.locate(id, ROOT, name)
     state = disk.get_state(id)
     disk.forget(id)
@@ -87,7 +87,7 @@ def test_links_and_directories_have_digests(disk: DiskStore, tmp_path: Path) -> 
     (tmp_path / "folder").mkdir()
     os.mkfifo(tmp_path / "pipe")
     entries = disk.entries(ROOT, None, DigestDepth.ATTRIBUTES)
-    assert {entry.name for entry in entries} == {b"link", b"folder", b"pipe"}  # nothing of the copy's own
+    assert {entry.name for entry in entries} == {b"link", b"folder", b"pipe"}  # The replica's own files are not listed.
     for entry in entries:
         assert entry.digest == states.digest(read_state(disk, entry.name, entry.id)), entry
     assert disk.list_names(ROOT, directories_only=True) == [b"folder"]
@@ -107,8 +107,8 @@ def test_failed_create_leaves_no_file(disk: DiskStore, tmp_path: Path) -> None:
 
 
 def test_default_acl_of_directory_is_not_inherited(disk: DiskStore, tmp_path: Path) -> None:
-    """The writer's file has one if it inherited it there."""
-    entries = ((1, 7, -1), (2, 7, 1000), (4, 5, -1), (16, 7, -1), (32, 0, -1))  # owner, a user, group, mask, others
+    """The file's state already includes the ACL if the file inherited one on the primary."""
+    entries = ((1, 7, -1), (2, 7, 1000), (4, 5, -1), (16, 7, -1), (32, 0, -1))  # Owner, a user, group, mask, others.
     os.setxattr(
         tmp_path, "system.posix_acl_default", struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *e) for e in entries)
     )
@@ -141,7 +141,7 @@ def test_read_small_file_returns_none_for_grown_removed_or_replaced_file(disk: D
 
 
 def create_random_files(directory: Path, rng: random.Random) -> None:
-    """Of all kinds, some with what only few have."""
+    """Create files of all types, some with unusual attributes."""
     for number in range(70):
         path = directory / str(number)
         kind = rng.randrange(9)
@@ -167,7 +167,7 @@ def create_random_files(directory: Path, rng: random.Random) -> None:
 def test_native_and_python_paths_return_the_same_entries(
     depth: DigestDepth, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also what a backup brought, which is known."""
+    """Both must also adopt the same files that were restored from a backup."""
     create_random_files(tmp_path, random.Random(5))
     disk = DiskStore(Tree(os.open(tmp_path, os.O_RDONLY)), InlineLoop())
     with monkeypatch.context() as python:

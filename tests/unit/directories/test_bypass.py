@@ -1,4 +1,4 @@
-"""A bind mount through which writes would miss the worker is named; a harmless one is not."""
+"""Test that a bind mount whose writes would bypass the worker is reported, and that a harmless one is not."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What happens to a file between a request and the moment when it may be done."""
+"""Test changes to a file between the arrival of a request and the moment when it may run."""
 
 from __future__ import annotations
 

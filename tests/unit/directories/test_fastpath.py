@@ -1,4 +1,4 @@
-"""The fast path does what Python does, whatever comes from the kernel or from another node."""
+"""Test that the native fast path behaves like the Python code for any input from the kernel or from another node."""
 
 from __future__ import annotations
 
@@ -51,14 +51,14 @@ from hasys.replication.peer import Peer, PeerState
 from hasys.replication.writer import Primary
 from tests.sim.directories.keeping import FakeMetadataFiles, MetadataDirectory
 
-EXTENT_BYTES = 4 << 20  # simulations in the same process have smaller ones
+EXTENT_BYTES = 4 << 20  # Simulations in the same process reduce the product's constant.
 
 pytestmark = pytest.mark.skipif(bool(fastpath.DISABLED_REASON), reason=fastpath.DISABLED_REASON)
 FILE_ID, OTHER_ID = b"f" * 16, b"o" * 16
 
 
 class FakeTls:
-    """Stands in for TLS: its records, and nothing encrypted. Also one end of a connection."""
+    """A stand-in for TLS that produces records without encrypting them. It is also one end of a connection."""
 
     def __init__(self) -> None:
         self.local, self.remote = socket.socketpair()
@@ -125,7 +125,7 @@ def random_message(rng: random.Random) -> Message:
 
 
 def random_frames(rng: random.Random) -> bytes:
-    """One in three streams has something that nobody would send."""
+    """Return a stream of frames. About a third of the streams are corrupted, and about a third are truncated."""
     data = bytearray()
     for number in range(1, rng.randrange(2, 9)):
         data += b"".join(bytes(part) for part in wire.pack(random_message(rng), number))
@@ -144,7 +144,10 @@ def decode_in_python(data: bytes) -> tuple[list[tuple[int, Message]], str]:
 
 
 def decode_in_native(data: bytes, rng: random.Random, *pipe_args: Any) -> tuple[list[tuple[int, Message]], str, bytes]:
-    """What Python is told, why it ended, and what was answered."""
+    """Feed ``data`` to the native pipe.
+
+    Return the messages passed to Python, the error if any, and the bytes sent back.
+    """
     fake_tls, decoded = FakeTls(), []
     link = SimpleNamespace(open=True, quiet=True, pipe=None, push=lambda: None)
     link.pipe = pipe = fastpath.extension.Pipe(
@@ -256,13 +259,14 @@ def test_c_constants_match_python() -> None:
     assert f"enum kind {{ {enumerators} }}" in text
     for name, value in {"REGULAR": FILE_KIND, "RECORD": TLS_RECORD_BYTES, "TOGETHER": _REQUESTS_PER_ITERATION}.items():
         assert re.search(rf"#define {name} +{value}\b", text), name
-    (extent,) = re.findall(r"^EXTENT = (.+)$", Path(port.__file__).read_text(), re.MULTILINE)  # simulations change it
+    # Simulations change the constant at run time.
+    (extent,) = re.findall(r"^EXTENT = (.+)$", Path(port.__file__).read_text(), re.MULTILINE)
     assert f"#define EXTENT ({extent})" in text
     assert f"#define BUFFER (({MAX_IO_BYTES >> 20} << 20) + {BUFFER_BYTES - MAX_IO_BYTES})" in text
 
 
 class FakeMount:
-    """A file system of one file, with a socket in place of /dev/fuse."""
+    """A file system with one file and a socket in place of ``/dev/fuse``."""
 
     def __init__(self, directory: Path, fast: bool) -> None:
         directory.mkdir()
@@ -301,7 +305,7 @@ class FakeMount:
             ).ready
 
     def request(self, data: bytes) -> object:
-        """The answer, or what was wrong with the request."""
+        """Send a request and return the reply, or ``"truncated"`` if the request was too short."""
         self.kernel.send(data)
         try:
             self.ready(0)
@@ -356,7 +360,7 @@ def test_fuse_requests_have_the_same_replies_and_effects(tmp_path: Path) -> None
 
 
 class FakeReplica:
-    """A copy in the set, on another node: it confirms when it is told to."""
+    """An in-sync replica on another node that acknowledges only when the test tells it to."""
 
     pipe = None
 
@@ -373,13 +377,13 @@ class FakeReplica:
         self.sent += self._decoder.feed(b"".join(parts))
 
     def push(self) -> None:
-        """Nothing waits here."""
+        """Do nothing, because this fake buffers no data."""
 
     def backlog(self) -> int:
         return 0
 
     def take(self) -> list[type]:
-        """What came since the last time; its bytes are there now, and not yet on the disk."""
+        """Acknowledge the messages received since the last call as applied but not synced, and return their types."""
         received, self.sent = self.sent, []
         self._primary.confirmed("n2", self, received[-1][0] if received else 0, synced=False)  # type: ignore[arg-type]
         return [type(message) for _, message in received]
@@ -389,7 +393,7 @@ class FakeReplica:
 
 
 class Application:
-    """Writes to the file of a mount that has another copy."""
+    """A program that writes to the file of a mount with one replica."""
 
     def __init__(self, mount: FakeMount) -> None:
         self.mount, self.replica, self._unique = mount, FakeReplica(mount), 0
@@ -407,7 +411,7 @@ class Application:
         self.request(Op.FSYNC, FSYNC_IN.pack(1, 1, 0))
 
     def reply_errno(self) -> int | None:
-        """The error of the last request; None: it still waits."""
+        """Return the errno of the last request, or ``None`` if the request is still pending."""
         if not select.select([self.mount.kernel], [], [], 0)[0]:
             return None
         _, error, unique = OUT_HEADER.unpack_from(self.mount.kernel.recv(1 << 16))
@@ -415,7 +419,7 @@ class Application:
         return -int(error)
 
     def finish_local_syncs(self) -> int:
-        """This disk has all that was to be synced; the number of the last sync."""
+        """Wait until the local disk has completed all syncs, and return the number of the last one."""
         flushes = self.mount.primary.pending.flushes
         while any(flush.here == inf for flush in flushes.values()):
             assert self.mount.loop.syncs is not None
@@ -423,7 +427,7 @@ class Application:
         return max(flushes)
 
     def commit(self) -> None:
-        """As databases do it."""
+        """Write and then sync, as a database does."""
         self.write(b"row")
         self.replica.take()
         assert self.reply_errno() == 0
@@ -434,7 +438,7 @@ class Application:
 
 @pytest.fixture
 def wal(tmp_path: Path) -> Iterator[Application]:
-    """A file that was always synced after a write."""
+    """Yield an application that has synced its file after every write so far."""
     mount = FakeMount(tmp_path / "log", fast=True)
     mount.file.chmod(0o644)
     application = Application(mount)

@@ -1,4 +1,4 @@
-"""Requests and answers as the kernel has them, through a socket that stands in for /dev/fuse."""
+"""Test FUSE requests and replies in the kernel's format, through a socket that stands in for ``/dev/fuse``."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_directory_entries_are_aligned_to_eight_bytes() -> None:
 
 
 class FakeKernel:
-    """The other end."""
+    """The kernel's end of a FUSE connection."""
 
     def __init__(self) -> None:
         self._socket, self._device = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -56,7 +56,7 @@ class FakeKernel:
         self.connection.ready(0)
 
     def read_reply(self) -> tuple[int, int, bytes]:
-        """Number, error, what follows."""
+        """Return the request ID, the errno and the body of the next reply."""
         self._socket.setblocking(False)
         reply = self._socket.recv(1 << 16)
         length, error, unique = OUT_HEADER.unpack_from(reply)

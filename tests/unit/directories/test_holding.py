@@ -1,4 +1,6 @@
-"""A copy that cannot be taken is not held: its disk can be unmounted, and the next try finds it free."""
+"""Test that a replica that cannot be opened is released, so that its disk can be unmounted and a retry finds it
+unlocked.
+"""
 
 from __future__ import annotations
 

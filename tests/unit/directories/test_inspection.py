@@ -1,4 +1,4 @@
-"""The ctime of a file tells whether hasys or another program changed it, across crashes and changes of the clock."""
+"""Test that a file's ctime shows whether hasys or another program changed it, across crashes and clock changes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The directories in which a resync keeps files, on a real file system."""
+"""Test the directories in which a resync backs files up, on a real file system."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def disk(tmp_path: Path) -> DiskStore:
 
 
 def _backed_up_files(root: Path) -> dict[str, bytes]:
-    """Return the kept files by their paths within their directory."""
+    """Return the contents of the backed-up files by their paths within their backup directory."""
     files = (path for path in root.glob(".hasys/kept-*/**/*") if path.is_file())
     return {"/".join(path.relative_to(root).parts[2:]): path.read_bytes() for path in files}
 

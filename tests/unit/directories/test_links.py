@@ -1,4 +1,4 @@
-"""Two workers find each other by the agent's door, show who they are, and lose no message."""
+"""Test that two workers connect through the agent's listener, authenticate each other, and lose no message."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def make_settings(files: CertificateFiles) -> talk.Settings:
 
 
 class FakeWorker:
-    """With a worker behind it that shakes hands."""
+    """A worker behind the listener that only performs the handshake."""
 
     def __init__(self, directory: Path, authority: ClusterCa) -> None:
         (directory / "directories").mkdir()
@@ -65,7 +65,7 @@ def authority() -> ClusterCa:
 
 @pytest.fixture(params=["", "off"])
 def way(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With the fast path, where it was built, and without."""
+    """Run the test with the native fast path, if it was built, and without it."""
     monkeypatch.setattr(fastpath, "DISABLED_REASON", request.param or fastpath.DISABLED_REASON)
 
 
@@ -84,7 +84,7 @@ def worker(tmp_path: Path, authority: ClusterCa) -> Iterator[FakeWorker]:
 
 
 def connect(door: FakeWorker, settings: talk.Settings) -> tuple[object, object]:
-    """Both ends, or why there is none."""
+    """Connect to ``worker`` and return both ends. An end that failed is replaced by its error message."""
     accepted: list[object] = []
     thread = door.accept(("n1",), accepted.append)
     try:
@@ -106,7 +106,7 @@ def test_messages_arrive_unchanged_with_a_slow_reader(worker: FakeWorker, author
     for number in range(4):
         local.send(pack(Written(FILE, number, memoryview(reused)), number))
     local.send(pack(Ping(), 4))
-    reused[:] = bytes(len(reused))  # the caller may use its buffer again
+    reused[:] = bytes(len(reused))  # The caller may reuse its buffer.
     assert local.backlog() > 1 << 20
 
     def on_message(link: TlsLink, number: int, message: object) -> None:
@@ -131,7 +131,7 @@ def test_keepalive_is_sent_only_when_the_link_was_idle(
     local = TlsLink(loop, ends[0], lambda _, number, message: received.append(message), ignore, ignore)  # type: ignore[arg-type]
     remote = TlsLink(loop, ends[1], ignore, ignore, ignore)  # type: ignore[arg-type]
     remote.send(pack(Ping(), 1))
-    remote.send_keepalive()  # something was sent since the last time
+    remote.send_keepalive()  # A message was sent since the last call, so this one sends nothing.
     remote.send_keepalive()
     run_until(loop, lambda: len(received) == 2)
     assert received == [Ping(), Alive()]

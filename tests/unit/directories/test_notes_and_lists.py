@@ -1,4 +1,4 @@
-"""What a copy knows of itself survives a power cut at any byte, and is touched by one process."""
+"""Test that the replica metadata and the write-intent log survive a power cut at any byte and have a single owner."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ DIRECTORY_RECORD = IntentRecord(b"d" * 16)
 
 
 class ManualLoop:
-    """A loop whose threads have done their work when they are asked."""
+    """A fake event loop whose background jobs run only when the test calls :meth:`run`."""
 
     def __init__(self) -> None:
         self.pending: list[Callable[[], None]] = []
@@ -76,7 +76,7 @@ def test_metadata_is_read_back_and_torn_write_leaves_previous_version(
     assert (reopened.initialized, reopened.metadata) == (True, second)
     reopened.close()
     content = bytearray((tmp_path / "notes").read_bytes())
-    content[40] ^= 1  # the second notes have the first place
+    content[40] ^= 1  # The second version is stored in the first slot.
     (tmp_path / "notes").write_bytes(content)
     reopened = MetadataFile(directory_fd, make_writer(loop))
     assert reopened.metadata == first
@@ -136,12 +136,12 @@ def test_records_are_confirmed_in_order_once_durable(directory_fd: int, loop: Ma
     log = IntentLogFile(directory_fd, make_writer(loop))
     confirmed: list[int] = []
     log.add([DIRECTORY_RECORD], lambda: confirmed.append(0))
-    assert confirmed == [0]  # there is no list in which it could stand
+    assert confirmed == [0]  # There is no segment to record it in.
     log.open(A)
     for number in (1, 2, 3):
         log.add([DIRECTORY_RECORD], lambda number=number: confirmed.append(number))  # type: ignore[misc]
     assert confirmed == [0]
-    assert len(loop.pending) == 1  # one sync for the first, one for all others
+    assert len(loop.pending) == 1  # One sync covers the first record, and another covers all the rest.
     loop.run()
     assert confirmed == [0, 1, 2, 3]
     log.close()
@@ -200,7 +200,7 @@ def test_log_uses_its_preallocated_space_on_a_full_disk(
     write, full_size = os.pwrite, (tmp_path / "lists").stat().st_size
 
     def pwrite(fd: int, data: bytes | memoryview, offset: int) -> int:
-        """No file grows any more: what fits is taken."""
+        """Write only the part that fits into the current size of the file."""
         rest = memoryview(data)[: max(0, os.fstat(fd).st_size - offset)]
         if not rest:
             raise OSError(errno.ENOSPC, "No space left on device")
@@ -208,7 +208,7 @@ def test_log_uses_its_preallocated_space_on_a_full_disk(
 
     monkeypatch.setattr(os, "pwrite", pwrite)
     confirmed: list[int] = []
-    log._size = 1 << 20  # the file is due to be written anew
+    log._size = 1 << 20  # This makes the file due for a rewrite.
     for number in range(20):
         log.add([IntentRecord(number.to_bytes(16, "big"))], lambda number=number: confirmed.append(number))  # type: ignore[misc]
         loop.run()

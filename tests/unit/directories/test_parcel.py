@@ -1,4 +1,4 @@
-"""A round on the disk counts when it was sealed, and only then."""
+"""Test that a spooled batch survives a restart if and only if it was sealed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An operator sees how much is left, how fast it goes, and whether it goes at all."""
+"""Test the progress of a resync as an operator sees it: the remaining work, the rate, and stalls."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def test_progress_reports_remaining_work_rate_and_stall_time() -> None:
 def test_time_estimate_includes_a_cost_per_file() -> None:
     progress = ResyncProgress(0.0)
     progress.total = TreeSize(FILE_COST_BYTES, 101)
-    progress.update(FILE_COST_BYTES, 1, 1.0)  # the large one first
+    progress.update(FILE_COST_BYTES, 1, 1.0)  # The large file comes first.
     assert (progress.remaining(), progress.seconds_left()) == (TreeSize(0, 100), 50.0)
 
 

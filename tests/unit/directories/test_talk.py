@@ -1,4 +1,4 @@
-"""What agent and worker say arrives as it was said, and anything else is named."""
+"""Test that messages between agent and worker round-trip, and that invalid input is reported precisely."""
 
 from __future__ import annotations
 

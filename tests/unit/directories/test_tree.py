@@ -1,4 +1,4 @@
-"""Descriptors of a tree."""
+"""Test the file descriptor cache of a directory tree."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A worker that cannot take its replica yet retries once a second, however often it is given its settings."""
+"""Test that a worker that cannot open its replica yet retries once a second, however often it receives its settings."""
 
 from unittest.mock import Mock
 

@@ -1,4 +1,4 @@
-"""A process that nobody waits for."""
+"""Test the forked worker, which runs work that may hang without blocking its parent."""
 
 from __future__ import annotations
 
@@ -39,4 +39,4 @@ def test_worker_closes_file_descriptors_of_parent() -> None:
     worker_fds = run_with_timeout(10, lambda: " ".join(os.listdir("/proc/self/fd")))
     os.close(parent_fd)
     assert worker_fds is not None
-    assert len(worker_fds.split()) == 5  # three standard ones, its pipe, the folder that it lists
+    assert len(worker_fds.split()) == 5  # stdin, stdout, stderr, its pipe, the listed directory

@@ -1,4 +1,4 @@
-"""A device by what the kernel calls it: on a /sys that is played."""
+"""Test how block devices are identified and checked for use, on a fake ``/sys``."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ LUN = "naa.600140512345678"
 
 
 class FakeSysfs:
-    """Block devices as folders of /sys; ``claims`` are the numbers that open(2) finds busy."""
+    """Block devices as directories of ``/sys``. ``claims`` holds the device numbers that open(2) finds busy."""
 
     def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.root = root
@@ -25,7 +25,7 @@ class FakeSysfs:
         monkeypatch.setattr(device, "number_of", lambda path: {"/dev/sdb": "8:16"}.get(path, ""))
 
     def add_disk(self, name: str, number: str, *, parent: str = "", **files: str) -> None:
-        """``parent``: the disk that it is a partition of."""
+        """Add a block device. For a partition, ``parent`` is the name of its disk."""
         directory = self.root / "devices" / parent / name
         for file, text in {"dev": number, **files}.items():
             path = directory / file.replace("__", "/")
@@ -36,6 +36,7 @@ class FakeSysfs:
             (self.root / "block" / name).symlink_to(directory)
 
     def add_holder(self, lower: str, upper: str) -> None:
+        """Record that the device named ``upper`` is stacked on the device with the number ``lower``."""
         holders = self.root / "dev/block" / lower / "holders"
         holders.mkdir(exist_ok=True)
         (holders / upper).symlink_to(self.root / "block" / upper)

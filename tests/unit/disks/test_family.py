@@ -1,4 +1,4 @@
-"""Which mounts keep a disk in use, by the table alone."""
+"""Test which mounts keep a disk in use, as determined from the mount table alone."""
 
 from __future__ import annotations
 

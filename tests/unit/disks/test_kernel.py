@@ -1,4 +1,4 @@
-"""Judging: what the device answers, and what counts when it cannot be asked."""
+"""Test when a disk counts as in use, including when its device cannot be queried."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ MOUNTED = parse_mountinfo("22 1 254:0 / / rw - ext4 /dev/vda rw\n30 22 8:9999 / 
 
 @pytest.fixture
 def mount_tables(monkeypatch: pytest.MonkeyPatch) -> list[tuple[Mount, ...]]:
-    """What is mounted in each namespace."""
+    """Fake the mount namespaces and return the list of their mount tables."""
     by_namespace: list[tuple[Mount, ...]] = [()]
 
     def fake_namespaces(_: LinuxDiskOperations) -> Iterator[tuple[str, object]]:

@@ -1,4 +1,4 @@
-"""The ladder, on a kernel that is played."""
+"""Test the escalating steps that release a disk, with fake disk operations."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from hasys.disks.letting_go import FENCE, KILL, UNMOUNT_ONLY, ReleasePolicy, Rel
 
 @dataclass
 class FakeDiskOperations:
-    """A disk that goes when its users are dead, or never; ``now`` passes while the ladder sleeps."""
+    """A disk that becomes free when its holders are dead, or never. Sleeping advances ``now``."""
 
     holders: int = 0
-    """Kills that it takes."""
+    """The number of kills that it takes to free the disk."""
     has_loop_device: bool = False
-    """An image on it is attached: no kill helps."""
+    """Whether an image on the disk is attached to a loop device, in which case no kill frees the disk."""
     can_shut_down: bool = True
     now: float = 0.0
     calls: list[str] = field(default_factory=list)

@@ -1,4 +1,4 @@
-"""What keeps a disk in use and is no process, from the kernel's lists."""
+"""Test how the holders of a disk that are not processes are found in the kernel's tables."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def test_mount_point_with_space_is_found_in_fstab(tmp_path: Path, monkeypatch: p
 
 
 def test_paths_that_may_be_on_a_file_server_are_not_accessed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """One that does not answer would hold up the whole agent."""
+    """A file server that does not respond would block the whole agent."""
     accessed: list[str] = []
     monkeypatch.setattr(others, "number_of", lambda path: accessed.append(path) or "")
     (tmp_path / "fstab").write_text("/net/in.iso /mnt auto loop\n/net/own /srv none bind\n/dev/sdb /srv/b ext4 a\n")

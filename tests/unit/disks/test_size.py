@@ -1,4 +1,4 @@
-"""How a kernel is told to look anew at the size of a disk, by what the disk is."""
+"""Test how the kernel is made to reread the size of a disk, depending on the type of the disk."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Guard: protocol, plan, fence and client, without a kernel."""
+"""Unit tests of the guard's protocol, plans, fencing and client, without a real kernel."""

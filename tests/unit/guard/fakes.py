@@ -1,4 +1,7 @@
-"""A guard without a kernel: virtual time, a gate and a machine made of sets, and a leader that grants by hand."""
+"""Fakes for running a guard without a kernel.
+
+Time is virtual, the address filter and the machine are in-memory sets, and the test issues the leader's grants.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,7 @@ TIMING = PROFILES["default"]
 
 
 class VirtualLoop(EventLoop):
-    """Timers only, run by :meth:`advance`."""
+    """An event loop that has only timers, which :meth:`advance` runs."""
 
     def __init__(self) -> None:
         self.time = 100.0
@@ -43,7 +46,7 @@ class VirtualLoop(EventLoop):
         self._epoll.close()
 
     def advance(self, seconds: float) -> None:
-        """Let so much time pass, timer by timer."""
+        """Advance the clock by ``seconds`` and run the timers that become due, in order."""
         end = self.time + seconds
         while self._timers and self._timers[0].when <= end:
             timer = heapq.heappop(self._timers)
@@ -54,7 +57,7 @@ class VirtualLoop(EventLoop):
 
 
 class FakeAddressFilter(AddressFilter):
-    """Remembers what is held and until when; fails when told to."""
+    """An address filter that records which addresses are held and until when, and fails on demand."""
 
     def __init__(self) -> None:
         self.table = "fake"
@@ -64,7 +67,7 @@ class FakeAddressFilter(AddressFilter):
         self.address_interfaces = self.other_interfaces = frozenset()
         self.until: dict[str, float] = {}
         self.next_error: FilterError | None = None
-        """Raised by the next hold, or returned by the next extend."""
+        """The error that the next ``hold`` raises or the next ``extend`` returns."""
         self.broken = False
         self.intact_result = True
         self._installed_listing = ""
@@ -127,13 +130,13 @@ class FakeAddressFilter(AddressFilter):
 
 
 class FakeFarmFilter:
-    """Remembers what is open; fails when told to. Somebody may flush it."""
+    """A farm filter that records the open buckets, fails on demand, and can simulate an external flush."""
 
     def __init__(self) -> None:
         self.shared: dict[str, frozenset[SharedEntry]] = {}
         self.open: dict[str, tuple[int, int]] = {}
         self.draining = 0
-        """Buckets given away that clients still use."""
+        """The buckets that were handed to other nodes and still have client connections here."""
         self.failing = self.flushed = False
         self.repairs = 0
 
@@ -170,11 +173,11 @@ class FakeFarmFilter:
 
 
 class FakeMachine:
-    """What is on interfaces and in cgroups, and what was killed."""
+    """A machine that tracks which addresses, processes and mounts exist, and how often the agent was killed."""
 
     def __init__(self) -> None:
         self.existing: set[str] = set()
-        """Addresses on an interface, populated cgroups and mount points."""
+        """The addresses on interfaces, the populated cgroups and the mount points."""
         self.unkillable: set[str] = set()
         self.agent_running = True
         self.agents_killed = 0
@@ -212,7 +215,7 @@ class FakeMachine:
 
 
 class FakeStateFile:
-    """The disk."""
+    """An in-memory state file whose disk can be full."""
 
     def __init__(self) -> None:
         self.saved = PersistentState()
@@ -225,6 +228,8 @@ class FakeStateFile:
 
 
 class FakeLinks:
+    """A fixed list of network interfaces, one of which is a bridge port."""
+
     def __init__(self) -> None:
         self.interfaces = [
             Link("lo", 1, b"", True, True),
@@ -238,17 +243,17 @@ class FakeLinks:
 
 
 class FakeLeaseSockets:
-    """The leader at the other end: it sees every keep-alive, and grants while ``granting``."""
+    """Lease sockets that record every keep-alive and probe instead of sending it."""
 
     def __init__(self) -> None:
         self.sent: list[KeepAlive] = []
         self.recipients: list[tuple[str, ...]] = []
-        """To whom each of them went."""
+        """The stores to which each keep-alive was sent."""
         self.used_all_networks: list[bool] = []
-        """Whether each of them went over every network."""
+        """Whether each keep-alive was sent on all networks."""
         self.stores: tuple[StoreEndpoint, ...] = ()
         self.probes: dict[tuple[str, int], list[ProbeRequest]] = {}
-        """Way to a store (name, network) -> what was asked there. The test says which ways there are."""
+        """The probes sent on each path, keyed by store name and network. The test decides which paths exist."""
 
     def set_stores(self, stores: Iterable[StoreEndpoint]) -> None:
         self.stores = tuple(stores)
@@ -274,9 +279,11 @@ class FakeLeaseSockets:
 
 
 class FakeWatchdog:
-    """The watchdog of a machine, which pets itself where the kernel's does (``drivers/watchdog/watchdog_dev.c``): when
-    it is started, when its timeout is set, and when its last descriptor is closed without the magic word. It remembers
-    when, so that a test can ask when it would bark."""
+    """A watchdog device that records when it was petted, so that a test can tell when it would reset the machine.
+
+    It pets itself whenever the kernel's does (``drivers/watchdog/watchdog_dev.c``): when it is started, when its
+    timeout is set, and when its last descriptor is closed without the magic character.
+    """
 
     FD = 7
 
@@ -285,9 +292,9 @@ class FakeWatchdog:
         self.clock = clock
         self.present, self.armed = present, False
         self.opened, self.supervisor_has_fd = False, False
-        """``supervisor_has_fd``: whoever started the guard has a descriptor too."""
+        """``supervisor_has_fd`` is true while the process that started the guard also has a descriptor."""
         self.fixed_timeout: float | None = None
-        """The only timeout that its driver knows."""
+        """The only timeout that the driver supports, if the timeout cannot be set."""
         self.pets: list[float] = []
         self._magic_written = False
 
@@ -325,7 +332,7 @@ class FakeWatchdog:
         self.close()
 
     def close_supervisor_fd(self) -> None:
-        """Whoever kept a descriptor closes it."""
+        """Close the descriptor of the process that started the guard."""
         self.supervisor_has_fd = False
         self._on_fd_closed()
 
@@ -339,12 +346,12 @@ class FakeWatchdog:
 
     @property
     def resets_at(self) -> float:
-        """When it resets the machine."""
+        """The time at which the watchdog resets the machine."""
         return self.pets[-1] + self.timeout
 
 
 class FakeFileWriter(FileWriter):
-    """Where the guard's notes are: written at once, or never, or with an error."""
+    """An in-memory file for the guard's crash log. A write completes immediately, hangs or fails."""
 
     def __init__(self, *, hangs: bool = False) -> None:
         self.content: Mapping[str, Any] = {}
@@ -352,7 +359,7 @@ class FakeFileWriter(FileWriter):
         self.error: OSError | None = None
 
     def crash_log_file(self, boot: str, *, reset_by_watchdog: bool = False) -> CrashLogFile:
-        """What a guard of this boot of the machine finds."""
+        """Return the crash log file that a guard finds in the machine's boot ``boot``."""
         return CrashLogFile(self, boot, json.loads(json.dumps(self.content)), reset_by_watchdog)
 
     def submit(self, request: Mapping[str, Any], on_done: Callable[[OSError | None], None]) -> None:
@@ -364,7 +371,7 @@ class FakeFileWriter(FileWriter):
 
 
 class GuardHarness:
-    """A guard and everything around it."""
+    """A guard with fakes for all its dependencies."""
 
     def __init__(
         self,
@@ -416,7 +423,7 @@ class GuardHarness:
         self._version = 0
 
     def grant(self, **groups: tuple[int, int]) -> None:
-        """The leader answers the last keep-alive: these groups at (epoch, version)."""
+        """Reply to the last keep-alive with a grant of the given groups, each as ``(epoch, version)``."""
         last = self.sockets.sent[-1]
         self._version += 1
         granted = tuple((g, e, v) for g, (e, v) in groups.items())
@@ -424,7 +431,9 @@ class GuardHarness:
         self.guard.on_datagram(encode(grant, KEY))
 
     def advance(self, seconds: float, **groups: tuple[int, int]) -> None:
-        """Time passes, and the leader answers every keep-alive."""
+        """Advance the clock while the agent is alive and the leader answers every keep-alive with a grant of
+        ``groups``.
+        """
         end = self.loop.time + seconds
         while self.loop.time < end:
             self.guard.agent_seen_at = self.loop.time
@@ -432,12 +441,13 @@ class GuardHarness:
             self.grant(**groups)
 
     def set_level(self, level: int) -> None:
-        """What every store understands."""
+        """Set the feature level that every store supports."""
         self.guard.state.save_best_effort(replace(self.guard.persistent, level=level))
 
     def reports(self, kind: type[Report]) -> list[dict[str, Any]]:
-        """What the agent is to tell the store."""
+        """Return the reports of one kind that the agent has yet to deliver to the store."""
         return journal.to_json(self.guard.persistent.reports, kind)
 
     def events(self, kind: str) -> list[Mapping[str, Any]]:
+        """Return the events of one kind that the guard has pushed to the agent."""
         return [e for e in self.pushed if e["event"] == kind]

@@ -1,4 +1,4 @@
-"""The guard of two nodes, policy alone-allowed: when it takes a group over by itself, and everything that holds it."""
+"""Test when the guard of a two-node cluster takes a group over under ``alone-allowed``, and what prevents it."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ PUBLIC = Address("eth0", "10.77.0.100")
 
 @pytest.fixture
 def standby() -> TokenHarness:
-    """It saw its peer, would take ``web`` over above epoch 4, and hears nothing from now on."""
+    """Return a node that has seen its peer, would take ``web`` over above epoch 4, and receives no further replies."""
     harness = TokenHarness({}, policy="alone-allowed")
     harness.guard.set_filtered_addresses(frozenset({PUBLIC}))
     harness.guard.networks = ()
@@ -74,6 +74,7 @@ def test_safe_policy_never_takes_over() -> None:
 
 @proves("alone-4")
 def test_node_that_has_not_seen_peer_since_boot_takes_only_its_own_groups() -> None:
+    """A group is the node's own if it last ran there, as its ownership token shows."""
     harness = TokenHarness({"db": 3}, policy="alone-allowed")
     harness.guard.networks = ()
     harness.guard.takeover.standbys = {"web": StandbyGroup(5), "db": StandbyGroup(4)}
@@ -94,6 +95,10 @@ def test_restarted_guard_remembers_peer_contact(standby: TokenHarness, tmp_path:
 
 @proves("S1b")
 def test_takeover_waits_for_peer_overrun_counted_from_guard_start(standby: TokenHarness, tmp_path: Path) -> None:
+    """Resources may outlive the peer's lease.
+
+    A restarted guard does not know when it last had contact with the peer.
+    """
     standby.guard.takeover.standbys = {"web": StandbyGroup(5, 5 * ISOLATION_SECONDS)}
     standby.advance_isolated(4 * ISOLATION_SECONDS)
     assert not overrides(standby)

@@ -1,4 +1,4 @@
-"""The disk that decides between two nodes: what lies on it, what is refused, and what the guard does with it."""
+"""Test the arbiter disk of a two-node cluster: its contents, what is refused, and how the guard uses it."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ IP = AddressEntry("eth0", "10.77.0.100", "web-ip")
 LOCK_LIFETIME_SECONDS = LOCK_LIFETIME_TTLS * TIMING.ttl
 
 
-# ---------------------------------------------------------------------- the disk
+# ---------------------------------------------------------------------- disk format
 
 
 @pytest.fixture
@@ -91,7 +91,7 @@ def test_foreign_or_unusable_disk_is_refused_with_instructions(slot: ArbiterSlot
 
 
 def encode_area(content: str) -> bytes:
-    """With the right checksum."""
+    """Return a disk area that holds ``content`` with a valid checksum."""
     data = content.encode()
     return (struct.pack(">8sII", b"hasysarb", len(data), zlib.crc32(data)) + data).ljust(AREA_BYTES, b"\0")
 
@@ -152,7 +152,7 @@ def test_worker_writes_before_reading_and_reports_errors_with_path(slot: Arbiter
     assert str(results[-1]) == f"{slot.path}: No such file or directory"
 
 
-# ---------------------------------------------------------------------- claims
+# ---------------------------------------------------------------------- claim table
 
 
 def peer_block(seq: int, **claims: LockClaim) -> ClaimBlock:
@@ -160,6 +160,7 @@ def peer_block(seq: int, **claims: LockClaim) -> ClaimBlock:
 
 
 def run_round(table: ClaimTable, now: float, peer: ClaimBlock | None) -> list[str]:
+    """Simulate one disk round that reads ``peer`` as the peer's block, and return the groups whose claims were lost."""
     written = table.next_block()
     return table.on_round(DiskRound(written, now, written, peer), now)
 
@@ -217,11 +218,11 @@ def test_restarted_guard_keeps_owned_claims_and_restarts_pending_ones() -> None:
     assert table.claims["db"].ballot == 12
 
 
-# ---------------------------------------------------------------------- the guard
+# ---------------------------------------------------------------------- guard
 
 
 class FakeArbiterWorker:
-    """A disk that answers when the test says so."""
+    """An arbiter disk whose rounds complete only when the test calls :meth:`complete`."""
 
     def __init__(self) -> None:
         self.blocks: dict[str, ClaimBlock] = {}
@@ -246,7 +247,7 @@ class FakeArbiterWorker:
 
 
 class ArbiterHarness(GuardHarness):
-    """A guard whose disk works."""
+    """A guard with a fake arbiter disk."""
 
     def __init__(self, tokens: Mapping[str, int] | None = None) -> None:
         self.arbiter_disk = FakeArbiterWorker()
@@ -261,7 +262,7 @@ class ArbiterHarness(GuardHarness):
         self.guard.networks = ()
 
     def run_for(self, seconds: float, *, leader: bool, peer: bool, **groups: tuple[int, int]) -> None:
-        """Time passes; ``peer``: the other node's block moves."""
+        """Advance the clock. ``leader`` is whether a leader grants, and ``peer`` whether the peer updates its block."""
         end = self.loop.time + seconds
         while self.loop.time < end:
             self.guard.agent_seen_at = self.loop.time
@@ -284,7 +285,7 @@ def active() -> ArbiterHarness:
 
 @pytest.fixture
 def standby() -> ArbiterHarness:
-    """Its peer has ``web`` and its lock."""
+    """Return a node whose peer holds ``web`` and its lock."""
     harness = ArbiterHarness()
     harness.arbiter_disk.blocks["n2"] = peer_block(1, web=LockClaim(3, owned=True))
     harness.guard.takeover.standbys = {"web": StandbyGroup(9)}
@@ -364,6 +365,7 @@ def test_takeover_starts_after_peer_block_stalls_and_claim_has_waited(standby: A
 
 
 def test_node_never_takes_over_after_peer_continued_without_leader(standby: ArbiterHarness) -> None:
+    """The peer kept updating its block, so this node's state is stale."""
     standby.run_for(3 * LOCK_LIFETIME_SECONDS, leader=False, peer=True)
     assert not standby.guard.persistent.up_to_date
     standby.run_for(6 * LOCK_LIFETIME_SECONDS, leader=False, peer=False)
@@ -372,7 +374,7 @@ def test_node_never_takes_over_after_peer_continued_without_leader(standby: Arbi
 
 
 def test_no_takeover_when_peer_was_never_seen_on_disk() -> None:
-    """Two nodes with two disks: each would be alone on its own."""
+    """If the two nodes were configured with different disks, each would appear to be alone on its own."""
     harness = ArbiterHarness()
     harness.guard.takeover.standbys = {"web": StandbyGroup(9)}
     harness.run_for(2.0, leader=True, peer=False)
@@ -416,7 +418,7 @@ def test_status_reports_locks_and_peer_contact(standby: ArbiterHarness) -> None:
 
 @pytest.mark.parametrize("seed", range(20))
 def test_corrupted_area_decodes_as_block_or_is_refused_or_torn(seed: int) -> None:
-    """Also with a right checksum: a disk may be written by anybody who has it."""
+    """The checksum is valid in most cases, because anything with access to the disk can write to it."""
     rng = random.Random(seed)
     encoded = encode(SLOT.cluster, BLOCK)
     for _ in range(50):

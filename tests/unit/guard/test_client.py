@@ -1,4 +1,4 @@
-"""The agent's side of the guard socket, against a scripted guard."""
+"""Test the agent's client for the guard socket against a scripted guard."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Responder = Callable[[asyncio.StreamWriter, dict[str, Any]], Awaitable[None]]
 
 @asynccontextmanager
 async def scripted_guard(tmp_path: Path, respond: Responder) -> AsyncIterator[client.GuardClient]:
-    """A connected client whose requests the given function answers."""
+    """Yield a client that is connected to a guard whose replies come from ``respond``."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         async for line in reader:
@@ -122,7 +122,7 @@ async def test_malformed_reply_closes_connection(tmp_path: Path) -> None:
 
 
 async def test_client_supports_guard_version_without_overrides(tmp_path: Path) -> None:
-    """In an upgrade, the agent of a node may be restarted before its guard."""
+    """During an upgrade, a node's agent may be restarted before its guard."""
 
     async def respond(writer: asyncio.StreamWriter, request: dict[str, Any]) -> None:
         status = {"instance": "demo-n1", "lease": {"valid": True, "epoch": 3, "remaining_ms": 900}, "plans": []}

@@ -1,4 +1,4 @@
-"""What the guard does with grants, plans, failures of the kernel and of the disk."""
+"""Test how the guard handles grants, plans, and failures of the kernel and the disk."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def harness() -> GuardHarness:
 
 
 def hold_group(harness: GuardHarness) -> None:
-    """Group web planned, permitted, and there."""
+    """Plan the group ``web``, have it permitted, and create its resources."""
     harness.grant(web=(1, 7))
     assert harness.guard.plan(PLAN) == "permitted"
     harness.machine.existing |= {IP.address, APP.path}
@@ -39,7 +39,10 @@ def hold_group(harness: GuardHarness) -> None:
 
 @proves("T51")
 def test_keepalives_go_to_current_stores(harness: GuardHarness) -> None:
-    """node.yaml names n1, n2 and w; w was replaced, and the leader is a store that node.yaml does not know."""
+    """node.yaml lists n1, n2 and w.
+
+    The witness w was replaced, and the leader is a store that node.yaml does not list.
+    """
     hold_group(harness)
     harness.guard.set_stores([StoreEndpoint("n1", ("10.0.0.1",), 7413), StoreEndpoint("w2", ("10.0.0.9",), 7413)], 1)
     assert [store.name for store in harness.sockets.stores] == ["n1", "w2"]
@@ -71,7 +74,7 @@ def test_plan_is_persisted_and_filtered_before_it_is_permitted(harness: GuardHar
 
 
 def test_address_added_back_to_permitted_plan_is_unblocked(harness: GuardHarness) -> None:
-    """The version of a plan stays the same when, for example, the conflict that excluded an address has ended."""
+    """The plan keeps its version when, for example, the conflict that excluded an address has ended."""
     hold_group(harness)
     assert harness.guard.plan(replace(PLAN, entries=(APP,))) == "permitted"
     assert harness.address_filter.held == {"web": set()}
@@ -121,7 +124,7 @@ def test_expired_lease_fences_within_budget_and_reports_release(harness: GuardHa
 
 def test_revoking_pending_group_does_not_kill_agent(harness: GuardHarness) -> None:
     harness.guard.plan(PLAN)
-    harness.machine.existing.add(IP.address)  # put there early, muted
+    harness.machine.existing.add(IP.address)  # added early, still blocked
     harness.grant(web=(1, 6))
     harness.grant()
     assert harness.machine.agents_killed == 0
@@ -328,7 +331,7 @@ def test_problem_of_another_process_is_reported_without_disarming_guard(harness:
 
 
 def test_disk_failure_flag_is_sent_only_when_all_stores_support_it(harness: GuardHarness) -> None:
-    """A leader of the version before would refuse the whole keep-alive, and take the node for lost."""
+    """A leader of the previous version would reject the whole keep-alive and consider the node lost."""
     stores = [StoreEndpoint("n1", ("10.0.0.1",), 7413)]
     harness.guard.deps.node_problem = lambda: f"{DISK_FAILURE_PREFIX}No space left on device"
     harness.advance(2.0)

@@ -1,4 +1,4 @@
-"""The guard's questions about disks: it waits for none, and no answer means that the disk is in use."""
+"""Test the guard's disk checks. The guard never blocks on one, and a disk without a result counts as in use."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def kill_worker(worker: disks.ForkedWorker) -> None:
 
 
 def release_and_wait(releaser: DiskReleaser) -> ReleaseProgress:
-    """What it says of the disk once the process that lets go of it has ended."""
+    """Start releasing the disk and return the progress that is reported once the worker has exited."""
     progress = releaser.release(DISK)
     for worker in releaser._releases.values():
         assert worker.wait(10)
@@ -116,9 +116,7 @@ def test_failed_release_worker_is_replaced(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_never_permitted_disk_is_in_use_only_when_visibly_mounted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(
-        disks, "_probe", lambda _: ReleaseResult.IN_USE.value
-    )  # by the node that has the group, in a lab
+    monkeypatch.setattr(disks, "_probe", lambda _: ReleaseResult.IN_USE.value)  # in a lab, by the group's node
     entry = MountEntry("/dev/sdb", "/srv/data", "disk", "8:9999", permitted=False)
     assert not DiskReleaser("n1").is_in_use(entry)
     assert DiskReleaser("n1").release(entry) == ReleaseProgress(True)

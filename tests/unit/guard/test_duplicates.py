@@ -1,4 +1,4 @@
-"""A node does not start a group by its token while a clone of it, or its peer, may be running that group."""
+"""Test that a node does not start a group by its ownership token while a clone or its peer may be running it."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ WAIT_SECONDS = (ISOLATION_TTLS + 1) * TIMING.ttl
 
 
 class FakeProber:
-    """A network in which one other machine answers for ``answered``."""
+    """A network in which one other machine answers for the addresses in ``answered``."""
 
     def __init__(self, answered: Collection[str]) -> None:
         self.answered = answered
@@ -35,7 +35,7 @@ class FakeProber:
 
 
 class BootedNode(TokenHarness):
-    """A node that has just booted, and whose agent has planned the group."""
+    """A node that has just booted and whose agent has planned the group."""
 
     def __init__(self, *answered: str, token: bool = True, policy: str = "safe") -> None:
         self.disk, self.prober = DeferredWriter(), FakeProber(answered)
@@ -75,6 +75,7 @@ def test_clone_starts_nothing_when_it_receives_grants_for_original() -> None:
 
 @proves("S1a")
 def test_clone_never_confirms_a_grant() -> None:
+    """Without a confirmation, no leader trusts the clone's reports."""
     node = BootedNode(OWN)
     node.advance(WAIT_SECONDS, web=(PLAN.epoch, PLAN.version))
     node.advance_isolated(2 * TIMING.ttl)

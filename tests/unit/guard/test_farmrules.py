@@ -1,4 +1,7 @@
-"""The text of the tables that share a farm's clients. What they do is in tests/lab/test_farm_filter.py."""
+"""Test the text of the nftables rules that distribute a farm's clients.
+
+tests/lab/test_farm_filter.py tests their effect on traffic.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +21,7 @@ macs = st.binary(min_size=6, max_size=6)
 
 
 def test_bucket_sets_differ_by_hash_settings_and_instance() -> None:
+    """A changed hash uses new sets, so its buckets start closed."""
     entries = [SHARED_ENTRY, replace(SHARED_ENTRY, seed=8), replace(SHARED_ENTRY, sticky=True)]
     assert len({bucket_sets("web@n1", entry).mine for entry in entries}) == 3
     assert bucket_sets("web@n1", SHARED_ENTRY) != bucket_sets("web@n2", SHARED_ENTRY)
@@ -35,7 +39,7 @@ def test_missing_interface_has_no_relay_rules() -> None:
 
 @given(macs, st.ip_addresses(v=6))
 def test_neighbor_advertisement_keeps_checksum_when_mac_is_rewritten(own: bytes, address: object) -> None:
-    """As the kernel wrote it, and as the rule changes it."""
+    """Compare the message that the kernel wrote with the message after the rule has inserted the farm's MAC address."""
     entry = RelayEntry("eth0", str(address), "vip", multicast=True)
     (rule,) = (
         line for line in relay_commands("x", {"web": [entry]}, {"eth0": own}) if "nd-neighbor-advert @th" in line

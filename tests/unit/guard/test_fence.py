@@ -1,4 +1,4 @@
-"""Fencing: the order, what is repeated, and that what cannot die is named."""
+"""Test the order of the fencing steps, their retries, and the reporting of anything that cannot be killed."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ GROUP = StoredPlan(
 
 
 class FakeMachine:
-    """A kernel in which dying takes as many looks as told."""
+    """A machine on which each process, address or mount survives a configurable number of attempts to remove it."""
 
     def __init__(self) -> None:
         self.log: list[str] = []
@@ -123,7 +123,7 @@ def test_replacement_agent_is_not_killed(machine: FakeMachine) -> None:
     machine.kills_needed["/cg/web"] = 2
     job = make_job(machine)
     assert not job.step(lambda: 100.0)
-    machine.kills_needed["agent"] = 1  # the supervisor started another one in the same cgroup
+    machine.kills_needed["agent"] = 1  # the supervisor started a new agent in the same cgroup
     assert job.step(lambda: 100.1)
     assert machine.kills_needed["agent"] == 1
 
@@ -182,6 +182,7 @@ def test_disk_is_released_last_and_job_waits_for_it(machine: FakeMachine) -> Non
 def test_disk_is_not_released_while_agent_or_processes_are_alive(
     machine: FakeMachine,
 ) -> None:
+    """Until then, the agent could mount the disk again and a process could write to it."""
     machine.kills_needed |= {"agent": 2, "/srv/data": 1}
     job = FenceJob((WITH_DISK,), AGENT, "lease ended", 100.0, machine.block, machine)
     assert not job.step(lambda: 100.0)
@@ -207,7 +208,7 @@ def test_released_disk_is_not_released_again_and_shutdown_message_is_kept(machin
     machine.kills_needed["10.0.0.1"] = 2
     job = FenceJob((WITH_DISK,), AGENT, "lease ended", 100.0, machine.block, machine)
     assert not job.step(lambda: 100.0)
-    machine.kills_needed["/srv/data"] = 1  # the next holder of the group, if it was this node again
+    machine.kills_needed["/srv/data"] = 1  # as if this node had been given the group again
     assert job.step(lambda: 100.1)
     assert job.shutdown_messages == [machine.shutdown_message]
 

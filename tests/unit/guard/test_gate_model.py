@@ -1,4 +1,4 @@
-"""The gate against a model of the kernel, with a process that may be stopped between any two instructions."""
+"""Test the address filter against a model of the kernel, with a process that may pause between any two steps."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ WEB, DB = "10.0.0.1", "fd77::2"
 
 
 class PausingClock:
-    """True time. Every look at the clock and every entry into the kernel may be preceded by a stop of the process."""
+    """The real time of the model. The process may be paused before every clock read and every kernel call."""
 
     def __init__(self) -> None:
         self.now = 1000.0
         self.pauses: list[float] = []
-        """How long the process is stopped before its next steps; afterwards it is not."""
+        """The seconds for which the process is paused before each of its next steps. Later steps have no pause."""
 
     def step(self) -> None:
         self.now += self.pauses.pop(0) if self.pauses else STEP_SECONDS
@@ -36,13 +36,13 @@ class PausingClock:
 
 
 class FakeElements:
-    """Sets with timeouts; a transaction is done as a whole or not at all, and finds expired elements gone."""
+    """A model of nftables sets with timeouts. A transaction is atomic and does not see expired elements."""
 
     def __init__(self, clock: PausingClock) -> None:
         self.clock = clock
         self.expiries: dict[tuple[str, bytes], float] = {}
         self.expiry_history: defaultdict[bytes, list[float]] = defaultdict(list)
-        """Key of an address -> every end that was ever set for it."""
+        """Every expiry time that was ever set for an address, by the key of the address."""
         self.unblocked_at: list[tuple[float, bytes]] = []
 
     def run(self, operations: Sequence[ElementOperation]) -> None:
@@ -71,7 +71,7 @@ class FakeElements:
 
 
 class FakeNft:
-    """The part of libnftables that the gate needs here: the structure is never in question."""
+    """A stand-in for libnftables that accepts every command. These tests do not check the structure of the table."""
 
     def run(self, commands: str, *, flags: int = 0) -> str:
         return ""
@@ -90,11 +90,11 @@ def make_filter(clock: PausingClock) -> tuple[AddressFilter, FakeElements]:
 
 
 STEP_SECONDS = 0.00005
-"""Seconds that a step takes when nothing stops the process."""
+"""The seconds that a step takes when the process is not paused."""
 pause_schedules = st.dictionaries(
     st.integers(0, 24), st.sampled_from([0.0001, 0.004, 0.006, 0.1, 0.5, 1.0, 30.0]), min_size=1, max_size=4
 ).map(lambda at: [at.get(step, STEP_SECONDS) for step in range(max(at) + 1)])
-"""Where, counted in steps, the process is stopped, and for how many seconds."""
+"""Lists with the seconds that each step takes, in which up to four steps are pauses."""
 
 
 @proves("S1a")
@@ -162,12 +162,7 @@ def test_late_transaction_is_rejected_by_kernel_and_recomputed(clock: PausingClo
     address_filter, kernel = make_filter(clock)
     address_filter.hold("web", {WEB}, clock.now + 0.5)
     until = clock.now + 0.6
-    clock.pauses = [
-        STEP_SECONDS,
-        STEP_SECONDS,
-        STEP_SECONDS,
-        0.1,
-    ]  # a look at what is worth it, the fuse, the start, then late in the kernel
+    clock.pauses = [STEP_SECONDS, STEP_SECONDS, STEP_SECONDS, 0.1]  # gain check, fuse, start, then late into the kernel
     assert address_filter.extend({"web": until}) == {}
     assert address_filter.stats.expired_fuses == 1
     assert until - MARGIN_SECONDS - 0.002 <= kernel.expiry(WEB) <= until - MARGIN_SECONDS + FUSE_SECONDS
@@ -205,6 +200,8 @@ def test_dropped_group_is_blocked_and_cannot_be_extended(clock: PausingClock) ->
 
 
 class RecordingNft:
+    """A stand-in for libnftables that appends its commands to a shared list."""
+
     def __init__(self, calls: list[object]) -> None:
         self.calls = calls
 
@@ -214,6 +211,8 @@ class RecordingNft:
 
 
 class RecordingElements:
+    """A stand-in for the netlink element client that appends its transactions to a shared list."""
+
     def __init__(self, calls: list[object]) -> None:
         self.calls = calls
 
@@ -235,7 +234,7 @@ def test_repair_of_removed_filter_first_blocks_in_one_transaction(clock: Pausing
 
 
 class VanishingChainNft(FakeNft):
-    """A chain that is listed, and gone when it is to be deleted: its interface went meanwhile."""
+    """Lists a chain that no longer exists when it is deleted, because its interface was removed in the meantime."""
 
     def __init__(self) -> None:
         self.deleted: list[str] = []
@@ -257,7 +256,7 @@ INSTANCE = "web@n1"
 
 
 def allowing_sets(kernel: FakeElements, address: str) -> set[str]:
-    """The sets that let the address do something now."""
+    """Return the names of the sets that currently allow traffic for the address."""
     names = {
         name
         for (name, key), end in kernel.expiries.items()

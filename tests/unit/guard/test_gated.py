@@ -1,4 +1,4 @@
-"""What was gated before a start of the machine is gated again before anybody says so."""
+"""Test that the filtered addresses are saved, so that they are filtered again right after a reboot."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ ADDRESSES = frozenset({Address("eth0", "10.0.0.9"), Address("eth1", "fd00::9")})
 
 
 class SyncWriter:
-    """Writes when it is asked; ``error`` is what goes wrong."""
+    """A file writer that writes immediately, or fails with ``error`` if that is set."""
 
     def __init__(self, path: Path) -> None:
         self.path = path

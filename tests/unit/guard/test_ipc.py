@@ -1,4 +1,4 @@
-"""The socket itself, and who may ask what: real sockets, the guard's own loop, no kernel."""
+"""Test the guard socket and its authorization, with real sockets, the guard's event loop and a fake kernel."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.unit.guard.fakes import GuardHarness
 
 
 class IpcHarness:
-    """A desk with its server; ``connect`` connects to it."""
+    """A request handler and its socket server. :meth:`connect` opens a client connection."""
 
     def __init__(self, path: Path) -> None:
         self.path = path

@@ -1,4 +1,7 @@
-"""A machine that can neither hear a leader nor let go of a disk ends itself, in time for the others and not before."""
+"""Test the emergency reset of a machine that can neither reach a leader nor release a disk.
+
+The reset must happen before other nodes use the disk, and no earlier than necessary.
+"""
 
 from __future__ import annotations
 
@@ -72,7 +75,7 @@ def test_no_reset_for_hung_unmount_while_leader_is_reachable() -> None:
 
 
 def test_guard_that_wakes_too_late_resets_without_unmounting() -> None:
-    """Others may use the disk by now: an unmount would write old data over theirs."""
+    """Other nodes may be using the disk by now, and an unmount would overwrite their data with old data."""
     harness = start_guard()
     hold_group(harness)
     harness.loop.time += 30

@@ -1,4 +1,4 @@
-"""A group with hundreds of addresses costs the guard as few looks at the kernel as one with a few."""
+"""Test that a group with hundreds of addresses needs no more kernel queries than a group with a few."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Datagrams of the guard over real sockets on loopback: they follow the members."""
+"""Test the guard's lease sockets on the loopback interface, including changes of membership."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from hasys.guard.protocol import StoreEndpoint
 
 @dataclass(frozen=True)
 class PartialConfig:
-    """The part of node.yaml that is needed."""
+    """The part of node.yaml that the lease sockets need."""
 
     me: Member
     voters: tuple[Member, ...]
@@ -64,13 +64,13 @@ def test_paths_to_other_machines_and_their_max_payload_are_known() -> None:
             sockets.send_on_path("n2", 1, b"there")
             assert second.recv(64) == b"there"
             assert receive_all(first) == []
-            assert sockets.max_payload("n2", 0) == 65_535 - 28  # the loopback interface carries all that IP can
+            assert sockets.max_payload("n2", 0) == 65_535 - 28  # loopback carries the largest IP packet
         finally:
             sockets.close()
 
 
 def receive_all(sock: socket.socket) -> list[bytes]:
-    """Everything that waits in the socket: on loopback a datagram is there as soon as it was sent."""
+    """Return all datagrams queued in the socket. On loopback, a datagram is queued as soon as it is sent."""
     sock.setblocking(False)
     datagrams = []
     while True:
@@ -110,5 +110,5 @@ def test_send_uses_network_of_last_valid_reply_and_falls_back_to_all() -> None:
 
 
 def source_port(sock: socket.socket, sockets: LeaseSockets) -> int:
-    """The port that the guard's socket of the first network has."""
+    """Return the port of the guard's socket on the first network."""
     return int(sockets._sockets["127.0.0.11"].getsockname()[1])

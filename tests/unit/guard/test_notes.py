@@ -1,4 +1,4 @@
-"""What a guard writes down before it may be reset, and what the guard of the next boot makes of it."""
+"""Test what a guard records in its crash log before a possible reset, and what the next boot's guard reports."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ PLAN = Plan("web", 5, 7, (IP, APP))
 def boot_guard(
     disk: FakeFileWriter, boot_id: str = "first", *, mode: str = "off", reset_by_watchdog: bool = False
 ) -> GuardHarness:
-    """A guard of this boot of the machine, which finds what the disk has."""
+    """Start a guard in the machine's boot ``boot_id``, with the crash log that ``disk`` holds."""
     harness = GuardHarness(
         PersistentState(agent=AgentProcess(7, 99, "/cg/agent")),
         mode=mode,
@@ -100,7 +100,7 @@ def test_stuck_fence_is_recorded_before_watchdog_resets_machine() -> None:
     harness = boot_guard(disk, mode="required")
     hold_group(harness)
     harness.machine.unkillable.add(APP.path)
-    harness.loop.advance(9.0)  # the lease has ended; the watchdog has not barked
+    harness.loop.advance(9.0)  # after the lease, before the watchdog reset
     assert harness.watchdog_device.resets_at > harness.loop.time
     (reason, cause), *_ = fence_reports(boot_guard(disk, "second", mode="required"))
     assert reason == "NodeFencedItself"
@@ -147,7 +147,10 @@ def test_override_report_survives_power_loss() -> None:
 
 
 def test_undelivered_reports_are_loaded_from_files_of_older_versions(tmp_path: Path) -> None:
-    """Reports of oaths were below the run directory alone, notes on the disk alone, each with numbers of its own."""
+    """Older versions kept override reports only in the run directory and fence reports only on the disk.
+
+    Each kind of report had its own serial numbers.
+    """
     fence_report = {
         "serial": 9,
         "time": 1.5,

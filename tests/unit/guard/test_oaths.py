@@ -1,4 +1,4 @@
-"""A guard under an operator's oath: what is durable, what is said, and what ends it."""
+"""Test a guard under an operator's quorum override: what is persisted, what is reported, and what ends it."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ IP = AddressEntry("eth0", "10.77.0.100", "web-ip")
 APP = CgroupEntry("/cg/groups/web/web-app", "web-app")
 PLAN = Plan("web", 5, 7, (IP, APP))
 START_DELAY_SECONDS = with_drift(TIMING.ttl) + TIMING.keepalive
-"""Seconds after which an oath is permitted."""
+"""The seconds after which a group under an override is permitted."""
 
 
 @pytest.fixture
@@ -32,7 +32,7 @@ def harness() -> GuardHarness:
 
 
 def advance_isolated(harness: GuardHarness, seconds: float) -> None:
-    """Time passes, the agent lives, no leader answers."""
+    """Advance the clock while the agent is alive and no leader answers."""
     end = harness.loop.time + seconds
     while harness.loop.time < end:
         harness.guard.agent_seen_at = harness.loop.time
@@ -112,7 +112,7 @@ def test_leader_epoch_replaces_override_without_interruption(harness: GuardHarne
 
 
 def test_fence_between_override_plan_and_leader_plan_kills_agent(harness: GuardHarness) -> None:
-    """The plan of the leader's epoch is stored, but what runs was permitted under the oath."""
+    """The plan for the leader's epoch is stored, but the running resources were permitted under the override."""
     serve_under_override(harness)
     assert harness.guard.plan(Plan("web", 6, 7, (IP, APP))) == "pending"
     harness.grant()
@@ -162,7 +162,7 @@ def test_restarted_guard_ends_override_that_expired_in_kernel() -> None:
 
 
 def test_restarted_holder_keeps_override_epoch_and_no_other() -> None:
-    """The agent may have planned the leader's epoch already; no grant has named it yet."""
+    """The agent may already have planned the leader's epoch, which no grant has named yet."""
     persistent = (
         PersistentState()
         .with_override("web", StoredOverride(5, 90.0), "by root", 1.0)

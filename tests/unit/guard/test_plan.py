@@ -1,4 +1,4 @@
-"""What the guard must be able to undo survives it, and never gets older."""
+"""Test that the guard's persistent state survives a restart and never moves back to an older plan."""
 
 from __future__ import annotations
 
@@ -149,7 +149,7 @@ def test_old_disk_stays_until_released_when_its_path_points_elsewhere() -> None:
     old = PersistentState().with_plan(Plan("web", 1, 1, (DISK,))).with_permitted("web")
     moved = MountEntry("/dev/sdb", "/srv/data", "disk", "8:32", 9)
     assert old.with_plan(Plan("web", 1, 2, (moved,))).plans["web"].mounts == (moved, DISK)
-    path_missing = old.with_plan(Plan("web", 1, 2, (DISK_WITHOUT_NUMBER,)))  # its path is away, its mount may be there
+    path_missing = old.with_plan(Plan("web", 1, 2, (DISK_WITHOUT_NUMBER,)))  # its path is gone, but it may be mounted
     assert path_missing.plans["web"].mounts == (DISK_WITHOUT_NUMBER, DISK)
 
 
@@ -164,7 +164,7 @@ def test_mount_stays_permitted_from_first_permit_until_release(tmp_path: Path) -
     assert permitted_flags(state) == [False]
     state = state.with_permitted("web")
     assert permitted_flags(state) == [True]
-    state = state.with_plan(Plan("web", 2, 2, (DISK,)))  # not permitted yet: what is mounted is of the last epoch
+    state = state.with_plan(Plan("web", 2, 2, (DISK,)))  # not yet permitted; the mount is the last epoch's
     assert (permitted_flags(state), state.plans["web"].permitted) == ([True], False)
     assert permitted_flags(state.with_released("web", 2).with_plan(Plan("web", 3, 3, (DISK,)))) == [False]
 

@@ -1,4 +1,4 @@
-"""The guard's questions to the stores of other machines, in virtual time."""
+"""Test the guard's probes of the stores on other machines, in virtual time."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def harness() -> GuardHarness:
 
 
 def reply_to(harness: GuardHarness, request: ProbeRequest) -> None:
-    """Its store sends it back."""
+    """Deliver the store's reply to a probe."""
     harness.guard.on_datagram(probing.encode(ProbeReply("n1", request.number, request.path), "demo", KEY), remote=True)
 
 
@@ -46,7 +46,7 @@ def test_store_that_answers_only_small_probes_is_reported_lost_for_large(harness
 
 @pytest.mark.parametrize("rounds", range(1, 7))
 def test_store_back_from_partition_is_not_reported_lost_for_large_packets(harness: GuardHarness, rounds: int) -> None:
-    """That word would move the leadership, at the very moment at which the next machine may be lost."""
+    """Such a report would transfer the leadership just when the next machine may fail."""
     harness.set_level(level.PROBES)
     for number in range(4 + rounds + 8):
         harness.advance(INTERVAL_SECONDS)

@@ -1,4 +1,4 @@
-"""The lines between agent and guard: everything of the protocol comes back as it was, everything else is refused."""
+"""Test the protocol between agent and guard: valid requests round-trip, and everything else is refused."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The text of the gate's table, and reading it back."""
+"""Test the generation of the address filter's nftables table and the parsing of its listings."""
 
 from __future__ import annotations
 
@@ -51,5 +51,5 @@ def test_chain_suffixes_are_parsed_from_listing() -> None:
 
 
 def test_group_mark_never_equals_fuse_mark() -> None:
-    assert ruleset.group_mark("") != ruleset.FUSE_MARK  # the CRC of nothing is 0
+    assert ruleset.group_mark("") != ruleset.FUSE_MARK  # the CRC of an empty string is 0
     assert ruleset.group_mark("web") != ruleset.FUSE_MARK

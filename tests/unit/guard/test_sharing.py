@@ -1,4 +1,4 @@
-"""What the guard does to the filter of a farm: closed first, opened last, and never left open by a failure."""
+"""Test how the guard controls a farm's buckets: they close first, open last, and stay open after no failure."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ LOW, HIGH = (1 << 128) - 1, ALL_BUCKETS & ~((1 << 128) - 1)
 
 
 class FarmNode(GuardHarness):
-    """One seat, planned and permitted, at level 10."""
+    """A guard with a farm filter, at the feature level that supports farms."""
 
     def __init__(
         self, state: PersistentState | None = None, remaining: dict[str, float] | None = None, **options: object
@@ -43,7 +43,7 @@ class FarmNode(GuardHarness):
         self.share_seqs = itertools.count(1)
 
     def grant_buckets(self, owned: int, exclusive: int = 0, *other_groups: tuple[str, int, int]) -> None:
-        """The leader answers the last keep-alive."""
+        """Reply to the last keep-alive with a grant of the instance and its buckets."""
         last = self.sockets.sent[-1]
         self._version += 1
         grant = Grant(
@@ -58,13 +58,14 @@ class FarmNode(GuardHarness):
 
     @property
     def reported(self) -> tuple[int, int, bool]:
-        """Of the last keep-alive: open, left, whether it serves."""
+        """The open buckets, the draining buckets and the readiness in the last keep-alive."""
         ((_, opened, draining, ready),) = self.sockets.sent[-1].instances
         return opened, draining, ready
 
 
 @pytest.fixture
 def node() -> FarmNode:
+    """Return a node with one farm instance that is planned, permitted and ready."""
     node = FarmNode()
     node.guard.start()
     node.grant_buckets(0)
@@ -229,11 +230,11 @@ def group_status(guard: Guard) -> list[dict[str, object]]:
     return groups
 
 
-# ---------------------------------------------------------------------- two nodes, no witness
+# ---------------------------------------------------------------------- two nodes without a witness
 
 
 def two_node_farm(policy: str) -> FarmNode:
-    """It has the seat and answers for the farm too, with half of the clients; then the other node is lost."""
+    """Return one of two nodes. It holds its instance with half of the buckets, and also the farm's relay."""
     node = FarmNode(disk=FakeFileWriter(), policy=policy)
     node.guard.start()
     relay_grant = ("web", 1, 7)
@@ -249,7 +250,7 @@ def two_node_farm(policy: str) -> FarmNode:
 
 
 def advance_isolated(node: FarmNode, seconds: float) -> None:
-    """The agent lives, and no store answers."""
+    """Advance the clock while the agent is alive and no store answers."""
     end = node.loop.time + seconds
     while node.loop.time < end:
         node.guard.agent_seen_at = node.loop.time
@@ -292,7 +293,7 @@ def test_guard_restarted_without_leader_keeps_open_buckets() -> None:
     assert restarted.reported == (LOW, 0, True), "a leader that comes hears it first"
 
 
-# ---------------------------------------------------------------------- three nodes without a majority
+# ---------------------------------------------------------------------- three nodes without a quorum
 
 
 def test_override_opens_all_buckets_after_earlier_leases_have_expired(node: FarmNode) -> None:

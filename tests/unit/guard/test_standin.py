@@ -1,4 +1,4 @@
-"""Who stands in for a guard that is replaced: a program never outlives the lease because no guard came back."""
+"""Test the restart watchdog, which ensures that no process outlives the lease when a guard fails to come back."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ FENCE_BUDGET_SECONDS = 0.1
 
 
 class FakeNode:
-    """One that runs a program, in virtual time; ``guard_running``: whether a guard has the lock."""
+    """A node that runs one program, in virtual time. ``guard_running`` is whether a guard holds the lock."""
 
     def __init__(self) -> None:
         self.now, self.guard_running, self.lease_end = 100.0, True, 101.0

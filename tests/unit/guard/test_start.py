@@ -1,4 +1,4 @@
-"""A guard that was killed is back before its lease ends, also on a busy machine."""
+"""Test that a guard starts fast enough to return before its lease expires, even on a busy machine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The guard of two nodes without a third voter: what is durable before what, and what ends a token."""
+"""Test the ownership tokens of two nodes without a third voter: the order of their writes, and what ends a token."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ PLAN = Plan("web", 5, 7, (IP, APP))
 
 
 class DeferredWriter(FileWriter):
-    """Written when the test says so."""
+    """A file writer whose writes complete only when the test calls :meth:`complete`."""
 
     def __init__(self) -> None:
         self.content: dict[str, int] = {}
@@ -47,7 +47,7 @@ class DeferredWriter(FileWriter):
 
 
 class TokenHarness(GuardHarness):
-    """A guard that holds by tokens."""
+    """A guard that holds groups by ownership tokens."""
 
     def __init__(
         self, stored_tokens: Mapping[str, int], state: PersistentState | None = None, policy: str = "safe"
@@ -64,7 +64,7 @@ class TokenHarness(GuardHarness):
         self.disk.complete()
 
     def advance_isolated(self, seconds: float) -> None:
-        """Time passes, the agent lives, no leader answers."""
+        """Advance the clock while the agent is alive and no leader answers."""
         end = self.loop.time + seconds
         while self.loop.time < end:
             self.guard.agent_seen_at = self.loop.time

@@ -1,4 +1,4 @@
-"""When the watchdog is petted, when it is left to bark, and what is allowed without one."""
+"""Test when the watchdog is petted, when it is left to reset the machine, and what is allowed without one."""
 
 from __future__ import annotations
 
@@ -54,13 +54,13 @@ def test_armed_watchdog_is_reported_with_its_timeout() -> None:
 
 @proves("S1b")
 def test_stuck_fence_resets_machine_within_one_timeout_of_last_grant() -> None:
-    """A leader waits so long before another node starts more than an address."""
+    """A leader waits this long before it lets another node start anything other than an address."""
     harness = start_guard()
     hold_group(harness)
     harness.advance(2.0, web=(1, 7))
     last_grant = harness.loop.time
     harness.machine.unkillable.add(APP.path)
-    harness.loop.advance(30.0)  # no answer any more, and the fence does not end
+    harness.loop.advance(30.0)  # no more replies, and the fence is stuck
     assert harness.guard.fences.jobs
     assert harness.watchdog_device.resets_at <= last_grant + 10.0
 
@@ -75,7 +75,7 @@ def test_grant_that_omits_held_group_does_not_pet() -> None:
     assert harness.guard.persistent.held == {"web", "db"}
     last_pet = harness.watchdog_device.pets[-1]
     harness.machine.unkillable.add(APP.path)
-    harness.advance(1.0, db=(1, 7))  # web is revoked, and does not die
+    harness.advance(1.0, db=(1, 7))  # web is revoked and does not die
     assert harness.watchdog_device.pets[-1] - last_pet < 0.1
 
 
@@ -158,7 +158,10 @@ def test_stop_reports_watchdog_that_cannot_be_disarmed() -> None:
 
 
 def restart_guard(previous: GuardHarness, mode: str = "required", *, supervisor_has_fd: bool = True) -> GuardHarness:
-    """The earlier guard is killed, and the next one starts; ``supervisor_has_fd``: whoever starts them has the descriptor too."""
+    """Kill the previous guard and start a new one.
+
+    ``supervisor_has_fd`` is whether the process that starts the guards also holds the watchdog's descriptor.
+    """
     device = previous.watchdog_device
     device.supervisor_has_fd = supervisor_has_fd
     device.close()
@@ -179,7 +182,7 @@ def test_guard_crash_loop_does_not_postpone_reset(uptime: float) -> None:
     harness.advance(2.0, web=(1, 7))
     last_grant = harness.loop.time
     harness.machine.unkillable.add(APP.path)
-    while harness.loop.time < last_grant + 9.0:  # cut off, and what it holds does not die
+    while harness.loop.time < last_grant + 9.0:  # partitioned, and the held group does not die
         harness.loop.advance(uptime)
         harness = restart_guard(harness)
     assert harness.watchdog_device.resets_at <= last_grant + 10.0
@@ -196,7 +199,7 @@ def test_guard_crash_loop_causes_no_reset_when_nothing_is_held() -> None:
 def test_watchdog_is_disarmed_when_no_longer_configured() -> None:
     harness = restart_guard(start_guard(), "off")
     assert harness.watchdog.descriptor is None
-    harness.watchdog_device.close_supervisor_fd()  # told by the guard's first word that it need not be kept
+    harness.watchdog_device.close_supervisor_fd()  # the guard's first message says that it is not needed
     assert not harness.watchdog_device.armed
 
 
@@ -209,7 +212,7 @@ def test_watchdog_with_fixed_timeout_below_two_ttls_is_not_used() -> None:
 
 
 class FakeDriver:
-    """A watchdog driver behind an ordinary file: it knows these requests, and everything that is written."""
+    """A watchdog driver backed by a regular file. It implements three ioctls, and the file records all writes."""
 
     SET, GET, SUPPORT, MAGIC_CLOSE = 0xC0045706, 0x80045707, 0x80285700, 0x0100
 
@@ -239,7 +242,7 @@ def test_driver_is_loaded_only_when_device_is_missing(tmp_path: Path, monkeypatc
     monkeypatch.setattr("subprocess.run", lambda argv, **_: loaded.append(argv))
     load_driver(WatchdogConfig("auto", tmp_path / "none"))
     load_driver(WatchdogConfig("off", tmp_path / "none", driver="softdog"))
-    load_driver(WatchdogConfig("auto", tmp_path, driver="softdog"))  # it is there
+    load_driver(WatchdogConfig("auto", tmp_path, driver="softdog"))  # the device exists
     load_driver(WatchdogConfig("auto", tmp_path / "none", driver="softdog"))
     assert loaded == [["modprobe", "softdog"]]
 
@@ -275,6 +278,7 @@ def test_device_without_known_timeout_is_refused(make_driver: Callable[..., Fake
 
 
 def test_device_without_magic_close_is_refused(make_driver: Callable[..., FakeDriver]) -> None:
+    """Such a watchdog stops when its guard dies."""
     stub = make_driver(options=0)
     with pytest.raises(OSError, match=r"no magic close.*nowayout=1"):
         stub.open()
@@ -282,7 +286,9 @@ def test_device_without_magic_close_is_refused(make_driver: Callable[..., FakeDr
 
 
 def test_ipmi_watchdog_is_accepted_and_started_on_open(make_driver: Callable[..., FakeDriver]) -> None:
-    """``ipmi_watchdog`` claims no feature, and starts with the first pet: drivers/char/ipmi/ipmi_watchdog.c."""
+    """``ipmi_watchdog`` advertises no features and starts with the first pet
+    (``drivers/char/ipmi/ipmi_watchdog.c``).
+    """
     stub = make_driver(options=0, name="IPMI")
     device = stub.open()
     assert stub.file.read_bytes() == b"\0"

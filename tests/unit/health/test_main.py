@@ -1,4 +1,4 @@
-"""The answers over the wire, with a guard that answers, is silent, or has gone."""
+"""Test the health endpoint over HTTP, with a guard that responds, hangs or has exited."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.anyio, proves("E5")]
 
 
 class FakeGuard:
-    """Answers to status as the real one does."""
+    """A guard socket that answers status requests in the format of the real guard."""
 
     def __init__(self) -> None:
         self.permitted, self.unresponsive, self.requests = True, False, 0

@@ -1,4 +1,4 @@
-"""Whom a load balancer is told to send clients to."""
+"""Test which nodes the health endpoint reports to a load balancer as serving a group."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ ELSEWHERE, FORBIDDEN = "it does not run here", "this node may not serve it now"
         ({"web": make_group("web", "n2")}, {}, ELSEWHERE),
         ({"web": make_group("web", "n2", 4)}, {"web": PERMITTED}, ELSEWHERE),
         ({"web": make_group("web", "n1", 4)}, {"web": PERMITTED}, ELSEWHERE),
-        ({"web": make_group("web", "n2")}, {"web": GroupPermit(4, permitted=True)}, ""),  # an operator's oath
+        ({"web": make_group("web", "n2")}, {"web": GroupPermit(4, permitted=True)}, ""),  # a quorum override
         ({}, {"web": PERMITTED}, "it is not known here"),
         (make_farm("0" * 63 + "1"), {"web@n1": PERMITTED}, ""),
         (make_farm("0" * 64), {"web@n1": PERMITTED}, "it gets no new clients here"),

@@ -1,4 +1,4 @@
-"""rtnetlink address messages are read as the kernel writes them (linux/if_addr.h), and anything else is left alone."""
+"""Tests that rtnetlink address messages are parsed as linux/if_addr.h defines them and other messages are ignored."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a lab's cluster says of its groups is of now, however late its feed tells."""
+"""Tests that a lab cluster reports the current state of its groups, however far its status feed lags."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ AFTER = status("n2", redundant=True)
 
 
 class LaggingCluster(Cluster):
-    """A cluster without machines, on a computer so busy that its feed tells what was."""
+    """A cluster without machines, on a host so busy that the status feed delivers stale statuses."""
 
     def __init__(self, *, feed: list[Status], responses: list[Status | CommandFailed]) -> None:
         self._feed_statuses = feed
         self._responses = responses
 
     def wait(self, condition: Callable[[Status], object], timeout: float, what: str) -> Status:
-        """What the feed tells next, as far as it meets the condition."""
+        """Return the next status from the feed that meets the condition."""
         while self._feed_statuses:
             if holds(condition, candidate := self._feed_statuses.pop(0)):
                 return candidate
@@ -56,7 +56,7 @@ class LaggingCluster(Cluster):
 def test_active_node_comes_from_a_fresh_status_query(
     feed: list[Status], responses: list[Status | CommandFailed]
 ) -> None:
-    """A test took the status before a fault, which came late, for the one after it."""
+    """A status from before a fault can arrive late and must not be mistaken for the status after the fault."""
     assert LaggingCluster(feed=feed, responses=responses).wait_redundant("web") == "n2"
 
 

@@ -1,4 +1,4 @@
-"""What the demo says when it cannot run."""
+"""Tests for the message that the demo prints when it cannot run."""
 
 from __future__ import annotations
 

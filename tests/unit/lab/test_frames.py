@@ -1,4 +1,4 @@
-"""The questions of the watcher are well-formed, and only true answers to them count."""
+"""Tests that the watcher's request frames are well-formed and that only matching replies are accepted."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def arp_reply(tag: int, address: str = "10.77.0.100", operation: int = 2) -> byt
 
 
 def echo_reply(request: bytes) -> bytes:
-    """What a correct host answers to an IPv4 echo request (checksums aside: the asker trusts its own wire)."""
+    """Return a correct host's reply to an IPv4 echo request, except for the checksums, which the parser ignores."""
     head = request[14:34]
     return BUILDER.mac + NODE_MAC + request[12:14] + head[:12] + head[16:20] + head[12:16] + b"\0" + request[35:]
 

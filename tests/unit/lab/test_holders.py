@@ -1,4 +1,7 @@
-"""Two nodes with one disk or program: exact on made-up looks, complete and free of false alarms on generated ones."""
+"""Tests for detecting that two nodes hold the same disk or run the same program.
+
+Fixed samples check exact results. Generated samples check that there are no false negatives or false positives.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from tests.lab.holders import GUARD_RECOVERY_SECONDS, SAMPLE_SECONDS, UsageHisto
 def sampled(
     *processes: tuple[str, float, float], until: float = 3.0, every: float = SAMPLE_SECONDS, offset: float = 0.0
 ) -> UsageHistory:
-    """One machine, looked at until then; ``processes``: a process, when it began and when it ended."""
+    """Return the samples of one machine up to ``until``. Each of ``processes`` is a name, a start and an end time."""
     trail, now = UsageHistory(), offset
     while now < until:
         trail.record_sample(
@@ -34,7 +37,7 @@ def test_program_on_two_nodes_is_reported_with_overlap_duration() -> None:
 
 
 def test_gap_between_successive_processes_does_not_count_as_holding() -> None:
-    """A mount that came back, or a program that was started again, while the other node had it."""
+    """A mount was restored or a program was restarted, and the other node held it in between."""
     assert find_overlaps(sampled(("a", 0, 1), ("b", 1.02, 3)), sampled(("c", 1.001, 1.019), every=0.001)) == []
 
 

@@ -1,4 +1,4 @@
-"""The judgements of the life-cycle test, on made-up histories."""
+"""Tests for the checks of the lifecycle test, with synthetic histories."""
 
 from __future__ import annotations
 

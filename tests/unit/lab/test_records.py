@@ -1,4 +1,4 @@
-"""What a probe writes is what the lab reads, at any moment."""
+"""Tests that the lab can read, at any moment, exactly what a probe has recorded."""
 
 from __future__ import annotations
 

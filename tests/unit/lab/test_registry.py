@@ -1,4 +1,4 @@
-"""Labs that start together clear away together."""
+"""Tests for the cleanup of stale labs when several labs start at the same time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A lab's files are removed whatever a test left in them."""
+"""Tests that a lab's files are removed regardless of what a test left in them."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from hasys.lab import registry
 
 @pytest.fixture
 def data_dir(tmp_path: Path) -> Iterator[Path]:
-    """A directory that is removed even if the test fails, because pytest cannot remove a very deep tree either."""
+    """Return a directory that is removed even if the test fails, because pytest cannot remove a very deep tree."""
     yield tmp_path / "data"
     subprocess.run(["rm", "-rf", tmp_path / "data"], check=True)
 
@@ -30,7 +30,7 @@ def test_record_with_a_very_deep_tree_is_removed(
     record.folder.mkdir(parents=True)
     data_dir.mkdir()
     parent = os.open(data_dir, os.O_RDONLY)
-    for _ in range(3000):  # beyond both the recursion limit and PATH_MAX
+    for _ in range(3000):  # Beyond both the recursion limit and PATH_MAX.
         os.mkdir("d", dir_fd=parent)
         child = os.open("d", os.O_RDONLY, dir_fd=parent)
         os.close(parent)
@@ -51,7 +51,7 @@ def test_removal_does_not_follow_symbolic_links(tmp_path: Path) -> None:
     (tree / "link").symlink_to(outside)
 
     registry.remove_tree(tree)
-    registry.remove_tree(tree)  # a missing tree is not an error
+    registry.remove_tree(tree)  # A missing tree is not an error.
 
     assert not tree.exists()
     assert (outside / "file").exists()

@@ -1,4 +1,4 @@
-"""The client's strip shows what the probe recorded."""
+"""Tests that the client's timeline in the demo shows what the probe recorded."""
 
 from __future__ import annotations
 

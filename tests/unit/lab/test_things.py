@@ -1,4 +1,6 @@
-"""What must be on one node: as manifests name it, and as a kernel shows it."""
+"""Tests for finding the resources that may be active on only one node, in manifests and in the kernel's process
+data.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The judgement over records: exact on made-up times, complete and free of false alarms on generated ones."""
+"""Tests for the analysis of recorded requests, which measures outages and detects overlapping address holders.
+
+Fixed times check exact results. Generated times check that there are no false negatives or false positives.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +15,14 @@ from hasys.lab.watch import PERIOD
 
 
 def answered_requests(start: float, end: float, period: float = 0.005, latency: float = 0.0001) -> list[Question]:
-    """Questions from start to end, all answered."""
+    """Return requests from ``start`` to ``end`` that were all answered."""
     return [
         Question(start + i * period, start + i * period + latency) for i in range(1 + round((end - start) / period))
     ]
 
 
 def holder_requests(held: list[tuple[float, float]], until: float, offset: float = 0.0) -> list[Question]:
-    """One machine's questions over [0, until], answered exactly while it held the address."""
+    """Return the requests to one machine over [0, until], answered exactly while the machine held the address."""
     requests = []
     t = offset
     while t < until:
@@ -48,7 +51,7 @@ def test_outage_without_recovery_lasts_until_end_of_window() -> None:
 
 
 def test_late_response_counts_at_its_arrival_time() -> None:
-    late = Question(1.01, 1.61)  # waited in the neighbour queue of the client
+    late = Question(1.01, 1.61)  # Waited in the client's neighbor queue.
     result = outage([*answered_requests(0, 1), late, *answered_requests(1.61, 2)], start=0.5, end=1.9)
     assert result.longest == pytest.approx(0.61, abs=0.001)
 
@@ -60,7 +63,7 @@ def test_outage_reports_longest_pause_of_probe() -> None:
 
 
 def test_outage_net_of_probe_pause_is_never_negative() -> None:
-    """A slow answer to a question before the pause shortens the silence."""
+    """A slow response to a request from before the pause shortens the gap between responses."""
     result = outage([*answered_requests(0, 1), Question(1.0, 1.04), *answered_requests(1.05, 2)], start=0.5, end=1.9)
     assert result.longest < result.blind
     assert result.felt == 0.0
@@ -92,7 +95,7 @@ def test_overlap_names_both_holders_and_its_duration() -> None:
 
 
 def test_rapidly_alternating_holders_are_an_overlap() -> None:
-    """n1 answers every other question, n2 in between: within 20 ms that is no change of hands."""
+    """n1 answers every other request and n2 answers in between. Within 20 ms, that cannot be a handover."""
     n1 = [Question(t, t + 0.0001 if i % 2 == 0 else None) for i, t in enumerate([0.0, 0.004, 0.008])]
     n2 = [Question(t + 0.001, t + 0.0011) for t in [0.002, 0.004, 0.005]]
     assert len(overlaps({"n1": n1, "n2": n2})) == 1

@@ -1,4 +1,4 @@
-"""Buckets of farms between leader and guards, rule by rule."""
+"""Test each rule by which the leader and the guards hand over the buckets of a farm."""
 
 from __future__ import annotations
 
@@ -182,8 +182,10 @@ def test_former_leader_reports_facts_without_buckets() -> None:
 
 
 def test_redistribution_among_hundred_nodes_notifies_placement_once() -> None:
-    """Each gives up one of its two buckets, all to the same node: what the leader did for every word, it would do a
-    hundred times."""
+    """Each node gives one of its two buckets to the same node.
+
+    Any work that the leader did for each report would be done a hundred times.
+    """
     farms = FarmGrantor(lambda: 0.0, lambda node: (), frees_on_expiry=True)
     nodes = [f"n{number}" for number in range(100)]
     retained = {node: 1 << number for number, node in enumerate(nodes)}

@@ -1,4 +1,4 @@
-"""The leader's side, rule by rule. All times are seconds of the leader's clock."""
+"""Test each rule of the leader's side of the lease protocol. All times are seconds on the leader's clock."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from hasys.store.values import observation_of
 from tests.proofs import proves
 
 TIMING = LEGACY_PROFILES["default"]
-"""Round figures that never change: what is computed by hand here stays true."""
+"""Round numbers that never change, so that the times written out in these tests stay correct."""
 
 LATE = 100.0
-"""Long after any earlier leader's grants are over."""
+"""A time long after all grants of earlier leaders have expired."""
 
 
 @dataclass
 class LeaderHarness:
-    """A granter with what it is told, so that tests say only what they are about."""
+    """A grantor together with its inputs, so that each test specifies only the inputs that matter to it."""
 
     grantor: Grantor
     assignments: Assignments
@@ -49,6 +49,7 @@ class LeaderHarness:
         health: GuardHealth = GuardHealth(),  # noqa: B008
         lingering: Mapping[str, bool] | None = None,
     ) -> Grant:
+        """Deliver a keep-alive from ``node`` and return the grant that answers it."""
         self.seq += 1
         keepalive = KeepAlive(
             "c", node, boot, self.seq, 1000 + self.seq, None if age is None else (term or self.term, 1), age,
@@ -247,7 +248,7 @@ def test_new_leader_waits_for_overrun_of_unseen_node_unless_it_is_fenced() -> No
     leader.silent_since = LATE
     later = LATE + with_drift(TIMING.ttl)
     assert granted(leader.receive("n2", later)) == []
-    leader.assignments = Assignments(leader.assignments.groups, {"n1": ""})  # sworn, or fenced; its boot is not known
+    leader.assignments = Assignments(leader.assignments.groups, {"n1": ""})  # confirmed off or fenced; boot unknown
     assert granted(leader.receive("n2", later - 0.1)) == [], (
         "what an earlier leader granted to anybody ends with the lease"
     )
@@ -368,7 +369,7 @@ def test_timing_change_settles_only_after_grants_with_old_ttl_expire() -> None:
 
 
 def test_empty_grants_also_delay_settling_of_timing_change() -> None:
-    """By such a grant too a guard keeps the longer periods, and must not be judged by the shorter ones."""
+    """An empty grant also makes a guard keep the longer periods, so the shorter ones must not yet apply to it."""
     leader = make_leader()
     leader.receive("n1", LATE)
     leader.grantor.set_timing(PROFILES["fast"], TIMING.ttl)
@@ -396,7 +397,7 @@ def test_guard_on_old_longer_period_is_granted_until_old_grants_expire() -> None
 
 
 def test_wait_covers_worst_case_clock_drift() -> None:
-    """A guard whose clock is slow by RHO holds for ttl / (1 - RHO); a leader's that is fast waits shortest."""
+    """A guard whose clock is slow by RHO holds for ttl / (1 - RHO), and a leader with a fast clock waits least."""
     held = TIMING.ttl / (1 - RHO)
     waited = with_drift(TIMING.ttl) / (1 + RHO)
     assert waited >= held - 1e-12
@@ -422,11 +423,11 @@ def test_new_leader_records_no_handover_for_continuing_holder() -> None:
     assert list(leader.grantor.handovers) == []
 
 
-# ---------------------------------------------------------------------- what a guard says of programs and disks
+# ---------------------------------------------------------------------- reports of lingering processes and disks
 
 
 def leader_after_revocation(overrun: float = 0.0) -> LeaderHarness:
-    """n1 had the group, is heard by this leader, and lost it for good."""
+    """Return a leader that has had contact with n1, the holder of ``web``, and has revoked the group from it."""
     leader = make_leader(web=assigned_to("n1", overrun=overrun))
     leader.receive("n1", LATE, {"web": 1}, lingering={"web": False})
     leader.assign(web=replace(moved_to_n2(revoked=True), overrun=overrun))

@@ -1,4 +1,4 @@
-"""The guard's side, rule by rule. All times are seconds of the guard's clock."""
+"""Test each rule of the guard's side of the lease protocol. All times are seconds on the guard's clock."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from hasys.model.timing import LEGACY_PROFILES
 from tests.proofs import proves
 
 TIMING = LEGACY_PROFILES["default"]
-"""Round figures that never change: what is computed by hand here stays true."""
+"""Round numbers that never change, so that the times written out in these tests stay correct."""
 
 STORES = ("n1", "n2", "w")
 
 
 def approx(seconds: float) -> Any:
-    """Equal but for rounding."""
+    """Return a value that compares equal to ``seconds`` except for rounding errors."""
     return pytest.approx(seconds)
 
 
@@ -43,7 +43,7 @@ def grant_for(
 
 
 def holder_with_web(now: float = 10.0) -> LeaseHolder:
-    """Permitted web at epoch 1, version 7, until ``now`` + 0.95."""
+    """Return a holder that is permitted ``web`` at epoch 1 and version 7 until ``now`` + 0.95."""
     holder = make_holder()
     holder.register_plan("web", 1, 7, now)
     effects = holder.on_grant(grant_for(send_keepalive(holder, now), ("web", 1, 7)), now + 0.001)

@@ -1,4 +1,4 @@
-"""A guard that is cut from the leader alone keeps its lease by way of another store."""
+"""Test that a guard that is cut off from only the leader keeps its lease through another store."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ GUARD, LEADER, WITNESS = "127.0.0.1", "127.0.0.3", "127.0.0.5"
 
 
 class PartitionedCluster:
-    """n1's guard reaches the witness only; n2 leads."""
+    """A cluster in which n2 is the leader and the guard of n1 can reach only the witness."""
 
     def __init__(self, directory: Path) -> None:
         self.members = (
@@ -59,13 +59,13 @@ class PartitionedCluster:
         return LeaseServer(config, engine, lambda: self.assignments, TIMING)
 
     def send_keepalive(self) -> KeepAlive:
-        """A keep-alive to the witness alone."""
+        """Send a keep-alive to the witness only."""
         message, _ = self.guard.holder.make_keepalive(self.guard.now())
         self.guard.sockets[0].sendto(encode(message, self.guard.key), (WITNESS, self.members[2].lease_port))
         return message
 
     async def next_grant(self) -> Grant:
-        """The next grant that reaches the guard; hints are passed over."""
+        """Return the next grant that reaches the guard, skipping leader hints."""
         while True:
             reply = await self.guard.receive()
             if isinstance(reply, Grant):
@@ -107,7 +107,7 @@ async def test_pushed_grant_takes_path_of_last_keepalive(tmp_path: Path) -> None
 
 
 async def test_store_does_not_relay_already_relayed_keepalive(tmp_path: Path) -> None:
-    """Two stores that take each other for the leader must not play ball."""
+    """Two stores that each consider the other the leader must not relay a datagram back and forth."""
     async with partitioned_cluster(tmp_path) as cluster:
         cluster.leader.leading = False
         cluster.send_keepalive()

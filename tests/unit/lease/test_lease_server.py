@@ -1,4 +1,4 @@
-"""The store's datagram service, on real sockets of the loopback."""
+"""Test the store's lease server with real sockets on the loopback interface."""
 
 from __future__ import annotations
 
@@ -32,7 +32,10 @@ NETWORKS = ("127.0.0.1", "127.0.0.2")
 
 
 class FakeEngine:
-    """Leads; its rounds are always fresh. ``silent_since`` None: others may have granted until this very moment."""
+    """A consensus engine that is the leader and whose leadership proof is always fresh.
+
+    If ``silent_since`` is ``None``, an earlier leader may have issued grants until this very moment.
+    """
 
     def __init__(self) -> None:
         self.leading = True
@@ -74,7 +77,7 @@ class FakeEngine:
 
 
 class FakeGuard:
-    """A keeper with one real socket per network."""
+    """A lease holder with one real socket per network."""
 
     def __init__(self, node: str, addresses: tuple[str, ...], port: int) -> None:
         nonces = itertools.count(1)
@@ -107,7 +110,7 @@ class FakeGuard:
         return message
 
     async def request_grant(self) -> Grant:
-        """A keep-alive and its answer."""
+        """Send a keep-alive and return the grant that answers it."""
         message = self.send_keepalive()
         while True:
             grant = await self.receive()
@@ -120,7 +123,7 @@ class FakeGuard:
 
 
 class ServerHarness:
-    """A lease server of n1, with the guards of n1 and n2."""
+    """The lease server of n1, together with the guards of n1 and n2."""
 
     def __init__(self, directory: Path) -> None:
         port = free_port()
@@ -147,7 +150,7 @@ class ServerHarness:
         self.set_assignments(Assignments({"web": web}))
 
     def assign_buckets(self, **shares: int) -> None:
-        """Of farm ``web``."""
+        """Assign the buckets of the farm ``web`` to the given nodes."""
         instances = {
             node: GroupAssignment(node, 1, version=7, farm="web", share=buckets) for node, buckets in shares.items()
         }
@@ -178,7 +181,7 @@ async def test_new_guard_gets_probe_then_grant_on_every_network(tmp_path: Path) 
         assert (await harness.n1.request_grant()).probe
         message = harness.n1.send_keepalive()
         grants = [await harness.n1.receive(0), await harness.n1.receive(1)]
-        while grants[-1].seq != message.seq:  # the copy of the probe that the second network still had
+        while grants[-1].seq != message.seq:  # the probe's duplicate on the second network
             grants[-1] = await harness.n1.receive(1)
         assert [g.groups for g in grants if isinstance(g, Grant)] == [(("web", 1, 7),)] * 2
         assert harness.server.refused == {}
@@ -194,7 +197,7 @@ async def test_connectivity_probe_is_echoed_at_same_size_and_its_report_is_kept(
         assert len(data) == 1472
         assert probing.decode(data, "c1", lambda _: harness.n2.key) == probing.ProbeReply("n2", 1, request.path)
         assert harness.server.probes.reports()["n2"].lost == lost
-        harness.n1.sockets[0].sendto(data, (NETWORKS[0], harness.port))  # an echo, and from another machine
+        harness.n1.sockets[0].sendto(data, (NETWORKS[0], harness.port))  # a probe reply, from another machine
         await harness.n1.request_grant()
         assert harness.server.refused == {"not-a-probe": 1}
 
@@ -230,7 +233,7 @@ async def test_closed_buckets_are_pushed_to_their_new_owner(tmp_path: Path) -> N
         harness.n1.send_keepalive()
         while harness.n2.holder.instances.open_buckets() != {"web@n2": ALL_BUCKETS - 1}:
             await harness.n2.receive()
-        await asyncio.wait_for(harness.changed.wait(), 5)  # placement may have waited for the end of the change
+        await asyncio.wait_for(harness.changed.wait(), 5)  # placement may be waiting for this
 
 
 async def test_revocation_is_pushed_without_keepalive(tmp_path: Path) -> None:
@@ -345,7 +348,7 @@ async def test_two_machines_with_same_node_name_are_reported(tmp_path: Path) -> 
         try:
             for _ in range(4):
                 harness.n1.send_keepalive()
-                await clone.request_grant()  # which is believed, as a guard that was started again
+                await clone.request_grant()  # accepted, like a restarted guard
             health = harness.server.facts(harness.n1.now())["n1"].health
             assert (health.armed, "two machines run as n1" in health.message) == (False, True)
         finally:

@@ -1,4 +1,7 @@
-"""An operator's oath, rule by rule, on both sides (docs/decisions/0005). Times are seconds of the clock in question."""
+"""Test each rule of quorum overrides, on the guard's side and on the leader's (docs/decisions/0005).
+
+Times are seconds on the clock of the side under test.
+"""
 
 from __future__ import annotations
 
@@ -19,10 +22,10 @@ from hasys.model.timing import LEGACY_PROFILES, with_drift
 from hasys.store.port import LeadershipProof
 
 TIMING = LEGACY_PROFILES["default"]
-"""Round figures that never change: what is computed by hand here stays true."""
+"""Round numbers that never change, so that the times written out in these tests stay correct."""
 
 PERMITTED_AT = 10.0 + with_drift(TIMING.ttl)
-"""When what was sworn at 10.0 is permitted."""
+"""The time at which an override that was started at 10.0 is permitted."""
 
 
 def make_holder(restored: HolderState | None = None, remaining: Mapping[str, float] | None = None) -> LeaseHolder:
@@ -31,7 +34,7 @@ def make_holder(restored: HolderState | None = None, remaining: Mapping[str, flo
 
 
 def tick(holder: LeaseHolder, now: float) -> KeepAlive:
-    """What the guard's shell does when a keep-alive is due; the effects are in ``holder.done``."""
+    """Do what the guard does when a keep-alive is due, and leave the effects in ``holder.done``."""
     effects = holder.expire(now)
     message, _ = holder.make_keepalive(now)
     holder.done = [*effects, *holder.self_renew(now)]  # type: ignore[attr-defined]
@@ -39,7 +42,7 @@ def tick(holder: LeaseHolder, now: float) -> KeepAlive:
 
 
 def run_keepalives(holder: LeaseHolder, since: float, until: float) -> KeepAlive:
-    """Keep-alives at their interval; returns the last."""
+    """Send keep-alives at the regular interval and return the last one."""
     message = tick(holder, since)
     while since + TIMING.keepalive <= until:
         since += TIMING.keepalive
@@ -48,7 +51,10 @@ def run_keepalives(holder: LeaseHolder, since: float, until: float) -> KeepAlive
 
 
 def holder_with_override(until: float = PERMITTED_AT) -> LeaseHolder:
-    """Web sworn at 10.0 as epoch 5, planned at version 7; alive until then."""
+    """Return a holder that started an override of ``web`` at 10.0 and has run until ``until``.
+
+    The override has epoch 5 and its plan has version 7.
+    """
     holder = make_holder()
     holder.start_override("web", 5, 10.0)
     holder.register_plan("web", 5, 7, 10.0)
@@ -62,7 +68,7 @@ def grant_for(keepalive: KeepAlive, *groups: tuple[str, int, int], **changes: ob
     return replace(grant, **changes)  # type: ignore[arg-type]
 
 
-# ---------------------------------------------------------------------- the guard
+# ---------------------------------------------------------------------- guard
 
 
 def test_override_starts_only_after_all_earlier_leases_have_expired() -> None:
@@ -85,7 +91,7 @@ def test_each_keepalive_reports_override_and_then_renews_it_by_one_ttl() -> None
 
 
 def test_override_is_renewed_by_ttl_of_newest_grant_when_shorter() -> None:
-    """The next leader counts that one."""
+    """The next leader waits only for the TTL of that grant."""
     holder = make_holder()
     holder.on_grant(grant_for(tick(holder, 1.0), ttl=0.5), 1.0)
     holder.start_override("web", 5, 10.0)
@@ -227,14 +233,16 @@ def test_overrides_round_trip_in_datagrams() -> None:
     assert decode(encode(grant, bytes(32)), "c", lambda _: bytes(32)) == grant
 
 
-# ---------------------------------------------------------------------- the leader
+# ---------------------------------------------------------------------- leader
 
 LATE = 100.0
-"""Long after every earlier leader."""
+"""A time long after all grants of earlier leaders have expired."""
 WEB = GroupAssignment("n2", 4, version=7, candidates=frozenset({"n1", "n2", "n3"}))
 
 
 class LeaderHarness:
+    """A grantor on n3 together with its inputs."""
+
     def __init__(self, web: GroupAssignment = WEB, silent_since: float = 0.0) -> None:
         self.grantor = Grantor("c", "n3", ("n1", "n2", "n3"), TIMING)
         self.assignments = Assignments({"web": web})
@@ -250,6 +258,11 @@ class LeaderHarness:
     def receive(
         self, node: str, now: float, *, override: int = 0, held: int = 0, term: int | None = 5, **changes: object
     ) -> Grant:
+        """Deliver a keep-alive from ``node`` and return the grant that answers it.
+
+        ``override`` and ``held`` are the epochs at which the node reports ``web``. If ``term`` is ``None``, the node
+        has confirmed no grant and still renews its override itself.
+        """
         seq = next(self.seq)
         message = KeepAlive(
             "c", node, "b", seq, seq, None if term is None else (term, 1), None if term is None else 0.0,
@@ -379,7 +392,7 @@ def test_override_reported_while_store_was_follower_is_honored() -> None:
 
 
 def test_node_with_override_is_not_granted_its_own_older_epoch() -> None:
-    """After a reboot it remembers no floor; the leader still has it as the holder."""
+    """After a reboot the node has no minimum epoch, while the leader still records it as the holder."""
     leader = LeaderHarness(replace(WEB, node="n1"))
     grant = leader.receive("n1", LATE, override=5)
     assert (grant.groups, grant.continued) == ((), (("web", 5),))

@@ -1,4 +1,4 @@
-"""Guards are led to the leader's rounds, and never asked to wait longer than the timings say."""
+"""Test that keep-alives are aligned to the leader's heartbeats without exceeding the configured period."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The leader of two nodes, rule by rule: whose word frees a group, and whose does not."""
+"""Test which reports let the leader of a two-node cluster grant a group to the other node."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ TIMING = PROFILES["default"]
 
 
 class LeaderHarness:
-    """A granter with what it is told."""
+    """A grantor with the ``safe`` policy, together with its inputs."""
 
     def __init__(self, *, fenced: Mapping[str, str] | None = None, **groups: GroupAssignment) -> None:
         self.grantor = Grantor("c", "n1", ("n1", "n2"), TIMING, policy="safe")
@@ -34,7 +34,7 @@ class LeaderHarness:
         boot: str = "b1",
         term: int = 0,
     ) -> Grant:
-        """Its keep-alive; ``retained``: what it may still act for."""
+        """Deliver a keep-alive from ``node`` and return the grant. ``retained`` is what the node may still act for."""
         self.seq += 1
         keepalive = KeepAlive(
             "c", node, boot, self.seq, self.seq, (term or self.term, 1), 0.05, tuple((held or {}).items()),

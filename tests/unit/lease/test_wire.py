@@ -1,4 +1,4 @@
-"""Lease datagrams: what is refused, why, and that nothing else can happen."""
+"""Test the wire format of lease datagrams: what is refused, for which reason, and that no other outcome exists."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def refusal_reason(datagram: bytes, cluster: str = "c1") -> str:
 
 
 def sign_body(kind: int, body: bytes) -> bytes:
-    """What somebody with the right key, and bad intentions, may send."""
+    """Return a correctly signed datagram with an arbitrary body, as a malicious holder of the key could send."""
     template = encode(LeaderHint("c1", "n1", 1, 2, ""), KEY)
     header = bytearray(template[: wire._HEADER.size + 2])
     header[4] = kind
@@ -228,6 +228,7 @@ def test_buckets_must_be_64_hex_digits(invalid_buckets: object) -> None:
 
 @proves("E1")
 def test_hole_6_one_farm_fits_one_packet_and_max_farms_fit_one_datagram() -> None:
+    """The largest keep-alive has the maximum number of farms, each with the longest possible name."""
     grant = Grant(
         "c1",
         "n2",

@@ -1,4 +1,4 @@
-"""A database of the manager for each test: a copy of one that was made once."""
+"""Fixtures that give each test its own manager database, cloned from a template that is created once."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from hasys.manager.database import Database
 
 @pytest.fixture(scope="package", autouse=True)
 def cheap_hashes() -> Iterator[None]:
-    """Argon2 at its lowest cost. The tests in a browser have the real one."""
+    """Run Argon2 at its lowest cost. The browser tests use the production parameters."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(accounts, "PasswordHasher", partial(PasswordHasher, time_cost=1, memory_cost=8, parallelism=1))
         yield
@@ -24,6 +24,7 @@ def cheap_hashes() -> Iterator[None]:
 
 @pytest.fixture(scope="session")
 def template_database(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return the path of an empty SQLite database with all migrations applied."""
     path = tmp_path_factory.mktemp("manager") / "manager.db"
     Database(f"sqlite:///{path}").close()
     return path

@@ -1,4 +1,4 @@
-"""Statuses of a cluster with the group ``web``, as its members send them."""
+"""Builders for the status responses of a cluster with one group, ``web``."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def with_majority(
 def without_majority(
     member: str, *, held: bool = False, forced: bool = False, policy: str = "", held_for: float | None = None
 ) -> api.StatusResponse:
-    """Return the status of a member that reaches no other."""
+    """Return the status of a member that cannot reach any other member."""
     status = api.StatusResponse(cluster=api.ClusterView(member=member, policy=policy))
     for name in ("n1", "n2", "w"):
         status.nodes.add(name=name, state="NotReady" if name == member else "Lost")

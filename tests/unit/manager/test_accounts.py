@@ -1,4 +1,4 @@
-"""Whoever gets in has a password of his own; guessing costs more and more time; a session that is ended is over."""
+"""Tests for user accounts, one-time login links, login throttling and sessions."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ def test_login_delay_doubles_per_failure_up_to_maximum(clock):
 
 
 async def test_last_usable_administrator_cannot_be_removed(accounts):
-    await accounts.put(User("lee", administrator=True))  # invited: he cannot get in yet
+    await accounts.put(User("lee", administrator=True))  # has no password yet, so cannot log in
     for change in (accounts.delete("kim"), accounts.put(User("kim")), accounts.put(User("kim", True, locked=True))):
         with pytest.raises(Conflict, match="nobody who can administer"):
             await change
@@ -115,6 +115,7 @@ async def test_last_usable_administrator_cannot_be_removed(accounts):
 
 
 async def test_login_accepts_nfd_form_of_user_name(accounts):
+    """macOS can submit Korean names in decomposed form."""
     await accounts.put(User("김철수"))
     await accounts.redeem_link(await accounts.invite("김철수"), "", PASSWORD)
     assert (await accounts.login(unicodedata.normalize("NFD", "김철수"), PASSWORD, "here")).name == "김철수"
@@ -178,6 +179,5 @@ async def test_migrations_match_table_definitions(database):
         return compare_metadata(MigrationContext.configure(connection), METADATA)
 
     differences = await database.transact(compare)
-    assert [
-        diff for diff in differences if "event_words" not in str(diff)
-    ] == []  # the index for searches keeps its own tables
+    # The search index has its own tables.
+    assert [diff for diff in differences if "event_words" not in str(diff)] == []

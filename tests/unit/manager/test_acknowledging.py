@@ -1,4 +1,4 @@
-"""What somebody takes care of calls for nobody else, until it gets worse or comes again."""
+"""Tests that an acknowledged problem stays acknowledged until it gets worse or recurs."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ EVENTS = [
 
 
 class AcknowledgementHarness:
-    """One cluster whose groups are as the test says."""
+    """The acknowledgement service for one cluster whose group states the test controls."""
 
     def __init__(self, database: Database, rights: Permissions) -> None:
         self.database = database
@@ -50,12 +50,13 @@ class AcknowledgementHarness:
         self.start()
 
     def start(self) -> None:
-        """The manager starts, again."""
+        """Create the store and the service, as a start or restart of the manager does."""
         self.store = AcknowledgementStore(self.database, self.clusters, lambda: T0 + 60)
         accounts = AccountStore(self.database, lambda: T0, lambda: T0)
         self.service = Acknowledgements(self.store, EventStore(self.database), self.clusters, accounts)
 
     def set_phases(self, **groups: str) -> None:
+        """Set the phase of each named group. Only plain ``"Running"`` is redundant; ``"Running alone"`` is not."""
         views = [
             api.GroupView(name=name, phase=phase.removesuffix(" alone"), redundant=phase == "Running")
             for name, phase in groups.items()
@@ -66,7 +67,7 @@ class AcknowledgementHarness:
         self.state.apply_status(api.StatusResponse(groups=views))
 
     def acknowledged_by(self, group: str = "web") -> str:
-        """By whom."""
+        """Return the name of the user who acknowledged the group's problem, or an empty string."""
         news = self.state.group(group)
         assert news is not None
         return news.acknowledged.person

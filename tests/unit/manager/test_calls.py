@@ -1,4 +1,4 @@
-"""Every call of the manager, as each kind of caller makes it over HTTP."""
+"""Tests that call every manager RPC over HTTP as an anonymous caller, a user and an administrator."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def method_paths(services: dict[str, tuple[str, ...]]) -> set[str]:
 
 @dataclass
 class Browser:
-    """Sends what a browser would, and keeps what it is given."""
+    """An ASGI client that sends a browser's headers and remembers the session cookie and the CSRF token."""
 
     app: Any
     cookie: str = ""
@@ -55,7 +55,7 @@ class Browser:
     headers: dict[str, str] = field(default_factory=dict)
 
     async def call(self, path: str, **request: Any) -> tuple[int, dict[str, Any]]:
-        """Status and answer."""
+        """Call an RPC and return the HTTP status and the decoded response."""
         headers = {"Host": "hasys", "Content-Type": "application/json", CSRF_HEADER: self.token, **self.headers}
         if self.cookie:
             headers["Cookie"] = f"{SESSION_COOKIE}={self.cookie}"
@@ -88,7 +88,7 @@ class Browser:
 
 @pytest.fixture
 async def manager(database: Database, tmp_path: Path) -> Manager:
-    """Kim administers it, Lee does not."""
+    """Return a manager with the administrator ``kim`` and the ordinary user ``lee``."""
     data_directory = DataDirectory(tmp_path / "home")
     data_directory.create()
     result = Manager(ManagerSettings(data_directory), database, Vault(tmp_path / "key"), {})
@@ -150,7 +150,7 @@ async def test_new_login_revokes_old_session_and_other_tab_gets_new_token(app: A
     earlier = Browser(app, lee.cookie, lee.token)
     await lee.login("lee")
     assert (await earlier.call(f"{PACKAGE}.Own/ListSessions"))[0] == 401
-    tab = Browser(app, lee.cookie, earlier.token)  # one browser has one cookie
+    tab = Browser(app, lee.cookie, earlier.token)  # The tabs of a browser share one cookie.
     status, refused = await tab.call(f"{PACKAGE}.Own/ListSessions")
     assert (status, refused["code"]) == (401, "unauthenticated")
     await tab.call(f"{PACKAGE}.Door/Look")

@@ -1,4 +1,4 @@
-"""The certificate of the page: one that every browser takes, and that changes without a restart."""
+"""Tests that the web UI's certificate is acceptable to browsers and is reloaded without a restart."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def load_certificate(directory: Path) -> x509.Certificate:
 
 
 def presented_certificate(context: ssl.SSLContext) -> x509.Certificate:
-    """What a browser is shown now."""
+    """Perform an in-memory TLS handshake and return the certificate that the server presents."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     client_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client_context.check_hostname, client_context.verify_mode = False, ssl.CERT_NONE

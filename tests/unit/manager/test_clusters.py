@@ -1,4 +1,4 @@
-"""Which clusters a manager watches, as it is let in and let in again."""
+"""Tests for the identity of watched clusters when the manager enrolls, and enrolls again."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from hasys.manager.clusters import ClusterRegistry
 
 
 def test_cluster_keeps_its_id_when_manager_enrolls_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As after the restore of a backup: its history and links to its page are found by its id."""
+    """This happens after a restore from backup. The cluster's history and the links to its page depend on the ID."""
     shop, another = CertificateAuthority.create("shop", "1"), CertificateAuthority.create("shop", "2")
     enrollments = iter([(shop, "first"), (shop, "second"), (another, "third")])
 

@@ -1,4 +1,4 @@
-"""A manager's database of an earlier version, opened by this one."""
+"""Tests that the manager migrates a database from an earlier version without losing state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A manager and two fallback notifiers in virtual time: each alert is sent once, whichever of them is alive."""
+"""Tests that each alert is sent once, whichever of the manager and two fallback notifiers are alive.
+
+All three senders run in virtual time.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,10 @@ FAILED = "[Critical] web failed - factory"
 
 
 class Senders:
-    """The three processes. Those in ``dead`` neither run nor answer, and replay the cluster's events when revived."""
+    """The manager and its two fallback notifiers.
+
+    A sender in ``dead`` neither runs nor responds. When it is started again, it replays the cluster's events.
+    """
 
     def __init__(self, directory: Path, template: Path) -> None:
         self.data_directory = DataDirectory(directory / "manager")
@@ -85,6 +91,7 @@ class Senders:
             harness.clusters[0].status = status
 
     async def publish(self, reason: str) -> None:
+        """Deliver a new event to every sender that is alive."""
         self._events.append(event(reason, self.manager.now))
         for name in self.harnesses.keys() - self.dead:
             await self.harnesses[name].publish(self._events[-1])
@@ -99,7 +106,7 @@ class Senders:
         return unsealed
 
     async def run(self, seconds: int) -> list[tuple[str, str]]:
-        """Return the sender and the subject of each message that was sent."""
+        """Advance virtual time by ``seconds``. Return the sender and the subject of each message that was sent."""
         for _ in range(seconds):
             for name, harness in self.harnesses.items():
                 if name in self.dead:
@@ -257,7 +264,7 @@ def test_root_switches_to_owner_before_using_service_directory(tmp_path: Path) -
 
 
 async def test_undelivered_outage_alert_is_kept_when_manager_returns(senders: Senders) -> None:
-    """The manager, the majority and the route to the mail server failed together, so the manager saw nothing."""
+    """The manager, the quorum and the route to the mail server fail together, so the manager misses the outage."""
     senders.dead.add(MANAGER_SENDER)
     for harness in senders.harnesses.values():
         harness.send_error = "no route to host"

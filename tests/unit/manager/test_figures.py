@@ -1,4 +1,4 @@
-"""How busy nodes were, and what happened meanwhile, as the charts of a group and of a node show it."""
+"""Tests for the node metrics, moves and outages that the charts of a group and of a node display."""
 
 from __future__ import annotations
 
@@ -44,6 +44,7 @@ class FakeCluster:
         return Permissions(self.role)
 
     def report_metrics(self, **cpu: float) -> None:
+        """Apply a status with the given CPU usage per node. Disk and network rates are derived from the same value."""
         status = api.StatusResponse(groups=[api.GroupView(name="web", phase="Running", nodes={"n1": "Active"})])
         for name, value in cpu.items():
             metrics = status.nodes.add(name=name).figures
@@ -53,7 +54,7 @@ class FakeCluster:
 
 
 class MetricsHarness:
-    """One cluster; its nodes are looked at as often as the manager does it."""
+    """A metrics store for one cluster, whose nodes are sampled in virtual time at the manager's interval."""
 
     def __init__(self, database: Database) -> None:
         self.now = float(START_TIME)
@@ -86,6 +87,7 @@ def harness(database: Database) -> MetricsHarness:
 
 
 def measured(values: object) -> list[float]:
+    """Return the values, rounded, without the gaps."""
     return [round(value, 1) for value in values if not isnan(value)]  # type: ignore[attr-defined]
 
 
@@ -97,7 +99,7 @@ async def test_metrics_survive_manager_restart(harness: MetricsHarness) -> None:
     await harness.advance(STEP_SECONDS, n1=50)
     (series,) = (await harness.query(node="n1")).nodes
     assert measured(series.cpu) == [10.0] * (ROW_SECONDS // STEP_SECONDS) + [30.0, 50.0]
-    assert measured(series.sent)[-1] == 500.0  # the machine's talk with itself does not count
+    assert measured(series.sent)[-1] == 500.0  # Loopback traffic is excluded.
     assert measured(series.written)[-1] == 50_000.0
 
 

@@ -1,4 +1,4 @@
-"""People log in with the name and the password of their directory: a real OpenLDAP on loopback."""
+"""Tests for login with an LDAP user name and password, against a real OpenLDAP server on loopback."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from hasys.manager.home import DataDirectory
 from hasys.manager.signon import ExternalIdentity, SingleSignOn
 from hasys.model.errors import Unavailable
 
-pytestmark = [pytest.mark.anyio, pytest.mark.filterwarnings("ignore:.*deprecated")]  # ldap3's
+pytestmark = [pytest.mark.anyio, pytest.mark.filterwarnings("ignore:.*deprecated")]  # raised by ldap3
 LDIF = """\
 dn: dc=plant
 objectClass: dcObject
@@ -55,12 +55,12 @@ suffix dc=plant
 directory {folder}/data
 """
 START_TIMEOUT_SECONDS = 20.0
-"""Seconds in which the server must listen, on a busy machine too."""
+"""The time within which the server must start listening, even on a busy machine."""
 
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, Path]]:
-    """Its address, and the certificate to trust. At the next port it waits for StartTLS."""
+    """Run ``slapd`` and yield its ``ldaps://`` URL and its certificate. The next port accepts StartTLS."""
     program = shutil.which("slapd", path="/usr/sbin:/usr/local/sbin")
     if program is None:
         pytest.skip("needs Debian's slapd: make setup")
@@ -106,7 +106,7 @@ async def test_ldap_verifies_password_and_returns_name_and_groups(server: tuple[
     sso = configure_sso(tmp_path, *server)
     kim = ExternalIdentity("kim", ("operators",))
     assert await sso.authenticate("kim", "horse battery") == kim
-    assert await sso.authenticate("KIM", "horse battery") == kim  # one account, however he types it
+    assert await sso.authenticate("KIM", "horse battery") == kim  # Names are case-insensitive.
     for name, password in (("kim", "wrong"), ("kim", ""), ("park", "horse battery"), ("kim,dc=plant", "horse battery")):
         assert await sso.authenticate(name, password) is None
 
@@ -128,9 +128,9 @@ async def test_password_is_sent_to_remote_server_only_after_starttls(
 async def test_server_is_verified_by_ip_address_on_every_python_version(
     server: tuple[str, Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from ldap3.utils import tls_backport  # importing ldap3 warns, which only a running test may ignore
+    from ldap3.utils import tls_backport  # Importing ldap3 warns, and only a running test ignores that.
 
-    monkeypatch.setattr("ldap3.core.tls.match_hostname", tls_backport.match_hostname)  # as from Python 3.12 on
+    monkeypatch.setattr("ldap3.core.tls.match_hostname", tls_backport.match_hostname)  # as in Python 3.12 and later
     assert await configure_sso(tmp_path, *server).authenticate("kim", "horse battery") == ExternalIdentity(
         "kim", ("operators",)
     )
@@ -138,7 +138,7 @@ async def test_server_is_verified_by_ip_address_on_every_python_version(
 
 async def test_password_is_not_sent_when_certificate_name_mismatches(server: tuple[str, Path], tmp_path: Path) -> None:
     url, certificate = server
-    with pytest.raises(Unavailable, match="mismatch"):  # the same loopback address, in a spelling that it does not name
+    with pytest.raises(Unavailable, match="mismatch"):  # loopback, in a form that the certificate does not list
         await configure_sso(tmp_path, url.replace("127.0.0.1", "[::ffff:7f00:1]"), certificate).authenticate(
             "kim", "horse battery"
         )
@@ -160,7 +160,7 @@ async def test_ldap_users_and_local_users_share_one_login(
         await accounts.login("kim", "wrong words", "here")
     with socket.create_server(("127.0.0.1", 0)) as sock:
         port = sock.getsockname()[1]
-    configure_sso(tmp_path, f"ldaps://127.0.0.1:{port}", server[1])  # closed again: the directory is gone
+    configure_sso(tmp_path, f"ldaps://127.0.0.1:{port}", server[1])  # a closed port: the LDAP server is down
     with pytest.raises(Unavailable, match="does not say who you are"):
         await accounts.login("kim", "horse battery", "here")
     assert (await accounts.login("lee", "other words here", "here")).name == "lee"

@@ -1,4 +1,4 @@
-"""What the page of one person is told: everything once, then what changed."""
+"""Tests for the live update stream to a user's browser: the full state first, then only the changes."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class FakeCluster:
 
 
 class FakeClusters(list[FakeCluster]):
-    """Clusters, of which something changes before each message."""
+    """A list of clusters that signals a change before each message, so that the stream never waits."""
 
     now = 100.0
 
@@ -78,7 +78,7 @@ async def test_update_includes_only_changed_clusters(clusters: FakeClusters) -> 
 async def test_update_reports_joined_and_removed_nodes(clusters: FakeClusters) -> None:
     stream = stream_updates(cast("Clusters", clusters), REQUESTER, lambda: clusters.now)
     await anext(stream)
-    for nodes in (["n1", "n2"], ["n2"]):  # n1 was never told
+    for nodes in (["n1", "n2"], ["n2"]):  # The browser never receives n1.
         status = api.StatusResponse(
             groups=[api.GroupView(name="web")], nodes=[api.NodeView(name=node) for node in nodes]
         )

@@ -1,4 +1,4 @@
-"""Forms of the page and text say the same, by one implementation."""
+"""Tests that the web UI's forms and YAML manifests are converted by one implementation and stay equivalent."""
 
 from __future__ import annotations
 

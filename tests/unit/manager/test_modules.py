@@ -1,4 +1,4 @@
-"""Modules on the page: what they ask, and the manifest of the answers."""
+"""Tests for modules in the web UI: their questions, and the manifest that is rendered from the answers."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from hasys.manager.v1 import manager_pb2 as pb
 from hasys.modules.shelf import builtin_modules
 
 DISCOVERED = {"unit": "mariadb.service", "folder": "/srv/mysql", "socket": "/run/mysqld/mysqld.sock"}
-"""What the server would be asked for."""
+"""The answers that ``hasys module install`` would discover on the server."""
 
 
 def _render(**answers: str) -> pb.Made:

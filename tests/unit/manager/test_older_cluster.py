@@ -1,4 +1,4 @@
-"""A cluster of an earlier version, or one whose old leader is not upgraded yet, is shown as far as it knows itself."""
+"""Tests that the manager watches a cluster whose version, or whose leader's version, lacks some object kinds."""
 
 from __future__ import annotations
 

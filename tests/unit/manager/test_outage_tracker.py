@@ -1,4 +1,4 @@
-"""The availability report covers the times in which a cluster could record no events."""
+"""Tests that the availability report covers the periods in which a cluster could not record events."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ STARTED = [event(1, "GroupAssigned", -10, group="web", epoch=1), event(2, "Group
 
 
 class TrackerHarness:
-    """A tracker in virtual time. It has seen the group serve on n1 for the first 100 seconds."""
+    """An outage tracker in virtual time, which has observed the group serving on n1 for the first 100 seconds."""
 
     def __init__(self, policy: str = "") -> None:
         self.now = 0.0
@@ -36,6 +36,7 @@ class TrackerHarness:
         self.run(100, with_majority(policy=policy))
 
     def run(self, seconds: float, *statuses: api.StatusResponse) -> None:
+        """Advance by ``seconds``, deliver ``statuses`` every half second, and store the resulting periods."""
         for _ in range(round(seconds * 2)):
             self.now += 0.5
             for status in statuses:
@@ -46,7 +47,9 @@ class TrackerHarness:
                 self._stored |= {begin: period} if period is not None else {}
 
     def serve(self, seconds: float, member: str, *, since: float, **options: Any) -> None:
-        """The member answers without a majority that the group has served there since that time."""
+        """Advance by ``seconds`` while ``member`` reports, without quorum, that it has served the group since
+        ``since``.
+        """
         for _ in range(round(seconds * 2)):
             self.run(0.5, without_majority(member, held=True, held_for=self.now + 0.5 - since, **options))
 
@@ -94,7 +97,7 @@ def test_phase_stored_before_power_failure_does_not_end_outage() -> None:
     harness.run(300)
     harness.run(20, with_majority(term=2, leased=False))
     harness.run(100, with_majority(term=2))
-    running = [event(3, "GroupRunning", 422, group="web", epoch=1)]  # a node that was rebooted resumes its epoch
+    running = [event(3, "GroupRunning", 422, group="web", epoch=1)]  # A rebooted node resumes its epoch.
     assert harness.totals(running) == _approx(322)
     assert [item.cause for item in harness.report(running).interruptions] == [UNREACHABLE]
 
@@ -290,7 +293,7 @@ def test_gap_during_recovery_does_not_erase_outage(gap: str) -> None:
 
 
 def test_start_reported_only_after_node_reboot_does_not_end_outage() -> None:
-    """The node lost power just after a failover. The next leader first records what the node had reported before."""
+    """The node lost power just after a failover. The next leader first records the node's earlier report."""
     harness = TrackerHarness()
     harness.run(1, with_majority(epoch=2, phase="FailingOver"))
     harness.run(30)
@@ -329,7 +332,7 @@ def _with_version(status: api.StatusResponse, version: int) -> api.StatusRespons
 
 
 def test_out_of_order_status_does_not_end_outage() -> None:
-    """The answer to a probe is overtaken by the stream. The start then fails, and another node takes over."""
+    """The status stream overtakes the response to a probe. The start then fails, and another node takes over."""
     harness = TrackerHarness()
     harness.run(30, without_majority("n2"))
     starting = _with_version(with_majority(term=2, phase="Starting"), 12)

@@ -1,4 +1,4 @@
-"""The files of the built page, as a browser gets them."""
+"""Tests for serving the static files of the built web UI."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def web_root(tmp_path: Path) -> Path:
 
 
 async def get(root: Path, path: str, accept_encoding: str = "", prefix: str = "") -> tuple[int, dict[str, str], bytes]:
-    """Status, headers and body."""
+    """Request ``path`` through ASGI and return the status, the headers and the body."""
     unused: Any = None
     routes = Routes(unused, unused, ClusterRegistry(root, lambda: 0.0), {}, lambda: 0.0, root)
     messages: list[Any] = []
@@ -37,7 +37,7 @@ async def get(root: Path, path: str, accept_encoding: str = "", prefix: str = ""
     }  # fmt: skip
 
     async def receive() -> dict[str, Any]:
-        await anyio.sleep_forever()  # the browser sends no body, and stays
+        await anyio.sleep_forever()  # The browser sends no body and stays connected.
         raise AssertionError
 
     async def send(message: Any) -> None:

@@ -1,4 +1,4 @@
-"""The manager's store of events against the API of a cluster."""
+"""Tests that the manager's event store catches up with the API of a real cluster."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.anyio
 
 @asynccontextmanager
 async def running_manager(clusters_dir: Path, database: Database, newest: str) -> AsyncIterator[None]:
-    """A manager runs, until it has written down the ``newest`` event."""
+    """Run an event recorder. On exit, wait until it has stored an event whose message contains ``newest``."""
     clock = asyncio.get_running_loop().time
     clusters = ClusterRegistry(clusters_dir, clock)
     recorder = EventRecorder(EventStore(database), RetentionPolicy(database), clusters, clock)
@@ -68,7 +68,7 @@ def _group(name: str) -> pb.Object:
 
 
 def _write_cluster_dir(cluster: Cluster, directory: Path) -> Path:
-    """A cluster's folder in a manager."""
+    """Write the directory with the client configuration that a manager keeps for a cluster."""
     directory.mkdir(parents=True)
     context = cluster.context(cluster.authority.issue("office", "admin"))
     files = {"ca": context.ca, "certificate": context.certificate, "key": context.key}

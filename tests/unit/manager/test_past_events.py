@@ -1,4 +1,4 @@
-"""The manager's own store of events."""
+"""Tests for the manager's event store: deduplication, gaps, search, histograms and pruning."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ async def test_recreated_cluster_continues_under_same_name(events: EventStore) -
         ("person:kim", "4"),
         ('person:"kim via office"', "4"),
         ("점검", "4"),
-        ("절체", "2"),  # as the page says it in Korean
+        ("절체", "2"),  # from the web UI's Korean translation
         ("db-01", "3"),
         ("01", "3"),
         ("192.168.0.1", "2"),

@@ -1,4 +1,4 @@
-"""When a group served nobody, and whose wish that was."""
+"""Tests for deriving a group's interruptions from its events, and for classifying them as planned or not."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ FAILOVER = [
 def availability(
     events: list[pb.Event], *, gaps: tuple[tuple[float, float], ...] = (), serving_now: bool | None = None
 ) -> AvailabilityRecord:
-    """Of the hour after T0."""
+    """Compute the availability for the hour after ``T0``. ``serving_now`` is the group's current state, if known."""
     missing = [(micros(begin), micros(end)) for begin, end in gaps]
     return compute_availability(events, TimeSpan(micros(0), micros(HOUR)), missing, serving_now)
 
@@ -40,7 +40,7 @@ def micros(at: float) -> int:
 
 
 REMOTE_EPOCH = 10**9 + 2
-"""An epoch of a site that has taken over."""
+"""An epoch of a remote site that has taken over."""
 SITE_TAKEOVER = [
     web_event("GroupStopped", 100, REMOTE_EPOCH - 1),
     web_event("GroupRunning", 104, REMOTE_EPOCH, node="dr1"),
@@ -67,7 +67,7 @@ def test_group_at_two_sites_is_down_only_when_neither_runs_it(events, epoch, dow
 
 
 def summarize(record: AvailabilityRecord) -> list[tuple[float, float, str, bool]]:
-    """Begin, length, cause, planned."""
+    """Return the start, duration, cause and planned flag of each interruption."""
     return [
         (round(item.begin / 1e6 - T0, 3), round(item.duration / 1e6, 3), item.cause, item.planned)
         for item in record.interruptions
@@ -172,10 +172,10 @@ def test_interruption_is_clipped_to_time_span() -> None:
 @pytest.mark.parametrize(
     ("events", "serving_now", "known", "down"),
     [
-        ([], True, HOUR, 0),  # it ran all the time, and nothing is told of that
+        ([], True, HOUR, 0),  # It ran throughout, so there are no events.
         ([], False, HOUR, HOUR),
         ([], None, 0, 0),
-        (FAILOVER, None, HOUR, 1.7),  # it ran before, as it was taken from a node
+        (FAILOVER, None, HOUR, 1.7),  # A failover implies that it ran before.
         ([web_event("GroupAssigned", 100), web_event("GroupRunning", 101)], None, HOUR - 101, 0),  # a new group
         ([*RUNNING, web_event("GroupDeleted", 600)], None, 600, 0),
         ([*RUNNING, web_event("OathAdopted", 100, 2), web_event("GroupRunning", 101, 2)], None, HOUR, 0),

@@ -1,4 +1,4 @@
-"""Events that cannot be written are not lost."""
+"""Tests that the event recorder loses no events when the database cannot be written."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.anyio
 
 
 class FakeCluster:
-    """What the recorder uses of one: events ``e1`` to the newest."""
+    """The part of a watched cluster that the recorder uses. It holds the events from ``e1`` to ``newest``."""
 
     def __init__(self) -> None:
         self.id = self.name = "a"
@@ -50,7 +50,7 @@ class FakeCluster:
 
 
 def make_recorder(database: Database, *clusters: Any, clock_offset: float = 0.0) -> EventRecorder:
-    """``clock_offset``: seconds by which the manager's clock is wrong."""
+    """Create a recorder whose clock is ``clock_offset`` seconds ahead of the cluster's."""
 
     def now() -> float:
         return T0 + 100.0 + clock_offset
@@ -97,7 +97,7 @@ async def test_full_disk_loses_no_event(database: Database) -> None:
         await recorder.on_events(cluster, cluster.add_events(50))  # type: ignore[arg-type]
         await recorder.catch_up()
         assert await stored_numbers(database) == [1, 2]
-        assert "cannot be used now" in recorder.error  # the page says so
+        assert "cannot be used now" in recorder.error  # The web UI shows this error.
     await recorder.catch_up()
     assert await stored_numbers(database) == list(range(1, 53))
 

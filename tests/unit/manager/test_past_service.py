@@ -1,4 +1,4 @@
-"""What people are told when they look back."""
+"""Tests for the history service: event search, moves, availability, export and retention."""
 
 from __future__ import annotations
 
@@ -64,6 +64,7 @@ def history_service(database: Database, can_view: Callable[[pb.GroupNews], bool]
 
 @pytest.fixture
 async def populated(database: Database) -> Database:
+    """Return a database that holds the ``FAILOVER`` events."""
     await EventStore(database).add("a", FAILOVER)
     await EventStore(database).set_watermarks({"a": round(NOW * 1e6)})
     return database

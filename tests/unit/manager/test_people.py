@@ -1,4 +1,4 @@
-"""Administrators see who has an account, what he may do where, and what to do where it is nothing."""
+"""Tests for the service that shows administrators the users, their permissions and the audit log."""
 
 from __future__ import annotations
 
@@ -28,7 +28,9 @@ KIM = Requester("here", user=User("kim", administrator=True))
 
 @pytest.fixture
 async def users(database: Database, cluster_state: ClusterState, tmp_path: Path) -> People:
-    """Kim administers the manager, and has the group web in cluster c."""
+    """Return the service. ``kim`` is an administrator of the manager and operates the group ``web`` in cluster
+    ``c``.
+    """
     accounts = AccountStore(database, lambda: 1000.0, lambda: 1000.0)
     await accounts.redeem_link(await accounts.create_bootstrap_link(), "kim", "horse battery")
     clusters = cast(
@@ -40,6 +42,7 @@ async def users(database: Database, cluster_state: ClusterState, tmp_path: Path)
 
 
 async def access_of(service: People, name: str) -> manager_pb.Standing:
+    """Return the named user's access to the only cluster."""
     listed = await service.list(manager_pb.ListPeopleRequest(), KIM)
     return next(user for user in listed.people if user.name == name).standings[0]
 
@@ -71,7 +74,7 @@ async def test_offered_access_object_names_are_unique_and_valid(users: People) -
         "a이",
         "j.lee",
         "j-lee",
-    ):  # each command is copied before the next user exists
+    ):  # An administrator copies each command before the next user exists.
         await users.put(manager_pb.Person(name=name), KIM)
         offered.append((await access_of(users, name)).access)
     await users._accounts.admit_external(ExternalIdentity("park", ("park", "운영팀", "개발팀")))

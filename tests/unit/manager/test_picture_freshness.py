@@ -1,4 +1,4 @@
-"""The page shows no outdated report as current, and no name of a group that its user may not see."""
+"""Tests that the web UI shows no outdated report as current and no group name that the user may not see."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def test_outage_start_is_time_of_stop_and_not_of_assignment() -> None:
     failed = objects.Group(metadata=objects.Metadata(name="web"), status=objects.GroupStatus(phase="Failed"))
     failed.status.phase_since.FromSeconds(T0 + 7)
     _add_objects(cluster_state, objects.Object(group=failed))
-    cluster_state.apply_status(with_majority(phase="Failed"), {"web": (T0 + 500) * 10**6})  # the manager started later
+    cluster_state.apply_status(with_majority(phase="Failed"), {"web": (T0 + 500) * 10**6})  # The manager started later.
     assert cluster_state.groups()[0].since.ToSeconds() == T0 + 7
 
 

@@ -1,4 +1,4 @@
-"""The page shows what the cluster would show: rights worked out from the same objects."""
+"""Tests that the manager derives the same permissions from ``Access`` objects as the cluster does."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.proofs import proves
 
 @pytest.fixture
 def cluster_state() -> ClusterState:
-    """Groups web and db; Kim has web."""
+    """Return a cluster with the groups ``web`` and ``db``, in which ``kim`` operates ``web``."""
     state = ClusterState()
     state.apply_status(api.StatusResponse(groups=[api.GroupView(name="web"), api.GroupView(name="db")]))
     kim = pb.AccessSpec(person="kim", role=pb.Access.Operator, groups=["web"])

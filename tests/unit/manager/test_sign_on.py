@@ -1,4 +1,4 @@
-"""The company's own login: who it vouches for gets in with his groups; whatever does not prove that is refused."""
+"""Tests for single sign-on: an authenticated user logs in with their groups, and every other attempt fails."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ from tests.oidc import provider
 
 pytestmark = [
     pytest.mark.anyio,
-    pytest.mark.filterwarnings("ignore:.*deprecated"),  # the provider's, and ldap3's
-    pytest.mark.filterwarnings("ignore:'OpenIDCode.generate_user_info' does not accept"),  # the provider's
+    pytest.mark.filterwarnings("ignore:.*deprecated"),  # raised by the provider and by ldap3
+    pytest.mark.filterwarnings("ignore:'OpenIDCode.generate_user_info' does not accept"),  # raised by the provider
 ]
 REDIRECT_URL = "https://manager:7443/signed-on"
 
 
 class FakeClock:
-    """Of the manager: it may go wrong."""
+    """The manager's clock, which a test can move."""
 
     def __init__(self) -> None:
         self.now = time.time()
@@ -56,7 +56,7 @@ def clock() -> FakeClock:
 
 @pytest.fixture(scope="module")
 def issuer() -> Iterator[str]:
-    """A provider on loopback that knows Kim."""
+    """Run an OpenID Connect provider on loopback with the user ``kim``, and yield its URL."""
     with provider("kim", ["operators", "plant 1"]) as url:
         yield url
 
@@ -83,7 +83,7 @@ def _write(path: Path, text: str) -> None:
 
 
 async def log_in_at_provider(service: Door) -> pb.SignedRequest:
-    """As a browser does after Kim has logged in there."""
+    """Log in as ``kim`` at the provider and return the request that the browser sends after the redirect."""
     started = await service.sign_on(pb.SignOnRequest(back=REDIRECT_URL), Requester("here"))
     response = requests.post(started.url, data={"sub": "1"}, allow_redirects=False, timeout=10)  # noqa: ASYNC210
     query = parse_qs(urlsplit(response.headers["Location"]).query)
@@ -186,7 +186,7 @@ async def test_password_login_works_when_provider_is_down(
 ) -> None:
     await accounts.redeem_link(await accounts.create_bootstrap_link(), "lee", "horse battery")
     with socket.create_server(("127.0.0.1", 0)) as sock:
-        port = sock.getsockname()[1]  # nobody else's, and closed again
+        port = sock.getsockname()[1]  # a free port that is closed again
     _write(sso_file, f"openid: {{issuer: 'http://127.0.0.1:{port}', client: hasys}}")
     with pytest.raises(Unavailable, match=r"gives no answer .* log in with a password"):
         await login_service.sign_on(pb.SignOnRequest(back=REDIRECT_URL), Requester("here"))
@@ -242,7 +242,7 @@ async def test_invalid_sso_file_gives_one_line_error_and_passwords_still_work(
     with pytest.raises(ConfigRefused, match=expected_error) as refused:
         await login_service.sign_on(pb.SignOnRequest(back=REDIRECT_URL), Requester("here"))
     assert "\n" not in str(refused.value)
-    with pytest.raises(Denied, match="is wrong"):  # as for everybody who is not known
+    with pytest.raises(Denied, match="is wrong"):  # as for any unknown user
         await login_service.login(pb.LoginRequest(name="park", password="horse battery"), Requester("here"))
     assert (
         await login_service.login(pb.LoginRequest(name="lee", password="horse battery"), Requester("here"))

@@ -1,4 +1,4 @@
-"""A manager that starts keeps what it knew about its clusters."""
+"""Tests that the manager keeps its stored notification state about its clusters when it starts."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ async def test_open_alerts_and_event_cursor_survive_startup(database: Database, 
     await before.flush()
 
     async with Manager(ManagerSettings(data_dir), database, vault, {}).running():
-        await asyncio.sleep(0)  # the notification loop takes its first turn
+        await asyncio.sleep(0)  # Let the notification loop run its first pass.
 
     after = NotificationState(database, vault)
     await after.load()

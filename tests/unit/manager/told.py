@@ -1,4 +1,4 @@
-"""Events as a cluster tells them."""
+"""A builder for cluster events, as the API delivers them."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from hasys.model.events import CATALOG
 from hasys.v1 import objects_pb2 as pb
 
 T0 = 1_780_000_000
-"""Seconds since 1970: 2026-05-28 20:26:40 UTC."""
+"""The Unix time of 2026-05-28 20:26:40 UTC."""
 
 
 def event(
@@ -16,7 +16,10 @@ def event(
     cause: str = "", actor: str = "controller", about: pb.Key | None = None, took: float = 0.0, recorded: float = 0.0,
     message: str = "",
 ) -> pb.Event:  # fmt: skip
-    """``at``: seconds after T0; of the group itself unless ``about`` names a part of it."""
+    """Build an event at ``at`` seconds after ``T0``.
+
+    The event concerns ``about`` if that is given, otherwise ``group``, otherwise ``node``.
+    """
     result = pb.Event(
         type=CATALOG[reason].severity, reason=reason, node=node, epoch=epoch, cause=cause, actor=actor, clock="n3",
         message=message or f"{group or node}: {cause}", regarding=about or pb.Key(kind="Node", name=node),

@@ -1,4 +1,7 @@
-"""What the modules ask of a cloud. Its programs are stand-ins here, which note what they are asked and reach nobody."""
+"""Tests for the requests that modules send to a cloud.
+
+Stubs replace the cloud CLIs, record calls and contact nothing.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ MoveAddress = Callable[..., tuple[int, str, list[list[str]]]]
 
 @pytest.fixture
 def move_address(tmp_path: Path) -> MoveAddress:
-    """Tell the cloud from n2; returns the exit status, the last words, and what its program was asked."""
+    """Return a function that moves an address to n2 and returns the exit status, stderr and the cloud CLI calls."""
     for name in ("aws", "gcloud", "az"):
         (tmp_path / name).write_text(STUB_CLI)
         (tmp_path / name).chmod(0o755)

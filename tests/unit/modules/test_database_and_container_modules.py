@@ -1,4 +1,4 @@
-"""Modules of products that the tests cannot install. Stand-in programs play the product."""
+"""Tests for modules whose products the tests cannot install. Stub programs take the place of the product."""
 
 from __future__ import annotations
 
@@ -42,6 +42,7 @@ def stop_timeout(obj: pb.Object) -> float:
 
 @pytest.mark.parametrize("name", MODULES_WITH_DATA.split())
 def test_group_stop_timeout_exceeds_stop_time_of_its_services(name: str) -> None:
+    """Otherwise the group would be fenced before its service has had its time to stop."""
     for parameters in _parameter_combinations(builtin_modules()[name]):
         rendered = render_objects(name, parameters)
         (group,) = (obj.group for obj in rendered if ref_of(obj).kind == "Group")
@@ -127,7 +128,7 @@ def processes() -> Iterator[list[subprocess.Popen[bytes]]]:
 
 
 def start_idle_process(*title: str) -> subprocess.Popen[bytes]:
-    """Start a process with this command line, and return when it runs."""
+    """Start an idle process with this command line, and return once it runs."""
     command = [title[0], "-c", "echo; read line", *title[1:]]
     process = subprocess.Popen(command, executable="dash", stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     assert process.stdout is not None

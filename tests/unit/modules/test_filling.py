@@ -1,4 +1,4 @@
-"""Answers into objects: an answer stays one value, and what is wrong is named with its line."""
+"""Tests for rendering module templates. A parameter stays a single value, and errors name their line."""
 
 from __future__ import annotations
 

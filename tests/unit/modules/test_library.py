@@ -1,4 +1,4 @@
-"""The modules that come with hasys: whatever is answered, what they make can be applied."""
+"""Tests that the built-in modules render valid manifests for every combination of parameter choices."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SAMPLE_VALUES = {
 
 
 def _parameter_combinations(module: Module) -> list[dict[str, str]]:
-    """Every way through its questions."""
+    """Return a set of parameter values for every combination of the module's choices."""
     options = [
         [(parameter.name, value) for value in (*parameter.choices, *([""] if parameter.optional else []))]
         for parameter in module.parameters

@@ -1,4 +1,4 @@
-"""A module as one file: whole and signed, or refused before anything of it is read."""
+"""Tests for module archives. An archive is either intact and signed, or refused before its contents are read."""
 
 from __future__ import annotations
 

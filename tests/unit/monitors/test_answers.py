@@ -1,4 +1,4 @@
-"""Checks that ask a server: a port, a page, and the name by which it is found. Nobody outside this machine is asked."""
+"""Tests for the TCP and HTTP checks and their name resolution. All servers run on loopback."""
 
 from __future__ import annotations
 

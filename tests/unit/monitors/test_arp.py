@@ -1,4 +1,4 @@
-"""ARP frames: what is made is read again, everything else claims nothing."""
+"""Tests that built ARP frames parse back to their claim, and that other data yields no claim."""
 
 from __future__ import annotations
 

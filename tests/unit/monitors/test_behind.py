@@ -1,4 +1,4 @@
-"""How the servers behind a load balancer are looked at. Nobody outside this machine is asked."""
+"""Tests for the health checks of a load balancer's backend servers. All servers run on loopback."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.anyio, proves("E3")]
 async def probe_error(
     port: int, default_check: pb.ServerCheck | None = None, runner: object = None, **server: object
 ) -> str:
-    """What one look at a server of this machine finds."""
+    """Probe a backend on loopback once and return the error, which is empty if the backend is healthy."""
     balancer = pb.LoadBalancer(metadata=pb.Metadata(name="lb", group="web"))
     balancer.spec.port = port
     if default_check is not None:

@@ -1,4 +1,4 @@
-"""Each check beside the real thing: processes, ports, pages, files of the kernel."""
+"""Tests for the individual monitor checks, against real processes, ports and kernel files where possible."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ PROCESS_MARKER = f"hasys-test-{os.getpid()}"
 
 
 class FakeAgentState:
-    """A machine with one good interface, one that is down and one without cable."""
+    """The agent state of a node with one working interface, one that is down, and one without a carrier."""
 
     links: Mapping[str, Link] = {
         "eth0": Link("eth0", 2, b"", up=True, carrier=True),
@@ -73,7 +73,7 @@ class FakeAgentState:
 
 
 class SubprocessRunner:
-    """Runs commands as they are."""
+    """A command runner that executes each command as a plain subprocess."""
 
     async def run(
         self, argv: Sequence[str], *, user: str = "root", directory: str = "/", env: Mapping[str, str] | None = None
@@ -83,12 +83,12 @@ class SubprocessRunner:
 
 
 class StubRunner:
-    """A command that says this."""
+    """A command runner that records ``argv`` and returns a fixed output and exit code."""
 
     def __init__(self, output: str, code: int = 0) -> None:
         self.result = CommandResult(code, output)
         self.outputs: list[str] = []
-        """What it says in turn, if that is not always the same."""
+        """If not empty, successive calls cycle through these outputs instead of returning ``result``."""
         self.argv: Sequence[str] = ()
 
     async def run(
@@ -110,7 +110,7 @@ def thread_runner() -> ThreadRunner:
 
 @pytest.fixture
 def sleeper() -> Iterator[subprocess.Popen[bytes]]:
-    """It runs: in the middle of its exec a process has no command line yet."""
+    """Yield a sleeping process. Wait until it runs, because a process has no command line during ``exec``."""
     program = "import time; print(flush=True); time.sleep(600)"
     with subprocess.Popen([sys.executable, "-c", program, PROCESS_MARKER], stdout=subprocess.PIPE) as child:
         assert child.stdout is not None
@@ -141,7 +141,7 @@ async def test_process_is_matched_by_command_line_pattern_until_it_dies(
     while not is_zombie(sleeper.pid):
         await anyio.lowlevel.checkpoint()
     check = ProcessCheck(mpb.ProcessMonitor(patterns=[f"*time.sleep(600)*{PROCESS_MARKER}"]), process_table())
-    assert (await check.run()).error == f"no process *time.sleep(600)*{PROCESS_MARKER}"  # dead, though not yet reaped
+    assert (await check.run()).error == f"no process *time.sleep(600)*{PROCESS_MARKER}"  # a zombie
 
 
 @pytest.mark.parametrize(
@@ -156,7 +156,7 @@ def test_pattern_copied_from_ps_matches_despite_brackets(pattern: str) -> None:
 
 @pytest.fixture
 def own_process_name() -> str:
-    """The name of this very process."""
+    """Return the name of the test process."""
     return Path("/proc/self/comm").read_text().strip()
 
 
@@ -202,7 +202,10 @@ async def test_concurrent_readers_share_one_process_scan() -> None:
 def write_proc_entry(
     procfs: Path, command: bytes, *, state: str = "S", layout: str = "8192", started: str = "100"
 ) -> None:
-    """Process 7 of a /proc, started ``started`` ticks after the boot; ``layout``: where its arguments lie."""
+    """Write process 7 into a fake ``/proc``.
+
+    ``started`` is its start time in ticks after boot, and ``layout`` is the address of its arguments.
+    """
     process = procfs / "7"
     process.mkdir(exist_ok=True)
     fields = [state, *["0"] * 18, started, *["0"] * 3, "4096", *["0"] * 21, layout, "8200", "0"]
@@ -277,7 +280,7 @@ async def test_ip_checks_fail_when_interface_of_address_is_unusable() -> None:
 async def test_ping_check_distinguishes_reachable_and_unreachable_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
     real_ping = ping.ping
 
-    async def fake_ping(address: str) -> float | None:  # nobody outside this machine is asked
+    async def fake_ping(address: str) -> float | None:  # only loopback is really pinged
         return None if address == "192.0.2.1" else await real_ping(address)
 
     monkeypatch.setattr(ping, "ping", fake_ping)
@@ -325,7 +328,7 @@ async def test_cpu_and_memory_usage_are_compared_with_limits(monkeypatch: pytest
     over, under, again = [await check.run() for _ in range(3)]
     assert (over.error, over.value) == ("processor use is at or over 90 %", 95.0)
     assert (under.error, under.value) == ("", 5.0)
-    assert again == CheckResult()  # no time has passed: nothing is known
+    assert again == CheckResult()  # No time has passed, so there is no value.
     monkeypatch.setattr(load, "memory_percent", lambda: 91.0)
     assert (await MemoryCheck(mpb.LoadMonitor(limit=91)).run()).error == "memory use is at or over 91 %"
     assert (await MemoryCheck(mpb.LoadMonitor(limit=92)).run()).ok
@@ -384,7 +387,7 @@ async def test_mount_check_names_missing_and_read_only_mounts(mount_table: str) 
 
 
 async def test_mount_point_can_be_symlink(tmp_path: Path) -> None:
-    """As `/var/run`, or a data folder that was moved. The kernel's table has the folder behind it."""
+    """Examples are ``/var/run`` and a relocated data directory. The kernel's mount table lists the link's target."""
     (tmp_path / "real").mkdir()
     (tmp_path / "link").symlink_to("real")
     table = tmp_path / "mountinfo"
@@ -462,7 +465,7 @@ anyio.run(look)
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="a network namespace needs root")
 def test_self_connection_counts_as_connection_refused() -> None:
-    """The kernel chooses the port from a range in which the dead one lies; here it is the only one."""
+    """The closed port lies in the kernel's ephemeral port range. Here it is the only port in that range."""
     setup = 'ip link set lo up; echo "40000 40000" >/proc/sys/net/ipv4/ip_local_port_range; exec "$0" -c "$1"'
     completed = subprocess.run(
         ["unshare", "-n", "sh", "-c", setup, sys.executable, CLOSED_PORT_SCRIPT],
@@ -481,7 +484,7 @@ async def test_device_is_read_with_direct_io(tmp_path: Path) -> None:
     runner = StubRunner("", 0)
     assert (await VolumeCheck(mpb.VolumeMonitor(device="/dev/sdx"), runner, thread_runner()).run()).ok
     assert "iflag=direct" in runner.argv
-    (tmp_path / "gone").touch()  # as a disk whose storage was taken away: it has no bytes any more
+    (tmp_path / "gone").touch()  # Like a disk whose storage was removed, this has no bytes.
     empty = await VolumeCheck(
         mpb.VolumeMonitor(device=str(tmp_path / "gone")), SubprocessRunner(), thread_runner()
     ).run()
@@ -535,6 +538,7 @@ async def test_script_not_ready_status_is_inconclusive() -> None:
 
 
 def systemctl_stub(active: str, sub: str = "", result: str = "success", loaded: str = "loaded") -> StubRunner:
+    """Return a runner that prints the given unit state as ``systemctl show`` does."""
     return StubRunner(f"LoadState={loaded}\nActiveState={active}\nSubState={sub}\nResult={result}\n")
 
 
@@ -582,7 +586,7 @@ async def test_each_service_fault_has_its_own_action(
 
 
 async def test_unit_without_process_is_as_healthy_as_its_instances() -> None:
-    """`postgresql.service` of Debian: the database is `postgresql@15-main.service`."""
+    """An example is Debian's ``postgresql.service``, whose database runs as ``postgresql@15-main.service``."""
     runner = systemctl_stub("active", "exited")
     parent_output = runner.result.output + "ConsistsOf=a.socket a@1.service a@2.service\n"
     check = ServiceCheck(mpb.ServiceMonitor(unit="a.service"), runner)
@@ -621,7 +625,7 @@ async def test_hasys_check_reports_failed_hasys_processes() -> None:
     assert (await HasysCheck(store, FakeAgentState()).run()).ok
 
 
-# ---------------------------------------------------------------- words
+# ---------------------------------------------------------------- error messages
 
 
 def test_errors_are_combined_for_any_and_all_and_long_lists_are_shortened() -> None:

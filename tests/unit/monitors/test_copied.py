@@ -1,4 +1,4 @@
-"""May one read from this node's copy of a database?"""
+"""Tests for the check that decides whether this node's database replica may serve reads."""
 
 from __future__ import annotations
 
@@ -30,6 +30,7 @@ pytestmark = pytest.mark.anyio
 async def test_replica_serves_reads_when_streaming_with_low_lag(
     status: ReplicaStatus | None, expected_error: str
 ) -> None:
+    """A primary passes the check only while it has no synchronous standby."""
     agent, lookups = FakeAgentState(), []
     agent.copy = lambda group, name: lookups.append((group, name)) or status
     spec = with_defaults(mpb.MonitorSpec(copy=mpb.CopyMonitor(group="db", database="pg")))

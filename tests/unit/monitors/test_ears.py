@@ -1,4 +1,4 @@
-"""What an ear hears in one round."""
+"""Tests that an ARP listener drains its whole socket buffer in one probe round."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from hasys.neighbours import ArpListener
 
 OWN_MAC, OTHER_MAC = b"\x02\0\0\0\0\x01", b"\x02\0\0\0\0\x02"
 BUFFERED_FRAMES = 300
-"""Frames: more than a packet socket holds by default (208 KiB at 768 bytes each)."""
+"""More frames than a packet socket holds by default (208 KiB at 768 bytes each)."""
 
 
 class FakeSocket:
-    """What waits in a socket."""
+    """A non-blocking socket with queued frames."""
 
     def __init__(self, frames: list[bytes]) -> None:
         self._frames = iter(frames)

@@ -1,4 +1,4 @@
-"""From findings to states and actions: counters, start delay, restarts, recovery."""
+"""Tests for deriving monitor states and actions from check results: thresholds, delays, restarts and recovery."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ BAD, GOOD, INCONCLUSIVE = CheckResult("gone"), CheckResult(), CheckResult("no na
 
 
 def states(evaluator: Evaluator, results: str, *, begin: float = 0.0) -> str:
-    """The first letters of the states after looks one second apart: ``x`` bad, ``?`` unsure, anything else good."""
+    """Evaluate one result per second and return the first letter of each resulting state.
+
+    In ``results``, ``x`` is a failure, ``?`` is inconclusive, and any other character is a success.
+    """
     letters = ""
     for second, symbol in enumerate(results):
         letters += evaluator.evaluate({"x": BAD, "?": INCONCLUSIVE}.get(symbol, GOOD), begin + second).state.value[0]
@@ -87,7 +90,7 @@ def test_restart_is_immediate_then_backed_off_then_abandoned() -> None:
     assert evaluator.evaluate(BAD, 0.0).restart_delay is None
     assert evaluator.evaluate(BAD, 1.0).restart_delay == 0.0
     evaluator.record_restart(1.0)
-    assert [evaluator.evaluate(BAD, t).restart_delay for t in (2.0, 3.0)] == [None, None]  # its start time
+    assert [evaluator.evaluate(BAD, t).restart_delay for t in (2.0, 3.0)] == [None, None]  # within the start time
     assert evaluator.evaluate(BAD, 4.0).restart_delay == 1.5
     evaluator.record_restart(5.5)
     verdict = evaluator.evaluate(BAD, 8.5)
@@ -130,7 +133,7 @@ def test_no_result_sequence_exceeds_restart_limit_or_fails_early(
     restarts = RestartPolicy(start_time, retries, 0.0)
     evaluator = Evaluator(EvaluationPolicy(failures, 0.0, FailureAction.RESTART, restarts), 0.0)
     bad = requested = 0
-    for second, good in enumerate(looks):  # too short for anything to be forgotten
+    for second, good in enumerate(looks):  # too short for the restart count to reset
         verdict = evaluator.evaluate(GOOD if good else BAD, float(second))
         bad = 0 if good else bad + 1
         if verdict.restart_delay is not None:

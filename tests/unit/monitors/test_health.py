@@ -1,4 +1,4 @@
-"""When an interface counts as lost, how badly, and when it is trusted again."""
+"""Tests for when an interface counts as faulty, at which fault level, and when it is trusted again."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def test_link_fault_takes_precedence_and_resets_missed_probes() -> None:
         health.record_probe(N2)
     result = health.evaluate("interface eth0 is down", [N2], 1.0)
     assert result == InterfaceFault("eth0", FaultLevel.LINK, "interface eth0 is down")
-    assert health.evaluate("", [N2], 2.0) is None  # it was never well before: nothing to distrust
+    assert health.evaluate("", [N2], 2.0) is None  # It was never healthy, so there is no hold-down.
 
 
 def test_removed_neighbor_is_forgotten() -> None:
@@ -110,7 +110,7 @@ def test_hold_down_of_flapping_link_grows_up_to_maximum() -> None:
         wait = next(w for w in range(1, 1000) if damper.observe(True, recovered_at + w))
         waits.append(wait)
         now = recovered_at + 0.3
-        damper.healthy_since = now  # bounces on before it was steady
+        damper.healthy_since = now  # It flaps again before the hold-down ends.
     assert waits[0] == MIN_HOLD_DOWN_SECONDS
     assert waits == sorted(waits)
     assert waits[-1] == MAX_HOLD_DOWN_SECONDS

@@ -1,4 +1,4 @@
-"""Whom the network monitor asks, and on which ears."""
+"""Tests for which neighbors the network monitor probes, and how it uses its ARP listeners."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ LINKS = {
 
 
 class FakeInterfaces:
-    """Two interfaces, and what is on the first."""
+    """Two interfaces, and the addresses of the first one."""
 
     def __init__(self) -> None:
         self.revision, self.error = 1, ""
@@ -43,7 +43,11 @@ class FakeInterfaces:
 
 
 class FakeArpListener:
-    """``queries``: (who, in whose name) of all ears; ``claims``: what they hear; ``broken``: no ear can be opened."""
+    """An ARP listener whose instances share their state through the class.
+
+    ``queries`` records the target and the sender of each query, and ``claims`` is what every listener receives. While
+    ``broken`` is set, no listener can be opened.
+    """
 
     queries: list[tuple[str, str]]
     claims: list[ArpClaim]
@@ -69,7 +73,7 @@ def listener(monkeypatch: pytest.MonkeyPatch) -> type[FakeArpListener]:
 
 
 class MonitorHarness:
-    """A monitor whose rounds are called."""
+    """A network monitor whose probe rounds the test runs explicitly."""
 
     def __init__(self) -> None:
         self.interfaces = FakeInterfaces()
@@ -80,6 +84,7 @@ class MonitorHarness:
         raise NotImplementedError
 
     def run_round(self, *, probe_conflicts: bool = False) -> list[tuple[str, str]]:
+        """Run one probe round and return the target and the sender of each ARP query."""
         FakeArpListener.queries.clear()
         self.monitor._refresh(0.0, send_probes=True, probe_conflicts=probe_conflicts)
         return list(FakeArpListener.queries)
@@ -153,7 +158,7 @@ def test_conflict_probes_are_sent_only_while_address_is_defended(listener: type[
 
 
 def test_claim_from_own_interface_is_no_conflict(listener: type[FakeArpListener]) -> None:
-    """Both networks on one switch: the kernel answers for an address of eth0 on eth1 as well."""
+    """When both networks share a switch, the kernel also answers on eth1 for an address of eth0."""
     harness, conflicts = MonitorHarness(), list[str]()
     listener.claims = [
         ArpClaim("10.0.0.100", mac) for mac in ("02:00:00:00:00:01", "02:00:00:00:00:02", "02:00:00:00:00:99")

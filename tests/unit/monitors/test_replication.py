@@ -1,4 +1,4 @@
-"""C6: state and amount of a replicated volume, and the gate of A15 that asks for them."""
+"""Tests for the state and sync level of a replicated volume (C6), and the precondition that uses them (A15)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Default gateways as the kernel prints them."""
+"""Tests for reading the default gateways from the kernel's routing tables."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_missing_or_empty_route_tables_yield_no_gateways(tmp_path: Path) -> None
 
 
 class ScriptedStopEvent(threading.Event):
-    """Does one thing before each look, and is over when nothing is left to do."""
+    """A stop event that runs one action before each poll, and counts as set when no action is left."""
 
     def __init__(self, *actions: Callable[[], object]) -> None:
         super().__init__()

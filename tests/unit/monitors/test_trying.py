@@ -1,4 +1,4 @@
-"""A monitor is tried by the code that looks later, on this machine."""
+"""Tests for running a monitor's check once on this machine, with the code that later runs it periodically."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ pytestmark = pytest.mark.anyio
 
 
 async def check_once(spec: mpb.MonitorSpec, run_dir: Path) -> tuple[str, str]:
+    """Run the check and return its error and its detail."""
     monitor = pb.Monitor(metadata=pb.Metadata(name="look", group="web"), spec=spec)
     result = await try_monitor(monitor, [group(), vip()], replace(config(), run_dir=run_dir))
     assert result.node == "n1"

@@ -1,4 +1,4 @@
-"""A UDP port of this machine, with and without a program."""
+"""Tests for the UDP check, against a loopback port with and without a listener."""
 
 from __future__ import annotations
 
@@ -14,6 +14,8 @@ pytestmark = pytest.mark.anyio
 
 
 class StubCheck(Check):
+    """A check that always returns the given error."""
+
     def __init__(self, error: str = "") -> None:
         self._error = error
 

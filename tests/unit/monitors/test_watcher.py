@@ -1,4 +1,4 @@
-"""The task of one monitor, in virtual time."""
+"""Tests for the task that runs one monitor, in virtual time."""
 
 from __future__ import annotations
 
@@ -24,7 +24,11 @@ def anyio_backend() -> tuple[str, dict[str, object]]:
 
 
 class ScriptedCheck(Check):
-    """Looks as told: a text is trouble, "" is well, "hang" never comes back, "raise" is an error."""
+    """A check that follows a script, and succeeds after the script ends.
+
+    An empty string succeeds, ``"hang"`` never returns, ``"raise"`` raises an ``OSError`` and ``"bug"`` raises a
+    ``RuntimeError``. Any other string is returned as the error.
+    """
 
     def __init__(self, script: Sequence[str]) -> None:
         self._script = list(script)
@@ -43,7 +47,7 @@ class ScriptedCheck(Check):
 
 
 class CallbackRecorder:
-    """Hears what a watcher says."""
+    """A recorder of the callbacks that a monitor task invokes."""
 
     def __init__(self, restart_fails: bool = False) -> None:
         self.verdicts: list[str] = []
@@ -80,6 +84,7 @@ class CallbackRecorder:
 async def run_monitor(
     check: Check, recorder: CallbackRecorder, seconds: float, **settings: object
 ) -> AsyncIterator[None]:
+    """Run a monitor task for ``seconds``, and enter the block after it has stopped."""
     task = MonitorTask(
         check, EvaluationPolicy(**settings), CheckSchedule(interval=2.0, timeout=1.0), recorder.callbacks()
     )  # type: ignore[arg-type]

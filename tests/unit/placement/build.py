@@ -1,4 +1,4 @@
-"""Nodes and groups as a leader sees them."""
+"""Build nodes and groups as the leader sees them."""
 
 from __future__ import annotations
 
@@ -11,13 +11,16 @@ _T = TypeVar("_T", Node, Group)
 
 
 def make_node(name: str, at: float, **changes: object) -> Node:
-    """One that is well, heard at this time."""
+    """Return a healthy node that was last seen at the time ``at``."""
     observation = NodeObservation(heard=at, confirmed=at, armed=True, agent_alive=True, boot_id="b", last_boot="b")
     return with_changes(Node(name, seen=observation), **changes)
 
 
 def with_changes(subject: _T, **changes: Any) -> _T:
-    """With these facts: what is wanted, else what is seen, else what is recorded."""
+    """Return a copy with the given fields replaced.
+
+    Each field is looked up on the object itself, then on its observation (``seen``), then on its record.
+    """
     for name, value in changes.items():
         if name in {f.name for f in fields(subject)}:
             subject = replace(subject, **{name: value})

@@ -1,4 +1,4 @@
-"""What was decided, by the kind of its records."""
+"""Run placement and read its decision by record type."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _R = TypeVar("_R", GroupRecord, NodeRecord, OperationRecord)
 
 
 class DecisionSummary(Decision):
-    """A decision as tests read it."""
+    """A decision whose steps are grouped by type for assertions."""
 
     @property
     def groups(self) -> dict[str, GroupRecord]:
@@ -34,6 +34,7 @@ class DecisionSummary(Decision):
         return [step for step in self.steps if isinstance(step, Event)]
 
     def _last_writes(self, kind: type[_R]) -> dict[str, _R]:
+        """Return the last record of one type that the decision writes for each object."""
         return {s.name: s.record for s in self.steps if isinstance(s, RecordWrite) and isinstance(s.record, kind)}
 
 
@@ -42,7 +43,7 @@ def summarize(decision: Decision) -> DecisionSummary:
 
 
 def decide(view: ClusterView, now: float) -> DecisionSummary:
-    """At this moment."""
+    """Return the decision that placement makes at the time ``now``."""
     return summarize(decide_module.decide(replace(view, now=now)))
 
 

@@ -1,4 +1,4 @@
-"""When a node counts as lost: never for a hiccup, never because a leader is new, always in time for the failover."""
+"""Test when a node counts as lost: in time for the failover, but never for a brief outage or a leader change."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def test_node_is_lost_only_after_suspicion_timeout(timing: Timing) -> None:
 
 @ALL_PROFILES
 def test_node_is_declared_lost_before_its_grant_expires(timing: Timing) -> None:
-    """The commit of the new assignment must be done when the grant ends: then one datagram ends the failover."""
+    """The new assignment must be committed when the grant expires, so that one datagram completes the failover."""
     assert timing.suspicion_timeout + timing.rtt + timing.fsync < timing.grant_expiry
 
 
@@ -52,14 +52,14 @@ def test_node_that_confirms_is_timed_from_last_keepalive(timing: Timing) -> None
 
 
 SLOWER_PROFILES = pytest.mark.parametrize("profile", ["default", "wan"])
-"""Changed to ``fast``: its leader_fallback and suspicion are shorter than two periods of these."""
+"""Profiles to change to ``fast``, whose leader fallback and suspicion timeout are shorter than two of their periods."""
 
 
 @SLOWER_PROFILES
 def test_node_on_old_longer_periods_is_not_lost_under_new_timeouts(profile: str) -> None:
     old, new = PROFILES[profile], PROFILES["fast"]
     view = leader_view(new.relaxed_for(old.ttl))
-    node = node_seen_at(60.0, confirmed=60.0 - old.keepalive)  # what it confirms came with its keep-alive before
+    node = node_seen_at(60.0, confirmed=60.0 - old.keepalive)  # confirms the previous keep-alive's grant
     assert condition_at(node, 60.0 + old.keepalive + old.retry, view).is_ready
     elected = leader_view(new.relaxed_for(old.ttl), since=90.0, silent_since=10.0)
     assert condition_at(node_seen_at(9.0), 90.0 + old.keepalive + 3 * old.retry, elected).is_ready
@@ -68,7 +68,7 @@ def test_node_on_old_longer_periods_is_not_lost_under_new_timeouts(profile: str)
 
 @ALL_PROFILES
 def test_new_leader_waits_for_discovery_timeout_before_declaring_node_lost(timing: Timing) -> None:
-    """However long the election took."""
+    """The wait does not depend on how long the election took."""
     view = leader_view(timing, since=90.0, silent_since=10.0)
     assert lost_at(Node("n1"), view) == pytest.approx(90.0 + discovery_timeout(view))
     assert condition_at(Node("n1"), 90.0, view).state is NodeState.NOT_READY
@@ -76,7 +76,7 @@ def test_new_leader_waits_for_discovery_timeout_before_declaring_node_lost(timin
 
 @ALL_PROFILES
 def test_losing_leader_and_active_together_needs_one_suspicion_timeout(timing: Timing) -> None:
-    """Silence counts from the old leader's last round, not from the election."""
+    """The time without contact counts from the old leader's last heartbeat round, not from the election."""
     election = timing.election_max + 2 * timing.rtt
     view = leader_view(timing, since=election, silent_since=0.0)
     assert lost_at(Node("n1"), view) <= max(timing.suspicion_timeout, election + discovery_timeout(view))

@@ -1,4 +1,7 @@
-"""A planned move checks its destination before it stops anything, and a forced one does not count on a last batch."""
+"""Test that a planned move checks its destination before it stops anything.
+
+A forced move must not rely on a final batch from the primary.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ TO_DR1 = Operation("op", OperationType.SWITCHOVER, group="db", node="dr1", since
 
 
 def step(sites: TwoSites, *operations: Operation, at: float = NOW) -> DecisionSummary:
-    """Decide once, and store the group's new record."""
+    """Run placement once and store the group's new record."""
     decision = decide(sites.view(*operations, at=at), at)
     sites.write(decision.groups.get("db", sites.record))
     return decision
@@ -35,7 +38,7 @@ def database() -> TwoSites:
 
 @pytest.fixture
 def files_at_dr1() -> TwoSites:
-    """The group was moved to dr1 by itself, so the nodes that take over automatically have asynchronous replicas."""
+    """Return a group that was moved to dr1 alone, so its automatic failover targets have asynchronous replicas."""
     sites = TwoSites("n1", "dr1", active="dr1")
     sites.add_directory("dr1", n1=20)
     return sites

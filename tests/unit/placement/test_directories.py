@@ -1,4 +1,7 @@
-"""A group with replicated directories goes to whole copies alone, and to a rebooted one when no whole one is heard."""
+"""Test that a group with replicated directories goes only to in-sync replicas.
+
+A rebooted replica is used only when no in-sync replica is reachable.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ def make_group(
 
 
 def make_view(group: Group, *operations: Operation, unreachable: str = "", since: float = 0.0) -> ClusterView:
-    """``unreachable``: that node was last heard then."""
+    """Return a view in which the node named by ``unreachable`` was last seen at the time ``since``."""
     nodes = {name: make_node(name, since if name == unreachable else NOW, boot_id=BOOT) for name in ("n1", "n2")}
     return ClusterView(
         PROFILES["default"], leader_since=0.0, silent_since=0.0, now=NOW, nodes=nodes, groups={"shop": group},
@@ -73,7 +76,10 @@ INTACT = Notes(copies=BEFORE_REBOOT, line=IN_SYNC_SET.line)
 
 
 def after_site_shutdown(copies=BEFORE_REBOOT, notes=INTACT, assigned="", site="busan") -> DecisionSummary:
-    """n1 wrote last and has rebooted. n2 got the last batch, and never takes over automatically."""
+    """Return the decision after n1, the last primary, has rebooted.
+
+    The node n2 received the final batch and never takes over automatically.
+    """
     group = make_group(
         reports={"n1": DirectoryReplica(f"{BOOT}.9", notes), "n2": DirectoryReplica(INCARNATIONS["n2"])},
         candidates=(Candidate("n1", 100), Candidate("n2", 50, takeover=False)),

@@ -1,4 +1,4 @@
-"""Which part of a farm's clients each node gets, and when."""
+"""Test which share of a farm's buckets each node gets, and when."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def make_instance(name: str, state: ResourceState = ResourceState.RUNNING) -> Gr
 
 
 def make_view(shares: dict[str, int], *failed: str, **weights: int) -> ClusterView:
-    """A farm of three nodes with these shares; on the ``failed`` ones nginx does not run."""
+    """Return a farm of three nodes with the given shares. The application has failed on the ``failed`` nodes."""
     record = GroupRecord(Assignment("n1", 1), Phase.RUNNING, seed=7, shares=shares)
     farm = Group("web", tuple(Candidate(n, weight=weights.get(n, 1)) for n in NODES), farm=True, record=record)
     instances = [make_instance(n, ResourceState.FAILED if n in failed else ResourceState.RUNNING) for n in NODES]
@@ -42,7 +42,7 @@ def _make_node(name: str, opened: int, *, is_serving: bool) -> Node:
 
 
 def bucket_counts(view: ClusterView) -> dict[str, int]:
-    """Node -> how many buckets it has after the next look."""
+    """Return the number of buckets that each node has after the next reconcile pass."""
     record = decide(view, NOW).groups.get("web")
     shares = record.shares if record is not None else view.groups["web"].record.shares
     assert sum(shares.values()) in (0, ALL_BUCKETS), "each client has one node"
@@ -88,7 +88,7 @@ def test_returning_node_gets_buckets_after_previous_change_completes() -> None:
 
 
 def test_one_node_keeps_serving_when_monitors_fail_on_all_nodes() -> None:
-    """What a monitor says never makes a farm serve less than it could."""
+    """A monitor failure never makes a farm serve less than it could."""
     view = make_view(EVEN_SHARES)
     groups = dict(view.groups)
     for name in NODES:
@@ -99,7 +99,7 @@ def test_one_node_keeps_serving_when_monitors_fail_on_all_nodes() -> None:
 
 
 def test_node_with_flapping_monitor_gets_buckets_back_with_growing_backoff() -> None:
-    """Else a third of them would move to and fro with it."""
+    """Otherwise a third of the clients would move back and forth with the monitor."""
     failures = (Finding("page", "n2", MonitorAction.FAILOVER, "500", 1),)
     now, instance, waits = NOW, make_instance("n2"), []
     for _ in range(12):
@@ -133,7 +133,7 @@ def test_change_degrades_farm_only_when_it_fails(state: ResourceState) -> None:
 
 @pytest.mark.parametrize("monitors_fail", [False, True])
 def test_buckets_leave_node_whose_processes_are_about_to_restart(monitors_fail: bool) -> None:
-    """Also where monitors speak against the others: it would wait for ever."""
+    """This also holds when monitors fail on the other nodes, because the restart would otherwise wait forever."""
     view = make_view(EVEN_SHARES)
     findings = (Finding("page", name, MonitorAction.FAILOVER, "500", 1, since=0.0) for name in NODES)
     failing = {

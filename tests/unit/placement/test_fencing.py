@@ -1,4 +1,4 @@
-"""When a lost node is switched off from outside, by whom, and what counts when it was, or was not."""
+"""Test when a lost node is fenced by a fence agent, by which node, and what follows from success or failure."""
 
 from __future__ import annotations
 
@@ -44,13 +44,13 @@ def fence_requests(now: float, view: ClusterView) -> list[FenceRequest]:
 
 
 def fence_errors(now: float, view: ClusterView) -> list[str]:
-    """Why each fence that ended was in vain; empty: it was not."""
+    """Return the error of each fence that ended, or an empty string if it ended without one."""
     writes = (step for step in decide(view, now).steps if isinstance(step, RecordWrite))
     return [step.record.failed for step in writes if isinstance(step.record, FencingRecord)]
 
 
 def fenced_boots(now: float, view: ClusterView) -> list[str]:
-    """The boots that count as off."""
+    """Return the IDs of the boots that are confirmed to be off."""
     return [record.fence_boot_id for record in decide(view, now).nodes.values() if record.fence_confirmed]
 
 

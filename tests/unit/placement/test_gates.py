@@ -1,4 +1,4 @@
-"""A15: what a closed gate holds up, and what not."""
+"""Test what an unmet placement precondition (a closed gate) prevents and what it does not (A15)."""
 
 from __future__ import annotations
 

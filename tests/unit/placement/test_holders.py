@@ -1,4 +1,4 @@
-"""Who had a group before and is not proven to be out stays recorded, and nobody else does."""
+"""Test that an assignment records exactly those previous holders that may still hold the group."""
 
 from __future__ import annotations
 

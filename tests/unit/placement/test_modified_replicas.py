@@ -1,4 +1,7 @@
-"""A replica that other programs changed is not promoted, and the notes of a deleted group do not overrule the user."""
+"""Test that a replica that other programs modified is not promoted.
+
+The replica metadata that a deleted group left behind must not overrule the user's choice.
+"""
 
 from __future__ import annotations
 
@@ -68,7 +71,7 @@ def test_doubtful_replica_is_last_resort_and_starts_new_timeline() -> None:
 def recreated_group(
     first: str, modified: str = "", in_sync_set: CopySet = IN_SYNC_SET, **metadata_changes: Any
 ) -> Group:
-    """Return a new group on the directories of one that was deleted."""
+    """Return a new group that uses the directories of a deleted group."""
     metadata = Notes(copies=in_sync_set, **{"released": True, **metadata_changes})
     reports = {
         node: DirectoryReplica(f"{BOOT}.9", replace(metadata, modified=node in modified)) for node in INCARNATIONS

@@ -1,4 +1,4 @@
-"""What monitors that have failed do to a group."""
+"""Test how failed monitors affect the placement of a group."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ GATEWAY = Finding("gateway", "n1", MonitorAction.FAILOVER, "no answer", since=NO
 
 
 def make_view(*findings: Finding, **changes: object) -> ClusterView:
-    """Group web runs on n1; n2 could take it."""
+    """Return a view in which ``web`` runs on n1 and n2 could take it over."""
     nodes = [make_node(n, NOW) for n in ("n1", "n2")]
     web = Group(
         "web",
@@ -39,7 +39,7 @@ def make_view(*findings: Finding, **changes: object) -> ClusterView:
 
 
 def move_targets(decision: DecisionSummary) -> list[str]:
-    """Where the group goes."""
+    """Return the nodes to which the decision moves the group."""
     return [record.assignment.node for record in decision.groups.values() if record.assignment.epoch > 3]
 
 
@@ -144,7 +144,7 @@ def test_node_with_failed_monitor_is_chosen_last_and_gives_no_redundancy() -> No
     finding = replace(GATEWAY, node="n2", grace_period=0.0)
     view = make_view(finding)
     group = view.groups["web"]
-    assert choice.select_node(group, view, without=["n1"]) == "n2"  # better than nothing
+    assert choice.select_node(group, view, without=["n1"]) == "n2"  # better than no node
     assert explain_not_redundant(group, view)
     assert not explain_not_redundant(make_view().groups["web"], make_view())
     unassigned = make_view(replace(GATEWAY, grace_period=0.0), assignment=Assignment(), may_hold=frozenset())

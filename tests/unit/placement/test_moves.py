@@ -1,4 +1,4 @@
-"""A planned move from a node that cannot let go of a disk."""
+"""Test a planned move from a node that cannot release a disk."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def moving_group(*resources: Resource, operation: str = SWITCHOVER.name) -> Grou
 
 
 def decide_for(group: Group, *operations: Operation, **n1_changes: object) -> DecisionSummary:
-    """``n1_changes``: what is different on n1."""
+    """Return the decision for the group. ``n1_changes`` are the fields in which n1 differs from a healthy node."""
     view = ClusterView(
         PROFILES["default"], leader_since=0.0, silent_since=0.0, now=NOW,
         nodes={"n1": make_node("n1", NOW, **{"state": NodeState.READY, **n1_changes}), "n2": make_node("n2", NOW)},

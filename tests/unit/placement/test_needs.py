@@ -1,4 +1,4 @@
-"""What a group waits for, beyond the stories of tests/scenarios (e5-needs-*)."""
+"""Test how a group waits for the groups it needs, in cases that tests/scenarios (e5-needs-*) do not cover."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ NOW = 100.0
 
 
 def make_group(name: str, node: str, *, phase: Phase = Phase.RUNNING, **changes: object) -> Group:
-    """One that runs there, with one program."""
+    """Return a group with one application that runs on ``node``."""
     state = ResourceState.STARTING if phase is Phase.STARTING else ResourceState.RUNNING
     app = Resource("Application", f"{name}-app", node, 1, state, version=1)
     record = GroupRecord(Assignment(node, 1), phase)
@@ -27,7 +27,7 @@ def make_group(name: str, node: str, *, phase: Phase = Phase.RUNNING, **changes:
 
 
 def stopped_group(name: str) -> Group:
-    """By an operator."""
+    """Return a group that an operator has stopped."""
     return Group(name, (Candidate("n2"),), record=GroupRecord(Assignment("", 2, stopped=True), Phase.STOPPED))
 
 

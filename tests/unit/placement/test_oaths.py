@@ -1,4 +1,4 @@
-"""What is decided about a group that a node holds by an operator's oath when the majority is back."""
+"""Test how placement handles a group that a node holds by a quorum override once the quorum is restored."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def make_view(
 
 
 def new_assignments(view: ClusterView, now: float = NOW) -> list[Assignment]:
-    """The group's new assignment, if it gets one."""
+    """Return a list with the group's new assignment, or an empty list if it keeps its assignment."""
     before = view.groups["web"].assignment
     return [r.assignment for r in decide(view, now).groups.values() if r.assignment != before]
 
@@ -62,13 +62,14 @@ def test_override_of_assigned_node_wins_over_another_override() -> None:
 
 
 def shutting_down(view: ClusterView, node: str) -> ClusterView:
-    """Its hand-over was begun."""
+    """Return the view with ``node`` shutting down and its drain already running."""
     drain = Operation("drain-1", OperationType.DRAIN, node=node, reason="shutdown", record=RUNNING)
     nodes = {**view.nodes, node: with_changes(view.nodes[node], shutdown_boot_id="b")}
     return replace(view, nodes=nodes, operations=(drain,))
 
 
 def drain_results(view: ClusterView, now: float = NOW) -> list[bool]:
+    """Return, for each operation that the decision ends, whether it succeeded."""
     return [r.state is OperationState.SUCCEEDED for r in decide(view, now).operations.values() if r != RUNNING]
 
 

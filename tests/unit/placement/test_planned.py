@@ -1,4 +1,4 @@
-"""What was asked for a time of day begins and ends then, whoever leads and however clocks are set."""
+"""Test that scheduled operations start and end on time, across leader changes and clock adjustments."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from tests.unit.placement.decided import DecisionSummary, decide
 pytestmark = proves("A10", "A13")
 
 TWO_AM = 1_798_164_000
-"""Tonight at two."""
+"""The scheduled time: 2026-12-25 02:00 UTC."""
 NOW = 100.0
 WEB = Group("web", (Candidate("n1", 100), Candidate("n2", 50)), record=GroupRecord(Assignment("n1", 3), Phase.RUNNING))
 MOVE = Operation("move-1", OperationType.SWITCHOVER, "web", actor="kim", since=NOW, at=TWO_AM)
 
 
 def decide_at(wall: float, *operations: Operation, group: Group = WEB, now: float = NOW) -> DecisionSummary:
-    """What a leader decides when its wall clock says this; the other clock may be that of any member."""
+    """Return a leader's decision at the wall-clock time ``wall``. ``now`` may be the clock of any member."""
     nodes = {name: make_node(name, now, state=NodeState.READY) for name in ("n1", "n2")}
     groups = {group.name: group} if group.name else {}
     return decide(
@@ -48,7 +48,7 @@ def test_scheduled_move_starts_when_due(late: float, now: float) -> None:
 
 
 def test_scheduled_move_fails_with_reason_when_hours_late() -> None:
-    """Nobody led meanwhile, or the clock was set."""
+    """This happens when there was no leader in the meantime or the clock was changed."""
     decision = decide_at(TWO_AM + 7200, MOVE)
     assert decision.groups == {}
     assert decision.operations["move-1"].state is OperationState.FAILED
@@ -64,11 +64,12 @@ def test_scheduled_move_fails_when_user_has_lost_permission() -> None:
 
 
 def test_scheduled_move_waits_again_when_clock_is_set_back() -> None:
-    """Whether a look before that found its time come makes no difference: nothing remembers it."""
+    """An earlier pass may have found the operation due. That makes no difference, because nothing records it."""
     assert decide_at(TWO_AM - 3600, MOVE).steps == []
 
 
 def test_scheduled_move_of_deleted_group_fails_immediately() -> None:
+    """The operation must not wait for another group of the same name."""
     decision = decide_at(TWO_AM - 3600, MOVE, group=replace(WEB, name=""))
     assert decision.operations["move-1"].message == "group web does not exist"
 
@@ -83,7 +84,7 @@ def test_pending_operation_can_be_canceled() -> None:
 
 
 def test_started_operation_cannot_be_canceled() -> None:
-    """Neither in the same moment nor later."""
+    """This holds both in the pass that starts the operation and in later passes."""
     decision = decide_at(TWO_AM, MOVE, CANCEL)
     assert decision.operations["move-1"].state is OperationState.RUNNING
     assert decision.operations["cancel-1"].message == "move-1 has begun already"

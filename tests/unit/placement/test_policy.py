@@ -1,4 +1,4 @@
-"""The role table, cell by cell, against the sentences of the failure matrix."""
+"""Test each cell of the role table against the statements of the failure matrix."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_every_situation_has_an_outcome_under_every_policy() -> None:
 @proves("A13")
 @pytest.mark.parametrize("situation", Situation)
 def test_paused_group_never_moves_automatically(situation: Situation) -> None:
-    """Draining, shutting down and deleting are commands of the operator, not automatic."""
+    """Draining, shutting down and deleting are commands of the operator, so they still take effect."""
     commanded = {Situation.LEAVING: Outcome.MOVE, Situation.DELETING: Outcome.STOP}
     passive = (Outcome.STAY, Outcome.STAY_UNFIT, Outcome.BLOCK)
     outcome = ROLE_TABLE[situation, Policy.PAUSED]
@@ -72,7 +72,7 @@ LIMIT = FailoverLimit(failovers=2, within=60.0, quiet=300.0)
         ({2: 90.0, 3: 95.0}, NOW, Policy.LIMITED),
         ({2: 90.0, 3: 95.0}, 394.9, Policy.LIMITED),
         ({2: 90.0, 3: 95.0}, 395.0, Policy.AUTO),
-        # before this leader's authority, which began at 0: counted from there
+        # failovers before this leader's term count from its start at 0
         ({}, 299.9, Policy.LIMITED),
         ({}, 300.0, Policy.AUTO),
     ],

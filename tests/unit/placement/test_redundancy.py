@@ -1,4 +1,4 @@
-"""A17, A30: when a node counts as lost, and when a group would not survive that."""
+"""Test when a node counts as lost (A17), and when a group would not survive the loss of its node (A30)."""
 
 from __future__ import annotations
 
@@ -141,7 +141,7 @@ def without_agent(seen_at: float) -> Node:
 
 
 def serving_view(now: float, *others: Node, needed: bool = False) -> ClusterView:
-    """Group web runs on n1 since long ago. ``needed``: without n1 there would be no majority."""
+    """Return a view in which ``web`` has long been running on n1. ``needed`` is whether the quorum depends on n1."""
     view = make_view("default", with_changes(healthy_node("n1", now), needed=needed), *others)
     return replace(view, groups={"web": with_changes(WEB, phase=Phase.RUNNING)})
 

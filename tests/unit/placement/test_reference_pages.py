@@ -1,4 +1,4 @@
-"""The reference pages say what the tables say."""
+"""Test that the generated reference pages match the tables in the code."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def test_decisions_page_shows_every_situation_of_role_table() -> None:
 
 
 def test_every_move_on_decisions_page_ends_grants_of_old_holder() -> None:
-    """Each move names what becomes of the old node."""
+    """Each move states what happens to the old node."""
     page = decisions.render_page("")
     assert len(re.findall(r"\*\*n2\*\*, epoch 4", page)) == len(
         re.findall(r"\*\*n2\*\*, epoch 4; n1 (?:stops it in order first|gets no more grants)", page)

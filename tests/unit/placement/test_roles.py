@@ -1,4 +1,4 @@
-"""What a node is in a group, and why it is no Standby."""
+"""Test a node's role in a group, and the explanation of why a node is not a Standby."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hasys run`` as an operation: begun when its node is there, ended by what the node says or by its deadline."""
+"""Test ``hasys run`` as an operation, which starts on a live node and ends with its report or at a deadline."""
 
 from __future__ import annotations
 

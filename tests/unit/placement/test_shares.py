@@ -1,4 +1,4 @@
-"""E2: buckets go by weight, and only as many move as must."""
+"""Test that buckets are distributed by weight and that as few as possible move (E2)."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -15,7 +15,7 @@ WEIGHTS = st.dictionaries(st.sampled_from([f"n{i}" for i in range(16)]), st.inte
 def test_each_bucket_has_one_owner_and_moves_are_minimal(first: dict[str, int], then: dict[str, int]) -> None:
     before = distribute_buckets({}, first)
     after = distribute_buckets(before, then)
-    assert sum(after.values()) == ALL_BUCKETS  # no bucket twice, none missing
+    assert sum(after.values()) == ALL_BUCKETS  # no bucket is duplicated or missing
     effective = then if any(then.values()) else dict.fromkeys(then, 1)
     for node, buckets in after.items():
         assert abs(buckets.bit_count() - BUCKET_COUNT * effective[node] / sum(effective.values())) < 1

@@ -1,4 +1,4 @@
-"""An Active that hears nobody gives its group only to a node that is known to be there."""
+"""Test that an Active that reaches no other node gives its group only to a node that is known to be alive."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A25: a group comes to another site by an operator's word alone."""
+"""Test that a group moves to another site only on an operator's command (A25)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ REMOTE_NODE = make_node("dr1", NOW, site="busan")
 
 
 def make_view(*candidates: Candidate, lost: str = "n1", **changes: object) -> ClusterView:
-    """n1 has it, and is lost; so may another one be."""
+    """Return a view in which ``web`` is assigned to n1 and the nodes named in ``lost`` are lost."""
     group = Group("web", candidates, record=GroupRecord(Assignment("n1", 3), phase=Phase.RUNNING))
     nodes = (make_node(name, 50.0 if name in lost else NOW) for name in ("n1", "n2"))
     view = ClusterView(PROFILES["default"], leader_since=0.0, silent_since=0.0, now=NOW, groups={"web": group})
@@ -30,7 +30,7 @@ def make_view(*candidates: Candidate, lost: str = "n1", **changes: object) -> Cl
 
 @proves("A25")
 def test_a25_group_waits_for_operator_when_primary_site_is_lost() -> None:
-    """Whoever has the higher priority."""
+    """The other site is healthy, and its node has the highest priority."""
     candidates = Candidate("dr1", 900), Candidate("n1"), Candidate("n2")
     assert decide(make_view(*candidates), NOW).groups["web"].assignment.node == "n2"
     record = decide(make_view(*candidates, lost="n1 n2"), NOW).groups["web"]
@@ -64,7 +64,7 @@ def test_remote_site_provides_no_redundancy() -> None:
 
 
 def test_loss_of_whole_site_is_predicted() -> None:
-    """The first one has the votes, so the other one waits for a word; the loss of that one moves nothing."""
+    """The primary site has the votes, so the other site needs an operator. Losing the other site moves nothing."""
     candidates = Candidate("dr1"), Candidate("n1"), Candidate("n2")
     view = make_view(*candidates, lost="")
     witness = replace(make_node("w", NOW), role=Role.WITNESS)

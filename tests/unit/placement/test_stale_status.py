@@ -1,4 +1,4 @@
-"""A resource status from before a reboot never makes a group look as if it ran."""
+"""Test that a resource status from before a reboot never makes a group appear to be running."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A group that an operator stopped: what ends that, and what does not begin."""
+"""Test stopping a group by an operator's command: when the stop is refused, and what starts the group again."""
 
 from __future__ import annotations
 

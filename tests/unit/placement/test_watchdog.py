@@ -1,4 +1,4 @@
-"""A node's watchdog is recorded while the node is heard: a later leader may never hear it again."""
+"""Test that a node's watchdog is recorded while the node is reachable, because a later leader may never reach it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ ARMED = NodeRecord(watchdog=10.0)
 
 
 def recorded_timeout(node: Node, now: float) -> float:
-    """Seconds of the watchdog, once this leader has looked."""
+    """Return the watchdog timeout, in seconds, that is recorded for the node after a reconcile pass."""
     builder = DecisionBuilder(
         ClusterView(PROFILES["default"], leader_since=0.0, silent_since=0.0, now=now, nodes={"n1": node})
     )
@@ -35,6 +35,6 @@ def test_watchdog_record_is_kept_while_node_is_unreachable() -> None:
 
 @proves("S1b")
 def test_reelected_leader_keeps_watchdog_record_until_guard_reports_again() -> None:
-    """What it heard of the guard in its earlier term is forgotten, but for the time."""
+    """The store has forgotten the guard's reports from its earlier term, except for their time."""
     unknown = Node("n1", record=ARMED, seen=NodeObservation(heard=50.0, confirmed=50.0))
     assert recorded_timeout(unknown, 50.1) == 10.0

@@ -1,4 +1,4 @@
-"""Which WAL segments a former primary archives before it follows the new primary."""
+"""Tests for which WAL segments a former primary archives before it follows the new primary."""
 
 from dataclasses import replace
 from types import SimpleNamespace
@@ -13,7 +13,7 @@ SEGMENT = 1 << 20
 
 @pytest.mark.parametrize(("written", "expected"), [((5,), []), ((5, 6), [5]), ((5, 6, 7), [5, 6])])
 def test_only_complete_segments_are_archived(tmp_path, monkeypatch, written, expected):
-    """The WAL of this node ends before the fork, as after a restore of its virtual machine. The rest is recycled."""
+    """This node's WAL ends before the fork, as after a restore of its virtual machine. Later segments are recycled."""
     (tmp_path / "pg_wal/archive_status").mkdir(parents=True)
     names = {number: f"{1:08X}{0:08X}{number:08X}" for number in (5, 6, 7)}
     for number, name in names.items():

@@ -1,4 +1,4 @@
-"""The comparison of timeline histories, and the decision about what a diverged replica must keep."""
+"""Tests for comparing timeline histories, and for deciding what a diverged replica must preserve."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ def test_commit_count_includes_prepared_and_excludes_hasys_transactions() -> Non
 def count_commits_with(
     directory: Path, script: str | None, *, checkpoint: int = 0, written: int | None = 1
 ) -> int | None:
-    """Count commits from the start of segment 1 on, with a script as pg_waldump."""
+    """Count the commits from the start of segment 1, with ``script`` standing in for ``pg_waldump``."""
     (directory / "pg_wal").mkdir()
     if written is not None:
         header = bytes(8) + (written * SEGMENT).to_bytes(8, "little")
@@ -129,6 +129,6 @@ def test_recycled_segment_holds_no_commits(tmp_path: Path) -> None:
 
 
 def test_failover_is_not_synchronous_when_site_wrote_on_own_timeline() -> None:
-    """The first site failed over by itself meanwhile, from a position just before that of the other site's fork."""
+    """Meanwhile the first site failed over locally, from a position just before the other site's fork."""
     spans = diverged_spans(history_spans({1: 1, 2: 9, 3: 60}, 104), history_spans({1: 1, 2: 9, 3: 50}, 4))
     assert not divergence.was_synchronous_failover(spans, ReplicaRecord(), primary(4, {1: 1, 2: 9, 3: 50}))

@@ -1,4 +1,4 @@
-"""A node's server logs survive the replacement of its data directory."""
+"""Tests that a node's server logs survive the replacement of its data directory."""
 
 import errno
 import shutil

@@ -1,4 +1,4 @@
-"""Room for a new copy: nothing is removed before there is enough, and nothing that is not this copy's."""
+"""Tests that a clone removes nothing until there is enough free space, and only the replica's own files."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from hasys.resources.port import PermanentError
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> SimpleNamespace:
-    """With one tablespace of its own."""
+    """Return a cluster with one tablespace."""
     (tmp_path / "main/pg_tblspc").mkdir(parents=True)
     (tmp_path / "old/PG_15_202209061").mkdir(parents=True)
     (tmp_path / "main/pg_tblspc/16400").symlink_to(tmp_path / "old")
@@ -31,7 +31,7 @@ def test_own_empty_and_missing_tablespace_directories_are_accepted(cluster, tmp_
 
 
 def test_tablespace_of_interrupted_clone_is_reused_by_next_clone(cluster, tmp_path):
-    """Its links are gone by then: only the note knows."""
+    """The tablespace links are gone by then, so only the marker file records the directory."""
     partial = tmp_path / "half"
     disk.set_marker(cluster, MarkerKind.COPYING, tablespaces=places.check_clone_target(cluster, [str(partial)], 0))
     (partial / "PG_15_202209061").mkdir(parents=True)
@@ -52,7 +52,7 @@ def test_existing_replica_is_kept_when_clone_does_not_fit(cluster):
 
 
 def test_disk_is_full_when_two_more_wal_segments_do_not_fit(tmp_path, monkeypatch):
-    """That of the log, or of a tablespace, as well as that of the data."""
+    """This applies to the file systems of the WAL and of each tablespace, as well as that of the data."""
     for name in ("main/pg_tblspc", "log", "space"):
         (tmp_path / name).mkdir(parents=True)
     (tmp_path / "main/pg_wal").symlink_to(tmp_path / "log")

@@ -1,4 +1,4 @@
-"""WAL retention fits the file system that holds pg_wal."""
+"""Tests that the WAL retention settings fit the file system that holds ``pg_wal``."""
 
 from __future__ import annotations
 

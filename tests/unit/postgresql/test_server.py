@@ -1,4 +1,4 @@
-"""Whether anything runs on the data: two servers on one directory would destroy it."""
+"""Tests for detecting a server on a data directory, which two servers would destroy, and for reading its state."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ PORT = 55999
 
 @pytest.fixture
 def fake_postmaster(tmp_path: Path) -> Iterator[subprocess.Popen[str]]:
-    """Named like PostgreSQL's program, in its data directory, with a child."""
+    """Yield a process that is named ``postgres``, runs in the data directory and has a child."""
     program, data = tmp_path / "bin/postgres", tmp_path / "main"
     program.parent.mkdir()
     data.mkdir()
@@ -56,7 +56,7 @@ def test_socket_lock_of_other_cluster_on_same_port_is_kept(fake_postmaster, tmp_
 
 @pytest.mark.parametrize(("title", "progresses"), [("startup", True), ("startup waiting for 000000010000", False)])
 def test_recovery_progresses_while_syncing_but_not_while_waiting_for_wal(title, progresses):
-    """Neither reads or writes anything."""
+    """Neither process reads or writes anything."""
     argv = ["bash", "-c", f"exec -a 'postgres: {title}' {sys.executable} -c 'print(flush=True)\nwhile True: pass'"]
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as process:
         process.stdout.readline()

@@ -1,4 +1,4 @@
-"""What hasys writes holds, whatever the user's own files say, and goes when hasys goes."""
+"""Tests that hasys's PostgreSQL settings override the user's files, and that uninstalling removes them."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def test_include_is_appended_when_config_would_override_hasys_settings(settings,
     ],
 )
 def test_wal_level_and_senders_are_raised_to_allow_replication(settings, level, senders, expected):
-    """Also at the next start, when PostgreSQL reads what hasys wrote."""
+    """The settings must also stay at the next start, when PostgreSQL reports the values that hasys wrote."""
     settings.cluster.level, settings.cluster.senders = level, senders
     for _ in range(2):
         settings.last()
@@ -65,7 +65,7 @@ def test_wal_level_and_senders_are_raised_to_allow_replication(settings, level, 
 
 
 def test_replication_password_appears_in_no_setting(settings):
-    """PostgreSQL writes each changed setting into its log."""
+    """PostgreSQL logs every changed setting."""
     settings.write_standby_settings(primary_conninfo=settings.source("192.0.2.1", "n2", "secret"))
     assert "secret" not in settings.held()
     (passfile,) = (file for file in settings.runtime_file.parent.iterdir() if "secret" in file.read_text())
@@ -86,7 +86,7 @@ def test_comments_in_other_encoding_are_preserved(settings):
 
 
 def test_later_file_in_conf_d_does_not_override_hasys_settings(settings):
-    """Debian's folder is read in the order of the names."""
+    """Debian's ``conf.d`` directory is read in file name order."""
     settings.persistent_file.parent.mkdir()
     (settings.persistent_file.parent / "zzz-own.conf").write_text("full_page_writes = off\n")
     settings.last()
@@ -118,7 +118,7 @@ def test_server_listens_on_all_addresses_when_one_may_be_added_later(settings, l
 
 
 def test_runtime_file_path_is_quoted(settings, tmp_path):
-    """A folder of a user: with a space, a quote, a backslash."""
+    """The directory name contains a space, a quote and a backslash."""
     config = ManagedConfig(settings.cluster, tmp_path / "it's \\ mine/db.conf")
     config.write_persistent()
     assert config.persistent_file.read_text().endswith(f"'{tmp_path}/it''s \\\\ mine/db.conf'\n")

@@ -1,4 +1,4 @@
-"""A fast shutdown waits for the checkpoint and its delivery, and only briefly for anything else."""
+"""Tests that a fast shutdown waits for the checkpoint and its replication, and only briefly for anything else."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What another copy says of itself."""
+"""Tests for interpreting the state that an upstream server reports."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ def query_upstream(monkeypatch: pytest.MonkeyPatch, **overrides: object) -> Upst
 
 
 def test_server_promoted_during_query_is_not_yet_primary(monkeypatch):
-    """It had no line when that was read, and did not recover any more a moment later."""
+    """The query found no timeline, and a moment later found the server out of recovery."""
     with pytest.raises(UpstreamUnavailable, match="no primary yet"):
         query_upstream(monkeypatch, line=None)
 
 
 def test_segment_with_timeline_fork_is_looked_up_under_next_timeline(monkeypatch):
-    """A standby on line 1 needs it as line 2's, though all is in line 3's too."""
+    """A standby on timeline 1 needs the segment of timeline 2, although that of timeline 3 has the same records."""
     assert is_wal_removed(0x2000050, query_upstream(monkeypatch))
     assert not is_wal_removed(0x2000050, query_upstream(monkeypatch, kept=[2, 3]))
     assert not is_wal_removed(0x2000150, query_upstream(monkeypatch))

@@ -1,4 +1,4 @@
-"""A disk that hangs holds up nobody but who needs it."""
+"""Tests that a hung disk blocks only the callers that need it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.anyio
 
 @pytest.fixture
 def disk_responds(monkeypatch: pytest.MonkeyPatch) -> Iterator[threading.Event]:
-    """Answers when it is set."""
+    """Yield an event that simulates a disk, which hangs until the event is set."""
     monkeypatch.setattr(threads, "CANCEL_GRACE_SECONDS", 0.02)
     responds = threading.Event()
     yield responds

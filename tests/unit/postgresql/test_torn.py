@@ -1,4 +1,4 @@
-"""Where records stand in PostgreSQL's log; tests/postgresql/test_takeover.py asks real servers."""
+"""Tests for record positions in the WAL. tests/postgresql/test_takeover.py covers this with real servers."""
 
 from hasys.postgresql.torn import WalLayout
 

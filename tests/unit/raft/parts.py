@@ -1,4 +1,4 @@
-"""A member without its core, to try one part alone."""
+"""Build the Raft state of a member without its core, so that one component can be tested in isolation."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ TIMING = PROFILES["default"]
 
 
 def member_state(name: str = "n1", *, voting: bool = True) -> RaftState:
-    """One of three, whose clock shows 100."""
+    """Return the state of one of three voters, with its clock at 100."""
     journal = open_journal(SimulatedDisk()).journal
     state = RaftState(
         name, voters("n1", "n2", "n3"), TIMING, journal, ClusterStateMachine(), 100.0, lambda _: ApplyResult(0, b"")
@@ -26,7 +26,7 @@ def member_state(name: str = "n1", *, voting: bool = True) -> RaftState:
 
 
 def flush_journal(state: RaftState) -> None:
-    """The disk is quick."""
+    """Run all pending journal writes and release the messages that waited for them."""
     while (job := state.journal.take_job()) is not None:
         job.run()
         state.journal.complete_job(job)
@@ -34,6 +34,6 @@ def flush_journal(state: RaftState) -> None:
 
 
 def sent_messages(state: RaftState) -> list[tuple[str, str | None]]:
-    """What it has said since, and to whom."""
+    """Flush the journal and return the peer and type of each message sent since the last call."""
     flush_journal(state)
     return [(out.peer, out.message.WhichOneof("body")) for out in state.take_outgoing()]

@@ -1,4 +1,4 @@
-"""The journal's folder on a disk that is full."""
+"""Test the log directory on a full disk."""
 
 from __future__ import annotations
 

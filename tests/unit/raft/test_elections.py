@@ -1,4 +1,4 @@
-"""Who asks when, who gets a vote, and what a vote says."""
+"""Test election timers, pre-votes, the conditions for granting a vote, and the data that a vote carries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Three engines over real TLS on loopback: what the simulation cannot show, and what must not get in."""
+"""Test three Raft engines over real TLS on loopback.
+
+These tests cover the behavior that the simulation cannot show, and the connections that must be rejected.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +40,7 @@ pytestmark = pytest.mark.anyio
 
 
 class RecordingMachine:
-    """A state machine that keeps every command."""
+    """A state machine that records every command."""
 
     def __init__(self) -> None:
         self.commands: list[bytes] = []
@@ -55,7 +58,7 @@ class RecordingMachine:
 
 @dataclass
 class RunningMember:
-    """One member and its task."""
+    """The engine and state machine of a member, and the task that runs the engine."""
 
     engine: RaftEngine
     machine: RecordingMachine
@@ -68,7 +71,7 @@ class RunningMember:
 
 
 class Cluster:
-    """Three members in one loop. Two networks: both addresses are loopback's."""
+    """Three members in one event loop, with two networks that are both on loopback."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -92,7 +95,7 @@ class Cluster:
         config = config or self.config(name)
         machine = RecordingMachine()
         engine = RaftEngine(config, PROFILES["default"], machine, data_dir=config.data_dir)
-        interface: ConsensusEngine = engine  # the type checker proves that the engine fits its port
+        interface: ConsensusEngine = engine  # lets the type checker verify the interface
         assert interface.leadership_proof() is None
         self.running[name] = RunningMember(engine, machine, asyncio.create_task(engine.run()))
         return self.running[name]
@@ -101,7 +104,7 @@ class Cluster:
         return next((n for n, r in self.running.items() if r.engine.leadership_proof() is not None), None)
 
     async def wait_for_leader(self) -> None:
-        """Return when one leads, and let it."""
+        """Wait for a leader, then relax the timing so that it keeps its leadership."""
         await self.wait_until(lambda: self.leader() is not None)
         self.set_timing(waiting.RELAXED_TIMING)
 
@@ -124,7 +127,7 @@ class Cluster:
         )
 
     async def wait_until(self, condition: Callable[[], bool]) -> None:
-        """Look again and again: of connections and answers an engine gives no notice."""
+        """Poll until ``condition`` holds, because the engine sends no notification about connections and responses."""
         await waiting.until(condition, lambda: [running.engine.status() for running in self.running.values()])
 
     async def stop(self) -> None:
@@ -159,7 +162,7 @@ async def test_concurrent_proposals_are_batched_and_all_complete(
     monkeypatch.setattr(engine._proposals, "submit", counting_submit)
 
     async def propose_later(i: int) -> None:
-        for _ in range(i):  # each begins one turn of the loop after the one before, as calls of clients do
+        for _ in range(i):  # stagger by one loop iteration, like client calls
             await asyncio.sleep(0)
         await engine.propose(b"%d" % i, timeout=waiting.LIMIT_SECONDS)
 
@@ -254,7 +257,7 @@ async def test_black_holed_network_causes_no_election_or_lost_write(
         for peer in running.engine._transport.peers.values():
             sender = peer.paths[0].sender
             assert sender is not None
-            sender.send = lambda data, *, bulk: True  # type: ignore[method-assign]  # taken, and never seen again
+            sender.send = lambda data, *, bulk: True  # type: ignore[method-assign]  # accept and drop the data
     terms = {r.engine.status().term for r in cluster.running.values()}
     loop = asyncio.get_running_loop()
     started_at = loop.time()
@@ -273,16 +276,15 @@ async def test_transfer_leadership_changes_leader(cluster: Cluster) -> None:
 async def test_leader_knows_responsive_peers_and_their_connectivity(cluster: Cluster) -> None:
     def is_reported() -> bool:
         leader = cluster.leader()
-        if leader is None:  # a busy machine may lose one
+        if leader is None:  # a busy machine can lose its leader
             return False
         status, others = cluster.running[leader].engine.status(), set(NAMES) - {leader}
         return status.responsive == others and status.peer_connectivity == {n: set(NAMES) - {n} for n in others}
 
     async with asyncio.timeout(waiting.LIMIT_SECONDS):
         while not is_reported():
-            await cluster.running["n1"].engine.propose(
-                b"x", timeout=waiting.LIMIT_SECONDS
-            )  # its answers bring the word along
+            # responses carry connectivity
+            await cluster.running["n1"].engine.propose(b"x", timeout=waiting.LIMIT_SECONDS)
     follower = next(name for name in NAMES if name != cluster.leader())
     assert cluster.running[follower].engine.status().responsive is None
 
@@ -395,7 +397,7 @@ async def test_timing_set_during_snapshot_restore_applies_from_start(
     await cluster.stop()
 
 
-# ---------------------------------------------------------------- what must not get in
+# ---------------------------------------------------------------- Connections that must be rejected
 def client_tls_context(
     cluster: Cluster, authority: ClusterCa, name: str, *, ou: str = "node", valid_days: int = 365
 ) -> ssl.SSLContext:
@@ -408,7 +410,7 @@ def client_tls_context(
 
 
 async def assert_rejected(cluster: Cluster, data: bytes, context: ssl.SSLContext | None) -> None:
-    """Connect to n1's consensus port, send, and see the connection closed from there and counted."""
+    """Send ``data`` to n1's consensus port and assert that n1 closes the connection and counts a refusal."""
     engine = cluster.running["n1"].engine
     before = engine.refusals
     reader, writer = await asyncio.open_connection("127.0.0.1", cluster.members[0].raft_port, ssl=context)
@@ -478,7 +480,7 @@ async def test_undecodable_frame_is_refused(cluster: Cluster) -> None:
 
 
 async def test_listener_closes_connection_whose_task_never_started() -> None:
-    """Its task may end before it began: then nobody else knows the connection."""
+    """If the task is cancelled before it starts, only the listener knows about the connection."""
     cancelled: list[asyncio.Task[None]] = []
 
     def spawn_cancelled(job: Coroutine[object, object, None]) -> None:
@@ -509,7 +511,7 @@ async def test_listener_closes_connection_accepted_in_same_loop_iteration() -> N
     (port,) = free_ports(1)
     listener.listen("127.0.0.1", port)
     with socket.create_connection(("127.0.0.1", port), timeout=waiting.LIMIT_SECONDS) as client:
-        loop.call_later(0, close)  # timers come after what the selector found
+        loop.call_later(0, close)  # timers run after selector events
         await asyncio.sleep(0)
         await asyncio.sleep(0)
         assert tasks, "it was accepted"
@@ -540,6 +542,6 @@ def test_pickle_is_disabled_in_pysyncobj() -> None:
 
 
 def test_pysyncobj_import_does_not_break_inet_ntop() -> None:
-    import pysyncobj.tcp_connection  # noqa: F401  (it replaces inet_ntop when it is imported)
+    import pysyncobj.tcp_connection  # noqa: F401  # the import replaces inet_ntop
 
     assert socket.inet_ntop(socket.AF_INET6, bytes(15) + b"\x01") == "::1"

@@ -1,4 +1,4 @@
-"""Real engines on loopback: members that come and go, reads, handing over, and old leaders that come back."""
+"""Test real engines on loopback: membership changes, reads, leadership transfer and returning old leaders."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.anyio
 
 
 class GrowableCluster(Cluster):
-    """Three members, and a fourth that only its own node.yaml knows."""
+    """Three members and a fourth one that is listed only in its own node.yaml."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
@@ -37,20 +37,19 @@ class GrowableCluster(Cluster):
         return replace(super().config("n4", ca), members=(*self.members, self.fourth))
 
     def leader_engine(self) -> RaftEngine:
-        """The leader's engine."""
         name = self.leader()
         assert name is not None
         return self.running[name].engine
 
     def leader_commands(self) -> list[bytes]:
-        """What the leader has applied."""
+        """Return the commands that the leader has applied."""
         return self.running[self.leader() or ""].machine.commands
 
     def voters(self) -> tuple[str, ...]:
         return self.leader_engine().status().voters if self.leader() is not None else ()
 
     def member_names(self) -> set[str]:
-        """Of the members, as the leader has them."""
+        """Return the names of the members according to the leader."""
         leader = self.leader()
         members = self.running[leader].engine.members() if leader is not None else None
         return {member.name for member in members} if members is not None else set(NAMES)
@@ -58,7 +57,10 @@ class GrowableCluster(Cluster):
     async def change_membership(
         self, is_done: Callable[[], bool], request: Callable[[RaftEngine], Awaitable[None]]
     ) -> None:
-        """An answer that is lost with its leader says nothing: then the members tell whether it must be asked again."""
+        """Send ``request`` to the leader until ``is_done`` returns true.
+
+        If the leader changes, the outcome is unknown, so the member list decides whether to retry.
+        """
         while not is_done():
             await self.wait_until(lambda: self.leader() is not None)
             with contextlib.suppress(Unknown, Unavailable):
@@ -77,6 +79,7 @@ class GrowableCluster(Cluster):
         )
 
     async def grow(self) -> None:
+        """Start and add the fourth member, and wait until its promotion to voter is committed."""
         self.start("n4")
         await self.add_fourth()
         await self.wait_until(lambda: "n4" in self.voters())
@@ -96,7 +99,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[GrowableCluster]:
 
 
 async def test_added_member_connects_to_all_and_votes_without_restart(cluster: GrowableCluster) -> None:
-    engine: ReconfigurableEngine = cluster.leader_engine()  # the type checker proves that the engine fits its port
+    engine: ReconfigurableEngine = cluster.leader_engine()  # lets the type checker verify the interface
     assert engine.members() is None, "until the first change node.yaml names the members"
     applied = await cluster.leader_engine().propose(b"before", timeout=waiting.LIMIT_SECONDS)
     await cluster.grow()
@@ -133,7 +136,7 @@ async def test_removed_member_stops_dialing_and_reconnects_when_added_again(
     await cluster.wait_until(lambda: transport.rejected_by == set(NAMES))
     assert "no member any more" in removed.engine.status().message
     assert not removed.engine.status().is_member
-    await cluster.wait_until(lambda: cluster.leader() is not None)  # it stands down when this machine's disk stalls
+    await cluster.wait_until(lambda: cluster.leader() is not None)  # a leader steps down if the test disk stalls
     leader = cluster.leader_engine()
     assert leader.status().is_member
     refusals = leader.refusals
@@ -142,7 +145,7 @@ async def test_removed_member_stops_dialing_and_reconnects_when_added_again(
     await cluster.add_fourth()
     await cluster.wait_until(lambda: "n4" in cluster.voters())
     await cluster.wait_until(lambda: not transport.rejected_by and set(removed.engine.status().connected) == set(NAMES))
-    await cluster.wait_until(lambda: removed.engine.status().message == "")  # it follows those that let it in
+    await cluster.wait_until(lambda: removed.engine.status().message == "")  # it follows the members that admit it
     assert removed.engine.status().is_member
 
 
@@ -195,7 +198,7 @@ async def test_old_leader_with_megabytes_of_uncommitted_entries_rejoins(cluster:
     engine = cluster.running[old].engine
     transport = engine._transport
     assert transport is not None
-    send, transport.send = transport.send, lambda out: None  # type: ignore[method-assign]  # it is mute from now on
+    send, transport.send = transport.send, lambda out: None  # type: ignore[method-assign]  # drop all outgoing messages
     tail = [asyncio.create_task(engine.propose(b"tail" * 16_384, timeout=20)) for _ in range(48)]
     await cluster.wait_until(lambda: cluster.leader() not in (None, old))
     await cluster.pin_leader()

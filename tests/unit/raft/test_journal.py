@@ -1,4 +1,7 @@
-"""The journal: what was announced as durable survives any power cut; damage is noticed, a torn tail is not damage."""
+"""Test the Raft journal: acknowledged writes survive any power cut, and damage is detected.
+
+A torn write at the end of the journal does not count as damage.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from tests.sim.raft_disk import PowerCut, SimulatedDisk
 
 @dataclass
 class Acknowledged:
-    """What a journal has announced as durable."""
+    """The state that a journal has acknowledged as durable."""
 
     durable: int = 0
     durable_index: int = 1
@@ -35,7 +38,7 @@ def flush(journal: Journal) -> None:
 
 
 def workload(journal: Journal) -> Iterator[None]:
-    """A life with appends, votes, truncation, compaction and a snapshot from a leader; one step at a time."""
+    """Append, vote, truncate, compact and install a leader's snapshot, yielding after each step."""
     for index in range(2, 12):
         journal.append(b"\0entry %d" % index, index, 1)
         yield
@@ -55,7 +58,7 @@ def workload(journal: Journal) -> Iterator[None]:
 
 
 def run_workload(disk: SimulatedDisk, acked: Acknowledged) -> None:
-    """Work until the machine dies; keep in ``acked`` what was announced before."""
+    """Run the workload until it ends or the power fails, and record the durable state in ``acked``."""
     journal = open_journal(disk).journal
     for _ in workload(journal):
         job = journal.take_job()
@@ -89,7 +92,7 @@ def test_power_cut_at_any_operation_loses_no_acknowledged_write(fuse: int) -> No
         snapshot = opened.journal.snapshot
         for command, index, term in acked.items[1:]:
             covered = snapshot is not None and index <= snapshot.index
-            overwritten = index >= 9 and opened.journal.term > acked.term  # a later, unannounced truncation
+            overwritten = index >= 9 and opened.journal.term > acked.term  # a later truncation, not acknowledged
             assert covered or overwritten or recovered[index] == (command, term)
 
 
@@ -130,7 +133,7 @@ def test_one_job_writes_all_pending_records() -> None:
     for index in range(2, 100):
         journal.append(b"\0x", index, 1)
     flush(journal)
-    assert disk.operations - before == 3  # one append, one sync, one mark
+    assert disk.operations - before == 3  # one append, one sync, one marker
 
 
 def fill_journal(disk: SimulatedDisk, batches: int = 5) -> None:
@@ -295,7 +298,7 @@ def test_directory_lock_is_exclusive(tmp_path: Path) -> None:
 
 
 def test_unsynced_data_of_dead_process_is_durable_only_after_rewrite() -> None:
-    """The process died between write and sync: the bytes are readable, and a power cut may still take them away."""
+    """The process died between write and sync. The bytes are readable, but a power cut can still lose them."""
     disk = SimulatedDisk()
     journal = open_journal(disk).journal
     flush(journal)
@@ -317,7 +320,7 @@ def test_unsynced_data_of_dead_process_is_durable_only_after_rewrite() -> None:
 
 
 def test_acknowledged_writes_survive_repeated_startup_crashes_and_power_cut() -> None:
-    """What such a process renamed may be undone by the power cut: the journal of before must still be known then."""
+    """The power cut can undo a rename by a crashed process, so the previous journal must still be recognized."""
     disk = SimulatedDisk()
     fill_journal(disk)
     start = disk.operations

@@ -1,5 +1,7 @@
-"""Damage of the files of a journal is noticed, or does no harm: a member never goes on with less, or with other things,
-than it has announced as durable."""
+"""Test that damage to the journal files is either detected or harmless.
+
+A member never continues with less data, or other data, than it has acknowledged as durable.
+"""
 
 from __future__ import annotations
 
@@ -26,13 +28,13 @@ from tests.sim.raft_disk import SimulatedDisk
 
 @dataclass(frozen=True)
 class JournalFiles:
-    """What lies on the disk, and what must be read from it."""
+    """The contents of the journal files and the state that must be recovered from them."""
 
     content: dict[str, bytes]
     expected: tuple[object, ...]
 
     def reopen(self, **changed: bytes | None) -> OpenedJournal:
-        """Open with some files changed, or taken away."""
+        """Open the journal with some files replaced, or removed if their value is ``None``."""
         disk = SimulatedDisk()
         for name, data in {**self.content, **changed}.items():
             if data is not None:
@@ -41,7 +43,7 @@ class JournalFiles:
 
 
 def durable_state(journal: Journal) -> tuple[object, ...]:
-    """All that a member must never forget."""
+    """Return the state that a member must never lose."""
     items: list[LogItem] = journal.items
     return (journal.term, journal.voted_for, journal.voting, journal.incarnation, journal.snapshot, *items)
 
@@ -133,7 +135,7 @@ def test_duplicated_range_is_detected_or_harmless() -> None:
 
 
 def test_zeroed_range_is_detected() -> None:
-    """What a file system may leave of a block that it never wrote."""
+    """A file system can leave zeros in a block that it never wrote."""
     data = FILES.content[JOURNAL_FILE]
     for start in range(0, len(data), 3):
         for end in range(start + 1, len(data) + 1, 11):
@@ -154,7 +156,7 @@ edits = st.lists(
 @given(edits)
 @settings(max_examples=400, deadline=None)
 def test_any_edit_of_any_file_is_detected_or_harmless(changes: list[tuple[str, float, float, bytes | None]]) -> None:
-    """A range is replaced by other bytes, or by what stands elsewhere in the file."""
+    """Each edit replaces a range with random bytes or with bytes from elsewhere in the file."""
     content = dict(FILES.content)
     for name, target_fraction, source_fraction, data in changes:
         old = content[name]
@@ -164,7 +166,7 @@ def test_any_edit_of_any_file_is_detected_or_harmless(changes: list[tuple[str, f
     opened = FILES.reopen(**content)
     if content[MARKERS_FILE] == FILES.content[MARKERS_FILE]:
         assert_detected_or_harmless(opened)
-    elif not opened.loss_reason:  # the marks are hit too: what was cut may be missing, what is there must be right
+    elif not opened.loss_reason:  # with damaged markers, entries may be missing but never wrong
         assert set(opened.journal.items) <= set(FILES.expected)
 
 

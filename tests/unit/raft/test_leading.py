@@ -1,4 +1,4 @@
-"""A leader's parts: reads, the evidence of heartbeats, replication, leadership transfer."""
+"""Test the components of a leader: reads, leadership proof by heartbeats, replication and leadership transfer."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.unit.raft.parts import TIMING, flush_journal, member_state, sent_mess
 
 
 def new_leader() -> tuple[RaftState, ProgressTracker]:
-    """Just elected, and connected with both others, which vote."""
+    """Return a newly elected leader that is connected to both other voters."""
     state = member_state()
     followers = ProgressTracker(state.members, state.journal)
     followers.connected = {"n2", "n3"}

@@ -1,4 +1,4 @@
-"""What PySyncObj gives: the vote rule is tested with the elections, its entries and the loop that applies them here."""
+"""Test the log entries and the apply loop of PySyncObj. Its vote rule is covered by the election tests."""
 
 from __future__ import annotations
 

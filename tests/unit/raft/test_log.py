@@ -1,4 +1,4 @@
-"""What a follower takes of a leader's entries, and where it proposes to go on."""
+"""Test which of a leader's entries a follower accepts, and the index from which it asks for a retry."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.unit.raft.parts import member_state
 
 
 def make_log(*terms: int) -> RaftLog:
-    """Entries 2, 3, ... of these terms."""
+    """Return a log whose entries 2, 3, ... have the given terms."""
     filled = member_state().log
     for term in terms:
         filled.append(ENTRY_COMMAND + b"x", term)
@@ -20,7 +20,7 @@ def make_log(*terms: int) -> RaftLog:
 
 
 def append_request(prev: tuple[int, int], *terms: int) -> pb.Append:
-    """Entries of these terms behind the one with that index and term."""
+    """Return a request to append entries with the given terms after ``prev``, an (index, term) pair."""
     entries = [pb.Entry(term=term, command=ENTRY_COMMAND + b"x") for term in terms]
     return pb.Append(prev_index=prev[0], prev_term=prev[1], entries=entries)
 
@@ -30,8 +30,8 @@ def append_request(prev: tuple[int, int], *terms: int) -> pb.Append:
     [
         ((), append_request((1, 0), 1, 1), 3, [0, 1, 1]),
         ((1, 1), append_request((3, 1), 2), 4, [0, 1, 1, 2]),
-        ((1, 1, 2), append_request((1, 0), 1), 2, [0, 1, 1, 2]),  # late: what follows stays
-        ((1, 1, 1), append_request((2, 1), 2), 3, [0, 1, 2]),  # another leader's: cut where the terms differ
+        ((1, 1, 2), append_request((1, 0), 1), 2, [0, 1, 1, 2]),  # delayed request: later entries stay
+        ((1, 1, 1), append_request((2, 1), 2), 3, [0, 1, 2]),  # new leader: truncate at the conflict
         ((1,), append_request((5, 1), 1), None, [0, 1]),
         ((1, 1), append_request((3, 2), 2), None, [0, 1, 1]),
     ],

@@ -1,4 +1,7 @@
-"""Which networks a member says it has lost: only what has been so for a while, and only of members it still reaches."""
+"""Test which addresses a member reports as unreachable.
+
+It reports only paths that have been down for a while, and only for members that it still reaches on another path.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ STABLE_AGE_SECONDS = 2 * PATH_STABLE_SECONDS
 
 
 class ManualTransport:
-    """A transport of n1 whose connections are set by hand."""
+    """The transport of n1, with connection states that the test sets directly."""
 
     def __init__(self) -> None:
         members = [Member(f"n{i}", "Voter", (f"10.77.0.{i}", f"10.78.0.{i}")) for i in (1, 2, 3)]
@@ -87,7 +90,7 @@ async def test_member_is_omitted_when_all_its_paths_are_down() -> None:
 
 
 class AcceptingSender:
-    """A sender that takes everything."""
+    """A sender that accepts all data."""
 
     def send(self, data: bytes, *, bulk: bool) -> bool:
         return True
@@ -95,7 +98,7 @@ class AcceptingSender:
 
 @pytest.mark.parametrize("quiet", [True, False])
 async def test_only_message_that_expects_reply_marks_path_as_unanswered(quiet: bool) -> None:
-    """Who answers a heartbeat each second, as an observer does, would be dialled anew again and again."""
+    """A member that answers only one heartbeat per second, as an observer does, would be redialed constantly."""
     manual = ManualTransport()
     path = manual.path("n2", 0)
     path.sender = cast(Any, AcceptingSender())
@@ -113,7 +116,7 @@ async def test_own_addresses_are_omitted_when_no_peer_is_reachable() -> None:
 
 
 class FakeReceiver:
-    """A connection from another member."""
+    """An incoming connection from another member."""
 
     network = 0
 

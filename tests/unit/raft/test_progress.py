@@ -1,4 +1,4 @@
-"""When the next request to a follower leaves."""
+"""Test when the leader may send the next append request to a follower."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from hasys.store.raft.progress import BATCH_BYTES, PIPELINE_DEPTH, Progress
 
 
 def streaming_follower() -> Progress:
-    """A follower that is known to have the log up to entry 9."""
+    """Return the progress of a follower that is known to have the log up to entry 9."""
     progress = Progress(next_index=10, connected=True, probing=False)
     progress.on_ack(9)
     return progress

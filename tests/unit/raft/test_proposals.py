@@ -1,4 +1,4 @@
-"""When commands of many callers go to the log together."""
+"""Test when the proposals of concurrent callers are submitted to the log as one batch."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ async def test_proposal_waits_only_while_many_are_in_flight_and_at_most_max_dela
 
 @pytest.mark.anyio
 async def test_batch_is_submitted_as_soon_as_previous_batch_completes() -> None:
-    """The time that was set while it was open is too late then."""
+    """The queue must not wait for the timer that was set while the previous batch was in flight."""
     wakeup = asyncio.Event()
     queue = ProposalQueue(wakeup.set)
     core = FakeCore()
@@ -53,7 +53,7 @@ async def test_batch_is_submitted_as_soon_as_previous_batch_completes() -> None:
 
 
 class FakeCore:
-    """Takes everything, and answers when it is told to."""
+    """A Raft core that accepts every proposal and completes them on demand."""
 
     def __init__(self) -> None:
         self.in_flight: list[object] = []

@@ -1,4 +1,4 @@
-"""The dialling end of a connection: what it keeps for a peer that does not read, and what it believes of its words."""
+"""Test the dialing end of a peer connection: its buffer limits, and how it treats data from the peer."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.anyio
 
 
 class FakeConnection:
-    """A TLS connection to n2 that takes everything and sends nothing on."""
+    """A TLS connection to n2 that buffers all writes and never transmits them."""
 
     def __init__(self) -> None:
         self.unsent = 0
@@ -58,7 +58,7 @@ def connected_sender() -> tuple[Sender, FakeConnection]:
 @proves("T24")
 async def test_buffers_stay_bounded_when_peer_does_not_read() -> None:
     sender, connection = connected_sender()
-    sender.pause_writing()  # asyncio says so at WRITE_HIGH
+    sender.pause_writing()  # as asyncio does at WRITE_HIGH_BYTES
     connection.unsent = WRITE_HIGH_BYTES
     block = bytes(1024 * 1024)
     assert [sender.send(block, bulk=True) for _ in range(20)] == [True] * 16 + [False] * 4

@@ -1,4 +1,7 @@
-"""What a leader sends and this member cannot read changes nothing here, is said, and is taken once it can be read."""
+"""Test a follower that cannot decode an entry or snapshot from its leader.
+
+The follower changes nothing, reports the problem, and accepts the data once it can decode it.
+"""
 
 from __future__ import annotations
 

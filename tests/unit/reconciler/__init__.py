@@ -1,1 +1,1 @@
-"""The agent's reconcilers against fakes, in virtual time."""
+"""Tests for the agent's reconcilers, against fakes and in virtual time."""

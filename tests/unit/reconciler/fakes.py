@@ -1,4 +1,4 @@
-"""A guard, a store, addresses and drivers that obey at once, and a world made of them."""
+"""Fakes of the guard, store, kernel and drivers, and a harness that runs an agent's reconcilers on them."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ NODE = "n1"
 
 
 class FakeGuard:
-    """Permits what ``allowed`` names. ``log`` is everything that anybody did, in order."""
+    """A guard that permits the epochs in ``allowed`` and appends its actions to the shared ``log``."""
 
     def __init__(self, log: list[str]) -> None:
         self.session = 1
@@ -112,7 +112,7 @@ class FakeGuard:
 
 
 class FakeAddresses:
-    """The addresses of a machine with one working interface."""
+    """The address table of a node with one working interface. The next ``failures_left`` additions fail."""
 
     def __init__(self, log: list[str]) -> None:
         self.revision = 0
@@ -148,14 +148,17 @@ class FakeAddresses:
             await self._changed.wait()
 
     def notify_change(self) -> None:
-        """The kernel says that something is different."""
+        """Wake the waiters, as a change notification from the kernel does."""
         self.revision += 1
         changed, self._changed = self._changed, anyio.Event()
         changed.set()
 
 
 class FakeDrbd(DrbdAdmin):
-    """Volumes that are Primary here; while one is held open it stays so."""
+    """DRBD resources that are Primary on this node.
+
+    While ``held`` is set, a process holds them open and demotion fails.
+    """
 
     def __init__(self) -> None:
         self.primary: set[str] = set()
@@ -175,13 +178,13 @@ class FakeDrbd(DrbdAdmin):
 
 
 class FakeMounts:
-    """The mount table of a machine; ``holders`` keep what they use from being unmounted until they are killed."""
+    """The mount table of a node. A process in ``holders`` blocks the unmount of its mount point until it is killed."""
 
     def __init__(self, log: list[str]) -> None:
         self.mounted: list[Mount] = []
         self.holders: dict[str, str] = {}
         self.on_kill: Callable[[], None] = lambda: None
-        """Called when somebody was killed."""
+        """Called after a holder process was killed."""
         self.log = log
 
     def table(self) -> tuple[Mount, ...]:
@@ -228,7 +231,7 @@ class FakeMounts:
 
 
 class FakeStoreClient:
-    """Takes reports; fails as often as told."""
+    """A store client that records reports, after failing the next ``failures_left`` of them."""
 
     def __init__(self) -> None:
         self.reports: list[AgentReport] = []
@@ -263,7 +266,7 @@ class FakeStoreClient:
         return ()
 
     def reported_states(self, name: str) -> list[str]:
-        """The states that were reported of a resource, in order: ``Running``, ``Failed: why``."""
+        """Return the states that were reported for a resource, in order, as ``Running`` or ``Failed: message``."""
         statuses = [s for r in self.reports for ref, s in r.statuses.items() if ref.name == name]
         return [f"{s.state}: {s.message}" if s.message else s.state for s in statuses]
 
@@ -272,7 +275,7 @@ class FakeStoreClient:
 
 
 class FakeDriver(Driver):
-    """Takes a second to start and a second to stop; fails as told."""
+    """A driver that takes one second to start and one to stop, and fails as the harness specifies."""
 
     kind = "Application"
 
@@ -336,7 +339,7 @@ class FakeDriver(Driver):
 
 
 class FakeReplica:
-    """Notes what it is told to do."""
+    """A PostgreSQL replica that only logs its actions."""
 
     def __init__(self, name: str, log: list[str]) -> None:
         self.name, self.log = name, log
@@ -374,32 +377,35 @@ class FakeReplica:
 
 
 class AgentHarness:
-    """One node's agent around fakes. Objects are put as the store would; ``log`` tells what was done, in order."""
+    """The reconcilers of one node's agent, running on fakes.
+
+    ``put`` delivers objects as the store would. ``log`` lists the resulting actions in order.
+    """
 
     def __init__(self, tasks: TaskGroup, directory: Path) -> None:
         self.log: list[str] = []
         self.open_error: Exception | None = None
-        """Why there is no copy of a database on this node."""
+        """If set, opening a database replica on this node raises this error."""
         self.announced: list[str] = []
         self.native_addresses: dict[str, tuple[str, float]] = {}
-        """Address that the machine has without hasys -> interface, and since when."""
+        """The interface and the time of assignment of each address that the node has independently of hasys."""
         self.running: set[str] = set()
         self.epochs: dict[str, int] = {}
-        """Program -> epoch under which it was started, or taken over."""
+        """The epoch in which each application was started or taken over."""
         self.cgroups: dict[str, str] = {}
-        """Program -> its cgroup, where that is another than expected."""
+        """The cgroup of each application that does not run in its default cgroup."""
         self.start_cgroups: dict[str, str] = {}
-        """The same, found out when it is about to start."""
+        """Like ``cgroups``, but the driver discovers the cgroup only when it is about to start."""
         self.start_errors: dict[str, str] = {}
         self.needs_kill: set[str] = set()
         self.unstoppable: set[str] = set()
-        """What no stop ends: a disk with an image on it that is attached."""
+        """The resources that no stop can end, like a disk that holds an attached image file."""
         self.servers: dict[str, str] = {}
-        """What its programs say of servers behind them, as a load balancer does."""
+        """The backend states that the applications report, as a load balancer does."""
         self.flush_seconds: dict[str, float] = {}
-        """Name of a disk -> seconds that it takes to write back."""
+        """The seconds that each named disk takes to flush."""
         self.drivers: dict[str, FakeDriver] = {}
-        """The latest driver of each application."""
+        """The most recent driver of each application."""
         self.guard = FakeGuard(self.log)
         self.addresses = FakeAddresses(self.log)
         self.mounts = FakeMounts(self.log)
@@ -461,7 +467,7 @@ class AgentHarness:
         return await self.groups.setdefault(name, GroupReconciler(name, self.context)).reconcile()
 
     def put(self, *objects: pb.Group | pb.Monitor | Resource) -> None:
-        """Store objects, as one change."""
+        """Deliver the objects to the agent as one change in the store."""
         self.version += 1
         stored = []
         for message in objects:
@@ -473,11 +479,12 @@ class AgentHarness:
             self.queue.wake(name)
 
     def delete(self, message: Resource | pb.Group | pb.Monitor) -> None:
+        """Deliver the removal of an object from the store."""
         for name in self.cache.apply(WatchBatch([(kinds.wrap(message), True)])):
             self.queue.wake(name)
 
     def permit(self, group: str, epoch: int) -> None:
-        """The guard's grant names the group now."""
+        """Make the guard permit ``epoch`` of the group, and wake the group's reconciler."""
         self.guard.allowed = {**self.guard.allowed, group: epoch}
         self.queue.wake(group)
 
@@ -486,10 +493,11 @@ class AgentHarness:
         return sorted(h.address for h in self.addresses.assigned)
 
     def planned_addresses(self, name: str) -> list[str]:
-        """The addresses that the guard's plan of a group names."""
+        """Return the addresses in the guard's plan for a group."""
         return [e.address for e in self.guard.plans[name].entries if isinstance(e, AddressEntry)]
 
     def take_log(self) -> list[str]:
+        """Return the logged actions and clear the log."""
         log, self.log[:] = list(self.log), []
         return log
 
@@ -502,7 +510,7 @@ async def running_agent(directory: Path) -> AsyncIterator[AgentHarness]:
 
 
 def group(node: str = NODE, epoch: int = 1, *, version: int = 1, **assignment: object) -> pb.Group:
-    """Group web, assigned as given."""
+    """Return the group ``web`` with the given assignment."""
     a = pb.Assignment(node=node, epoch=epoch, **assignment)  # type: ignore[arg-type]
     return pb.Group(
         metadata=pb.Metadata(name="web"),
@@ -530,6 +538,7 @@ def app(name: str = "app", after: Sequence[str] = (), command: str = "x", tolera
 
 
 def deleting(resource: Resource) -> Resource:
+    """Mark the resource as being deleted, and return it."""
     resource.metadata.deleting.GetCurrentTime()
     return resource
 

@@ -1,4 +1,4 @@
-"""A virtual IP that another machine answers for is degraded for as long as that lasts."""
+"""Tests that a virtual IP is degraded for as long as another host claims its address."""
 
 from __future__ import annotations
 

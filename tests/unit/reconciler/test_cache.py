@@ -1,4 +1,4 @@
-"""Which changes of the store make a group be looked at."""
+"""Tests for which changes in the store trigger the reconciliation of a group."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from tests.unit.reconciler.fakes import deleting, group, vip
 
 
 def apply_objects(cache: ObjectCache, *objects: pb.VirtualIP | pb.Group, synced: bool = False) -> set[str]:
+    """Apply the objects to the cache and return the groups that need to be reconciled."""
     return cache.apply(WatchBatch([(kinds.wrap(obj), False) for obj in objects], synced=synced))
 
 
@@ -42,5 +43,5 @@ def test_deletion_new_spec_or_new_uid_triggers_reconcile(cache: ObjectCache) -> 
 
 
 def test_relist_triggers_reconcile_of_all_groups(cache: ObjectCache) -> None:
-    """What was reported may be missing in it."""
+    """The new listing may lack a status that the agent has reported."""
     assert apply_objects(cache, vip_with_status(state="Starting"), synced=True) == {"web"}

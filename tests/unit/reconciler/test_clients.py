@@ -1,4 +1,4 @@
-"""What a farm's seat tells its guard about clients."""
+"""Tests for how a farm instance reports to its guard whether it is ready for clients."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = [proves("E1"), pytest.mark.anyio]
 
 @dataclass
 class FakeRunner:
-    """As far as clients depend on a unit."""
+    """The part of a resource runner on which readiness depends."""
 
     progress: Progress = Progress.UP
     adopted: bool = False
@@ -38,7 +38,7 @@ class RecordingGuard:
 
 
 async def readiness_updates(*states: FakeRunner, group: str = "web@n1") -> list[tuple[int, bool]]:
-    """The seat has one part, and is looked at each time that this is different."""
+    """Reconcile an instance with one resource once per given state, and return the updates that the guard received."""
     guard = RecordingGuard()
     readiness = FarmReadiness(group, guard)
     for runner in states:

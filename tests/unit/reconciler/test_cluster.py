@@ -1,4 +1,4 @@
-"""The agent's view of the store when its node was removed from the cluster."""
+"""Tests for the agent's store client when its node has been removed from the cluster."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def anyio_backend() -> str:
 
 
 class FakeApiClient:
-    """Answers watches as told, then with one object, and hangs."""
+    """An API client whose watches raise the given errors in turn. Later watches yield one object and then block."""
 
     def __init__(self, *errors: HasysError) -> None:
         self.errors = list(errors)
@@ -42,7 +42,7 @@ class FakeApiClient:
 
 
 def not_a_member_error() -> HasysError:
-    """What a server says to a node that was removed."""
+    """Return the error that a server sends to a removed node."""
     try:
         Authenticator("c", {"n1": True}).authenticate(b"CN=n3,OU=node,O=hasys:c")
     except Denied as e:
@@ -51,7 +51,7 @@ def not_a_member_error() -> HasysError:
 
 
 async def read_first(stream: Any) -> None:
-    """asyncio closes what is left of it."""
+    """Read the first item and close the stream, which would otherwise be left for asyncio to close."""
     async with aclosing(stream):
         await anext(stream)
 

@@ -1,4 +1,4 @@
-"""A22, B12: what a node runs before any role."""
+"""Tests for the common start command, which a node runs before it takes any role (A22, B12)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.anyio, proves("A22")]
 
 
 class CommonStartHarness:
-    """Commands that end as told, without processes."""
+    """A harness whose commands start no process and exit with the next of ``exit_codes``. ``None`` is a timeout."""
 
     def __init__(self, directory: Path, exit_codes: list[int | None]) -> None:
         self.directory = directory
@@ -37,7 +37,7 @@ class CommonStartHarness:
         return ScriptResult(self.exit_codes.pop(0), timeout)
 
     async def start(self, **changes: object) -> float:
-        """The virtual seconds until roles may begin."""
+        """Run the common start and return the virtual seconds until the node may take a role."""
         outputs = OutputFiles(self.directory / "o")
         before = anyio.current_time()
         config = CommonStart(("prepare",), **changes)  # type: ignore[arg-type]
@@ -58,7 +58,7 @@ def harness(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> CommonStartHarne
 async def test_command_runs_once_per_boot_and_roles_begin_after_wait(harness: CommonStartHarness) -> None:
     harness.exit_codes = [0]
     assert await harness.start(wait=7.0) == pytest.approx(7.0)
-    assert await harness.start(wait=7.0) == 0.0  # a new agent of the same boot
+    assert await harness.start(wait=7.0) == 0.0  # a new agent in the same boot
     assert [command.argv for command in harness.commands] == [("prepare",)]
     assert harness.causes == []
 

@@ -1,4 +1,4 @@
-"""A copy of a database follows while its group is elsewhere, is opened where it is, and goes with its resource."""
+"""Tests that a database replica is a standby or the primary as its group moves, and ends with its resource."""
 
 import anyio
 import pytest
@@ -37,7 +37,7 @@ def node(name):
 
 
 async def test_standby_follows_primary_until_permit_and_is_promoted_without_restart(tmp_path):
-    """Who had the group stops in order first, and writes until then: all of that must arrive."""
+    """The previous Active stops gracefully first and writes until then. All of those writes must be replicated."""
     async with running_agent(tmp_path) as agent:
         agent.put(node("n2"), assigned_group("n2"), database())
         await anyio.sleep(1)
@@ -106,7 +106,7 @@ async def test_replica_record_is_refreshed_after_refused_change(tmp_path):
 
 
 async def test_group_is_released_when_node_has_no_database(tmp_path):
-    """Where nobody made a cluster there is nothing to stop: the next node may begin."""
+    """Without a PostgreSQL cluster on this node there is nothing to stop, so the next node may start."""
     async with running_agent(tmp_path) as agent:
         agent.open_error = PermanentError("/etc/postgresql/15/main/postgresql.conf does not exist on this node")
         agent.put(node("n2"), assigned_group(), database())
@@ -153,7 +153,7 @@ async def test_replica_of_previous_agent_is_kept_while_still_desired(tmp_path):
 
 
 async def test_replica_disk_error_does_not_crash_agent(tmp_path):
-    """Its other groups would go with it."""
+    """A crash would also affect the agent's other groups."""
     async with running_agent(tmp_path) as agent:
         agent.open_error = OSError(5, "Input/output error")
         agent.put(node("n2"), assigned_group("n2"), database())
@@ -166,7 +166,7 @@ async def test_replica_disk_error_does_not_crash_agent(tmp_path):
 
 
 async def test_primary_is_not_writable_after_its_node_is_removed_from_group(tmp_path):
-    """Another node goes on with the data: two that differ would be the end."""
+    """Another node continues with the data, so a second writable database would diverge."""
     async with running_agent(tmp_path) as agent:
         agent.put(node("n2"), assigned_group(primary="n1"), database())
         agent.permit("web", 1)
@@ -180,7 +180,7 @@ async def test_primary_is_not_writable_after_its_node_is_removed_from_group(tmp_
 
 
 async def test_primary_is_failed_while_its_disk_hangs(tmp_path):
-    """Its group moves if another copy can take it; else it stays, and nothing has to be started anew."""
+    """The group moves if another replica can take over. Otherwise it stays, and nothing needs a restart."""
     async with running_agent(tmp_path) as agent:
         agent.put(node("n2"), assigned_group(), database())
         agent.permit("web", 1)

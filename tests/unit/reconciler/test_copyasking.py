@@ -1,4 +1,7 @@
-"""Of two nodes the one that wrote last decides alone while there is no store, and gives the set back afterwards."""
+"""Tests for changes to the in-sync set in a two-node cluster.
+
+While the store has no leader, the node that wrote last decides alone. It hands the set back afterwards.
+"""
 
 from types import SimpleNamespace
 
@@ -19,7 +22,7 @@ DELEGATED_SET = CopySet({"n1": "a", "n2": "b"}, "n1", 4, 7, 9, "line", kept=True
 
 
 class HandlerHarness:
-    """n1, with the store's record of the group."""
+    """The store request handler of n1. The harness also acts as its cache, its store and its arbiter disk."""
 
     def __init__(self, data_dir, tasks=None):
         self.has_leader, self.assigned_node, self.record, self.requests = True, "n2", DELEGATED_SET, []

@@ -1,4 +1,4 @@
-"""What a worker of replicated directories is told of the group, and what that changes while it runs."""
+"""Tests for the settings that a replicated directory worker receives, and for changing them while it runs."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_d9_nfs_exported_directory_gets_stable_inode_numbers_from_next_start(
 
 
 def two_sites(level: int = 14, **takeover: Any) -> Any:
-    """n1 and n2 at one site, dr1 at another one."""
+    """Return a cache with n1 and n2 at one site and dr1 at another."""
     sites = {"n1": "", "n2": "", "dr1": "busan"}
     nodes = {name: pb.Node(spec=pb.NodeSpec(site=site)) for name, site in sites.items()}
     group = pb.Group(spec=pb.GroupSpec(nodes=[pb.GroupNode(name=name, **takeover) for name in sites]))

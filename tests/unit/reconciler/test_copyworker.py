@@ -1,4 +1,4 @@
-"""The worker of replicated directories, as the agent sees it."""
+"""Tests for the agent's supervision of the replicated directory worker."""
 
 from types import SimpleNamespace
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.anyio, proves("D2")]
 
 
 class UnresponsiveWorker:
-    """A worker that takes every line and never answers."""
+    """A worker connection that accepts every message and never responds."""
 
     def __init__(self):
         self.received = []

@@ -1,4 +1,4 @@
-"""An agent among a thousand does not make a busy leader busier."""
+"""Tests that an agent in a large cluster backs off instead of adding load to a busy leader."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.anyio
 
 
 class FakeLeaderClient:
-    """Stands where the client would."""
+    """An API client whose leader requests a metrics interval of ``pause``, and times out while ``overloaded``."""
 
     spread, overloaded = 0.0, False
 

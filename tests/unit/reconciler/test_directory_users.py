@@ -1,4 +1,4 @@
-"""The programs that use a replicated directory stop before it, and restart with it."""
+"""Tests that the applications that use a replicated directory stop before it and restart with it."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ pytestmark = pytest.mark.anyio
 
 
 class FakeWorker:
-    """Mounts the directory at once, unless ``refusal`` is set."""
+    """A directory worker that mounts immediately, unless ``refusal`` is set."""
 
     cgroup = Path("/cg/worker")
 
@@ -79,6 +79,7 @@ def resources() -> list[Resource]:
 
 
 async def settled_actions(agent: AgentHarness) -> list[str]:
+    """Let the agent settle, and return the starts, stops and mounts that it logged."""
     await anyio.sleep(10)
     return [line for line in agent.take_log() if line.split()[0] in ("start", "stop", "kill", "mount", "unmount")]
 
@@ -116,7 +117,7 @@ async def test_retry_after_worker_died_restarts_applications_with_directory(tmp_
 
 
 async def test_resource_of_another_node_does_not_block_restart(tmp_path: Path) -> None:
-    """Such a resource is always found running, like the virtual IP of a DR site."""
+    """Such a resource always appears to be running, like the virtual IP of a DR site."""
     async with running_agent(tmp_path) as agent:
         worker = FakeWorker(agent)
         await start_group(agent, app("remote", after=["site"]))
@@ -186,7 +187,7 @@ def test_standby_receives_until_deleted_group_has_stopped() -> None:
 
 
 async def test_agent_restarts_group_itself_when_worker_dies_without_leader(tmp_path: Path) -> None:
-    """Of two nodes one is down. Nobody else can order a new attempt, or learn that the group has failed."""
+    """One of two nodes is down, so no leader can order a new attempt or learn that the group has failed."""
     states: list[str] = []
     async with running_agent(tmp_path) as agent:
         agent.context = replace(

@@ -1,4 +1,4 @@
-"""Drills on an agent that has just started."""
+"""Tests for how an agent runs drills: cleanup after a previous agent, interruptions and timeouts."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ async def expect_inconclusive(drills, reason, limit=60.0):
 
 @pytest.fixture
 def coordinator(tmp_path, monkeypatch):
-    """Its processes do what the test has them do."""
+    """Return a coordinator that is ready for a drill, and whose child processes the test replaces."""
     drills = DrillCoordinator("n1", Cgroup(tmp_path), ObjectCache(), None, None, tmp_path, tmp_path)
     drills._ready.set()
     monkeypatch.setattr(drills, "_prepare", lambda groups: Drill(groups, (), {}, pb.DrillReport(groups=groups)))
@@ -58,7 +58,7 @@ def coordinator(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("request_delivered", [True, False])
 async def test_drill_is_inconclusive_when_its_processes_are_killed(coordinator, monkeypatch, request_delivered):
-    """Before or after they were told what to do."""
+    """The processes die either before or after they receive their instructions."""
 
     async def send(data):
         if not request_delivered:

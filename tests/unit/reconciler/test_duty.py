@@ -1,4 +1,4 @@
-"""What an assignment asks of a node."""
+"""Tests for deriving a node's desired state from a group's assignment."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Before the first start, only the node that ``firstCopy`` names opens its database."""
+"""Tests that at the first start only the node that ``firstCopy`` names may become the primary."""
 
 import anyio
 import pytest

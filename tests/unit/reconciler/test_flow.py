@@ -1,4 +1,4 @@
-"""B7: The order of a flow (hasys/placement/flow.py)."""
+"""Tests for the start and stop order of a group's resources (B7), in hasys/placement/flow.py."""
 
 from __future__ import annotations
 

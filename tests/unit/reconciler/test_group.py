@@ -1,4 +1,4 @@
-"""What the group reconciler does, seen from outside: guard, kernel, reports."""
+"""Tests for the group reconciler, through its effects on the guard, the kernel and the reports to the store."""
 
 from __future__ import annotations
 
@@ -33,7 +33,10 @@ async def settle(seconds: float = 0.05) -> None:
 
 
 async def start_web_group(agent: AgentHarness) -> None:
-    """Group web with an address and a program after it, running at epoch 1."""
+    """Start the group ``web`` at epoch 1, with an address and an application that depends on it.
+
+    Then clear the logs.
+    """
     agent.put(group(), vip(), app(after=["ip"]))
     agent.permit("web", 1)
     await settle(3)
@@ -529,6 +532,7 @@ async def test_address_of_deleted_resource_is_not_adopted_by_its_successor(
 
 
 async def test_renamed_application_starts_after_old_one_has_stopped(tmp_path: Path) -> None:
+    """The old application may still hold the port that the new one needs."""
     async with running_agent(tmp_path) as agent:
         await start_web_group(agent)
         agent.put(group(version=2), deleting(app(after=["ip"])), app("site"))

@@ -1,4 +1,4 @@
-"""The lasting connection to the guard, in virtual time."""
+"""Tests for the agent's persistent connection to the guard, in virtual time."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ PLAN = Plan("web", 3, 7, ())
 
 
 class FakeGuardClient:
-    """One connection: answers as told, ends when told."""
+    """One connection to the guard. The test controls its responses, and ends it by closing ``event_sender``."""
 
     def __init__(self, snapshot: GuardSnapshot) -> None:
         self.snapshot = snapshot
@@ -47,7 +47,7 @@ class FakeGuardClient:
 
     async def submit(self, request: object) -> None:
         if isinstance(request, Told):
-            await self.event_sender.send(ReportAvailable())  # something new, just before the answer
+            await self.event_sender.send(ReportAvailable())  # A new report arrives just before the response.
             await anyio.sleep(0.001)
             return
         if isinstance(request, Serving):
@@ -73,7 +73,7 @@ class FakeGuardClient:
 
 
 class FakeConnector:
-    """Where connections come from; each attempt takes the next one, None is a refusal."""
+    """A source of connections. Each attempt takes the next client, and ``None`` refuses the connection."""
 
     def __init__(self, *clients: FakeGuardClient | None) -> None:
         self.clients = list(clients)
@@ -221,6 +221,6 @@ async def test_new_guard_receives_latest_readiness_of_each_unreleased_instance()
         assert [update.ready for update in first.received_serving] == [True, True, False]
         first.event_sender.close()
         await anyio.sleep(0.001)
-        await connection.set_serving("db@n1", 2, True)  # nobody is there
+        await connection.set_serving("db@n1", 2, True)  # while disconnected
         await anyio.sleep(2 * RECONNECT_SECONDS)
         assert second.received_serving == [Serving("web@n1", 3, False), Serving("db@n1", 2, True)]

@@ -1,4 +1,4 @@
-"""While a farm's program has failed on a node, the farm's address is not local there."""
+"""Tests that a farm's address is not local on a node while the farm's application has failed there."""
 
 from __future__ import annotations
 

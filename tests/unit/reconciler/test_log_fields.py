@@ -1,4 +1,4 @@
-"""What the agent logs while it works for a group names the group and its epoch, in the tasks that it starts too."""
+"""Tests that log records from a group's reconciliation, including its child tasks, carry the group and epoch."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ log = logging.getLogger("hasys.test")
 
 
 class RecordingHandler(logging.Handler):
-    """Keeps what would be written."""
+    """A log handler that keeps each JSON record in memory."""
 
     def __init__(self) -> None:
         super().__init__()

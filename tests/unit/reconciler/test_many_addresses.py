@@ -1,4 +1,4 @@
-"""Two hundred addresses come up as fast as one."""
+"""Tests that two hundred addresses come up as fast as one."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.anyio
 
 @pytest.mark.parametrize("permitted", [False, True])
 async def test_addresses_are_added_in_parallel(tmp_path: Path, permitted: bool) -> None:
-    """Before the permit, and with it."""
+    """This holds both before and after the guard's permit."""
     async with running_agent(tmp_path) as agent:
         add = agent.addresses.add
 

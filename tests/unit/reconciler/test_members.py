@@ -1,4 +1,4 @@
-"""The agent hands the members of today to the guard and to its own client."""
+"""Tests that the agent passes the current cluster members to the guard and to its own API client."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ OBSERVER = Member("eye", "Observer", ("10.0.0.5",))
 
 
 class RecordingGuard:
-    """Remembers what it was told."""
+    """A guard that records each list of stores. If ``next_error`` is set, the next call raises it."""
 
     def __init__(self) -> None:
         self.session, self.is_connected = 1, True
@@ -51,7 +51,7 @@ def node_object(member: Member) -> pb.Object:
 
 
 class MemberHarness:
-    """The cache of an agent on n2, its guard, its client's servers."""
+    """The member sender of an agent on n2, with its cache, its guard and the server lists of its client."""
 
     def __init__(self) -> None:
         self.cache, self.guard = ObjectCache(), RecordingGuard()
@@ -70,7 +70,7 @@ class MemberHarness:
         self.sender.notify()
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self.sender.run)
-            await anyio.sleep(5.0)  # of virtual time: all that is due has happened
+            await anyio.sleep(5.0)  # Virtual time: all pending work completes.
             tasks.cancel_scope.cancel()
 
 

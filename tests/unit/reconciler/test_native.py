@@ -1,4 +1,4 @@
-"""An address that a server had before it became a virtual one stays that server's, wherever the group is."""
+"""Tests that a server keeps an address that it had before a virtual IP with that address was created."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.unit.reconciler.fakes import AgentHarness, deleting, group, running_a
 pytestmark = pytest.mark.anyio
 
 CREATED_AT = 1_000
-"""When the virtual IP was made."""
+"""The creation time of the virtual IP."""
 NATIVE = AssignedAddress("eth1", "10.0.0.9", 24)
 
 
@@ -73,7 +73,7 @@ async def test_address_added_after_creation_of_virtual_ip_is_foreign(tmp_path: P
 
 
 async def test_address_in_guard_plan_is_not_native_regardless_of_timestamps(tmp_path: Path) -> None:
-    """Put there by an agent before this one, perhaps of an older version."""
+    """A previous agent added the address, possibly one of an older version."""
     async with running_agent(tmp_path) as agent:
         add_native_address(agent, CREATED_AT - 1)
         agent.guard.plans["web"] = Plan("web", 1, 1, (AddressEntry("eth1", "10.0.0.9", "ip"),))

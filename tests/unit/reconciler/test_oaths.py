@@ -1,4 +1,4 @@
-"""The agent under an operator's oath: what it runs, from what, and how the leader's word takes over."""
+"""Tests for the agent under a quorum override: what it runs, its disk cache, and the handback to the leader."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ async def settle(seconds: float = 0.05) -> None:
 
 
 async def start_override(agent: AgentHarness) -> None:
-    """Web is assigned to n2 at epoch 1; this node runs it by an oath of epoch 2."""
+    """Assign ``web`` to n2 at epoch 1, then run it on this node under a quorum override with epoch 2."""
     agent.put(group("n2", 1), vip(), app(after=["ip"]))
     await settle()
     agent.take_log()
@@ -62,7 +62,7 @@ async def test_only_overridden_group_is_started_from_stale_cache(tmp_path: Path)
 
 
 async def test_group_last_held_by_this_node_is_started_from_stale_cache(tmp_path: Path) -> None:
-    """Two nodes without a third voter: the guard has the token, no store answers."""
+    """The cluster has two nodes and no third voter. The guard has the ownership token, and no store responds."""
     async with running_agent(tmp_path) as agent:
         agent.cache.stale = True
         agent.guard.tokens.add("web")
@@ -150,7 +150,7 @@ async def test_disk_cache_round_trips(tmp_path: Path) -> None:
 
 
 async def test_initial_listing_replaces_cached_objects_in_one_batch() -> None:
-    """The agent empties its cache before the first batch. If that held only a part, the rest would be lost for good."""
+    """The agent empties its cache before the first batch. If that batch were partial, the rest would be lost."""
     first, second, later = ([(kinds.wrap(obj), False)] for obj in (app(), group(), vip()))
 
     async def watch():
@@ -169,7 +169,7 @@ async def test_missing_or_corrupt_disk_cache_reads_as_none(tmp_path: Path, conte
 
 
 class FakeReportSource:
-    """A guard with one report."""
+    """A guard with one override report and one fence report."""
 
     has_unreported = True
 

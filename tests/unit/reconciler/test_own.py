@@ -1,4 +1,4 @@
-"""C11: one of hasys's own processes is restarted by its operator, in virtual time."""
+"""Tests for an operator's restart of one of hasys's own processes (C11), in virtual time."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ def _identity_of(pid: int) -> ProcessIdentity:
 
 
 OLD, NEW = _identity_of(os.getpid()), _identity_of(os.getppid())
-"""Two processes that live as long as the test."""
+"""Two processes that stay alive for the whole test."""
 
 
 class FakeNode:
-    """A run directory; at ``fatal`` the old guard ends and a new one takes the role."""
+    """A run directory whose old guard exits on the ``fatal`` signal, after which a new guard takes the role."""
 
     def __init__(self, run_dir: Path, fatal: signal.Signals | None) -> None:
         self.run_dir, self._fatal = run_dir, fatal
@@ -91,7 +91,7 @@ async def test_restart_is_refused_without_supervisor_or_systemd(
     with pytest.raises(Refused, match="nothing would start the guard again"):
         await node.restart()
     assert node.sent == []
-    monkeypatch.setenv("INVOCATION_ID", "x")  # systemd keeps it running
+    monkeypatch.setenv("INVOCATION_ID", "x")  # systemd restarts the process
     await node.restart()
 
 
@@ -103,7 +103,7 @@ def test_own_processes_are_listed_with_pid_uptime_restarts_and_memory(tmp_path: 
     assert (guard.role, guard.pid, guard.restarts) == ("guard", OLD.pid, 2)
     assert guard.memory > 1 << 20
     assert 0 <= guard.uptime.seconds < 86_400
-    node.write_pid_file("supervisor", ProcessIdentity(OLD.pid, OLD.start_time + 1))  # the pid of another one by now
+    node.write_pid_file("supervisor", ProcessIdentity(OLD.pid, OLD.start_time + 1))  # The pid was reused.
     assert [process.role for process in list_own_processes(tmp_path, ("guard",))] == ["guard"]
 
 

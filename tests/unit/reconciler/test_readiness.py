@@ -1,4 +1,4 @@
-"""A30: the agent looks beforehand whether its node could run the groups that are elsewhere."""
+"""Tests that the agent checks in advance whether its node could run the groups that run elsewhere (A30)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.anyio, proves("A30")]
 
 
 class ReadinessHarness:
-    """A node that stands by for group web, and lacks what ``problem`` says."""
+    """A Standby node of the group ``web``, whose preflight check returns ``problem``."""
 
     def __init__(self, problem: str, holder: str = "n2") -> None:
         self.problem = problem

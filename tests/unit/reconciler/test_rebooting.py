@@ -1,4 +1,4 @@
-"""A18: the agent obeys the leader's request to reboot once, and only in the boot that it speaks of."""
+"""Tests that the agent executes the leader's reboot request once, and only in the boot that it names (A18)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ COMMAND = NodeCommand(("systemctl", "reboot"))
 
 
 class RebootHarness:
-    """A node whose Node object says what the test wants; ``commands`` and ``failures`` are what followed."""
+    """A reboot handler whose Node object the test controls. ``commands`` and ``failures`` record the results."""
 
     def __init__(self, directory: Path, command: NodeCommand | None = COMMAND, outcome: str = "") -> None:
         self.cache = ObjectCache()

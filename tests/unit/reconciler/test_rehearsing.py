@@ -1,4 +1,4 @@
-"""Drills by a schedule: when, and on which node."""
+"""Tests for when a scheduled drill runs, and on which node."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ HOUR = 3600
 
 
 class SchedulerHarness:
-    """n1 has the group; n3 is better than n2. It is drilled each day."""
+    """The drill scheduler of one node, for a group with a daily drill. n1 is Active, and n3 outranks n2.
+
+    A drill ends with ``drill_error``. If that is ``None``, the drill is refused.
+    """
 
     def __init__(self, node: str) -> None:
         group = pb.Group()

@@ -1,4 +1,4 @@
-"""What reaches the store of what was observed, in virtual time."""
+"""Tests for which observed statuses and events reach the store, in virtual time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an administrator runs on a node, or a fence agent, never ends the agent that runs the node's groups."""
+"""Tests that an administrator's command or a fence agent never crashes the agent that runs the node's groups."""
 
 from __future__ import annotations
 
@@ -22,9 +22,7 @@ pytestmark = pytest.mark.anyio
 
 @pytest.mark.parametrize("kind", [pb.OperationSpec.Run, pb.OperationSpec.Fence])
 async def test_operation_fails_and_agent_continues_when_records_cannot_be_written(kind: Any, tmp_path: Path) -> None:
-    (tmp_path / RECORD_GROUP).write_text(
-        ""
-    )  # a file where the folder of the notes should be, as little use as a full disk
+    (tmp_path / RECORD_GROUP).write_text("")  # A file blocks the records directory, like a full disk.
     results: list[pb.RunResult] = []
 
     async def report(agent_report: AgentReport) -> Sequence[str]:

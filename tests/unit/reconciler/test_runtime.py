@@ -1,4 +1,4 @@
-"""The keyed queue, in virtual time."""
+"""Tests for the keyed work queue, in virtual time."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ async def running_queue(reconcile: Callable[[str], Awaitable[float | None]]) -> 
 
 
 class ScriptedReconcile:
-    """Remembers when each key was looked at; answers as told."""
+    """A reconcile function that records the time of each call, and returns or raises the given results in turn."""
 
     def __init__(self, *results: float | Exception | None, duration: float = 0.0) -> None:
         self.created_at = anyio.current_time()

@@ -1,4 +1,7 @@
-"""What the agent of two nodes tells its guard: the groups that this node would run in their Active's place."""
+"""Tests for how a two-node agent informs its guard of the groups that it would take over from their Active.
+
+The last tests cover the split-brain record that is saved when a quorum override loses.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ pytestmark = pytest.mark.anyio
 
 
 class RecordingGuard:
-    """Remembers what it was told."""
+    """A guard that records each update, after failing the next ``failures_left`` of them."""
 
     def __init__(self) -> None:
         self.session, self.is_connected = 1, True
@@ -212,7 +215,7 @@ OVERRIDE_REVOKED = OverrideReport(
 
 
 class FakeReportSource:
-    """A guard with reports of one oath."""
+    """A guard with the reports of one quorum override."""
 
     has_unreported = True
 
@@ -233,7 +236,7 @@ class FakeReportSource:
 
 
 async def reported_messages(tmp_path: Path, *reports: OverrideReport) -> list[str]:
-    """What the store is told."""
+    """Forward the guard's reports and return the messages of the events that the store receives."""
     cache_file = tmp_path / "last-known"
     cache = ObjectCache()
     cache.apply(

@@ -1,4 +1,4 @@
-"""One resource's life, in virtual time."""
+"""Tests for the lifecycle of one resource in a resource runner, in virtual time."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.anyio
 
 
 class ScriptedDriver(Driver):
-    """A driver whose faults are given; ``calls`` is what was asked of it."""
+    """A driver that raises the given errors, and records its calls in ``calls``."""
 
     kind = "Application"
 

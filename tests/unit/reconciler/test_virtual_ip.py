@@ -1,4 +1,7 @@
-"""VirtualIP on a machine that obeys, in virtual time: links, drift, announcements. On a real kernel: tests/lab."""
+"""Tests for the virtual IP driver on a fake kernel, in virtual time: links, drift and announcements.
+
+The tests in tests/lab use a real kernel.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ ASSIGNED = AssignedAddress("eth0", "10.0.0.9", 24)
 
 
 class VirtualIPHarness:
-    """A virtual IP 10.0.0.9/24 on eth0, announced each 30 s."""
+    """A driver for the virtual IP 10.0.0.9/24 on eth0, which is announced every 30 seconds."""
 
     def __init__(self, address: str = "10.0.0.9/24", interface: pb.Interface | None = None) -> None:
         self.log: list[str] = []
@@ -104,6 +107,7 @@ async def test_carrier_loss_is_no_failure_and_address_is_announced_on_return() -
 
 
 async def test_address_is_added_without_carrier() -> None:
+    """A resource that starts after the address may be what brings up the carrier."""
     ip = VirtualIPHarness()
     ip.set_link(carrier=False)
     async with running_ip(ip):

@@ -1,4 +1,4 @@
-"""Which monitors look on this node, and what reaches the store, in virtual time."""
+"""Tests for which monitors run on this node, and which results reach the store, in virtual time."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ from tests.unit.reconciler.fakes import NODE, AgentHarness, app, group, running_
 pytestmark = pytest.mark.anyio
 
 FIRST_CHECK_SECONDS = 7.0
-"""Seconds after which a monitor with the default interval has looked."""
+"""The time by which a monitor with the default interval has run its check."""
 
 
 def monitor(name: str = "m", **spec: object) -> pb.Monitor:
-    """Is 10.0.0.9 on this node?"""
+    """Return a monitor that checks whether 10.0.0.9 is on this node."""
     full_spec = mpb.MonitorSpec(ip=mpb.IpMonitor(addresses=["10.0.0.9"]), failures=1, **spec)  # type: ignore[arg-type]
     return pb.Monitor(metadata=pb.Metadata(name=name, group="web", uid=name), spec=full_spec)
 
 
 class MonitorHarness:
-    """The monitors of a world."""
+    """The monitor manager of an agent harness."""
 
     def __init__(self, agent: AgentHarness, manager: MonitorManager) -> None:
         self.agent = agent
@@ -48,7 +48,7 @@ class MonitorHarness:
         await anyio.sleep(seconds)
 
     def reported_results(self, name: str = "m") -> list[str]:
-        """State and epoch of each result that was reported."""
+        """Return each result that was reported for a monitor, as ``STATE@EPOCH``."""
         ref = Ref("Monitor", "web", name)
         return [
             f"{r.monitor_results[ref].state}@{r.monitor_results[ref].epoch}"
@@ -99,7 +99,7 @@ async def test_all_nodes_monitor_runs_without_group_and_reports_its_action(tmp_p
         assert last.monitor_results[Ref("Monitor", "web", "m")].action == "Failover"
         assert "MonitorFailed" in harness.agent.store.events()
         await harness.reconcile(serving_epoch=3)
-        assert len(harness.reported_results()) == 2  # that the group came here changes nothing for it
+        assert len(harness.reported_results()) == 2  # The group's arrival does not affect the monitor.
 
 
 @proves("A15")
@@ -116,7 +116,7 @@ async def test_a15_standby_monitor_runs_only_where_group_is_not_assigned(tmp_pat
         harness.agent.put(on_this_node)
         count = len(harness.agent.store.reports)
         await harness.reconcile(serving_epoch=3, seconds=60)
-        assert len(harness.agent.store.reports) == count  # nothing is looked at any more
+        assert len(harness.agent.store.reports) == count  # The monitor has stopped.
 
 
 async def test_monitor_does_not_run_on_node_outside_group(tmp_path: Path) -> None:
@@ -159,7 +159,7 @@ async def test_monitor_restart_requires_guard_permit(tmp_path: Path) -> None:
         harness.agent.put(monitor(action=mpb.MonitorSpec.Restart, restart=restart))
         await harness.reconcile(serving_epoch=3)
         assert harness.restarts == []
-        assert "MonitorRestart" in harness.agent.store.events()  # an attempt, which failed for want of a permit
+        assert "MonitorRestart" in harness.agent.store.events()  # The attempt failed without a permit.
         harness.agent.put(app(), group(epoch=4))
         await anyio.sleep(1)
         harness.agent.permit("web", 4)
@@ -197,14 +197,14 @@ async def test_group_restarts_one_resource_in_place(tmp_path: Path) -> None:
             agent.groups["web"].restart("app")
         await anyio.sleep(5)
         assert [line for line in agent.take_log() if "plan" not in line] == ["stop app", "start app"]
-        assert agent.groups["web"].serving_epoch == 1  # it came up once: what fails afterwards is what monitors are for
+        assert agent.groups["web"].serving_epoch == 1  # The group came up once. Monitors handle later failures.
         agent.put(group("n2", 2, previous_node=NODE, previous_epoch=1))
         await anyio.sleep(0.5)
         assert agent.groups["web"].serving_epoch == 0
 
 
 class OlderServerClient:
-    """A server of an earlier version."""
+    """A client of an older server, which does not know one object kind."""
 
     def __init__(self, unknown: str) -> None:
         self.requested_kinds: list[list[str]] = []

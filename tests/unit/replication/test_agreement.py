@@ -1,4 +1,4 @@
-"""How a writer begins when its own metadata and the store's record differ."""
+"""Test how a primary starts when its own metadata and the store's record differ."""
 
 from types import SimpleNamespace
 
@@ -8,7 +8,7 @@ from hasys.replication.outside import StoreResponse
 
 
 def test_start_succeeds_when_leader_already_adopted_the_report_from_status():
-    """Both of two nodes lost power after this one had gone on alone. The agent's record is a moment out of date."""
+    """Both nodes lost power after this one had continued without quorum. The agent's record is slightly out of date."""
     stored = CopySet({"n1": "a", "n2": "b"}, "n1", 4, 7, 9, "line", kept=True)
     metadata = Notes("d", apply_offline(stored, Drop(("n2",)), "n1", 4), since=stored.generation)
     adopted, requests, failures = merge_offline_changes(stored, [metadata]), [], []

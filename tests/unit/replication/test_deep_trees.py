@@ -1,4 +1,4 @@
-"""The depth of a directory tree is limited neither by Python's call stack nor by the size of a frame."""
+"""Test that the depth of a directory tree is limited neither by Python's call stack nor by the size of a frame."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ IDS = tuple(level.to_bytes(16, "big") for level in range(2, 3002))
 
 
 class DirectoryChain:
-    """Directories that are nested 3,000 levels deep."""
+    """A fake object store with directories that are nested 3,000 levels deep."""
 
     def __init__(self) -> None:
         self._parents = dict(zip(IDS, (ROOT, *IDS), strict=False))

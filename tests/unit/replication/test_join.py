@@ -1,4 +1,4 @@
-"""Both sides of a join, each alone with its disk."""
+"""Test the sender and the receiver of a resync, each in isolation with its own disk."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def test_file_that_loses_its_first_name_is_compared_under_the_other() -> None:
 
 
 class CountingStore(FakeObjectStore):
-    """Knows how many names were looked at."""
+    """An object store that counts the directory entries that it returns."""
 
     examined = 0
 
@@ -166,7 +166,7 @@ def test_compact_id_set_distinguishes_many_ids() -> None:
 
 
 def test_move_into_a_pending_directory_needs_no_extra_round() -> None:
-    """Else a program that renames all the time keeps a join from ending."""
+    """Otherwise a program that renames files continuously would keep a resync from finishing."""
     objects, sent = FakeObjectStore(Disk(random.Random(1)), lambda seconds, callback: callback()), list[ToReceiver]()
     for id in (FIRST_ID, SECOND_ID):
         objects.apply(Created(ROOT, id, id, S_IFDIR | 0o755, 0, 0, 1))
@@ -182,13 +182,13 @@ def test_move_into_a_pending_directory_needs_no_extra_round() -> None:
         for message in listings[answered:]:
             sender.on_reply(ListingReply(message.directory, (), ()))
         answered = len(listings)
-    assert answered == 4  # each directory is cleared and filled once
+    assert answered == 4  # Each directory is cleared and filled once.
 
 
 def test_extent_bytes_counts_each_byte_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         "hasys.replication.work.EXTENT_BYTES", EXTENT_BYTES
-    )  # simulations in the same process have smaller ones
+    )  # Simulations in the same process reduce it.
     for extents, size, expected in (
         ([(0, ALL_EXTENTS)], 10, 10),
         ([(0, 1), (0, 2)], 3 * EXTENT_BYTES, 2 * EXTENT_BYTES),
@@ -200,7 +200,7 @@ def test_extent_bytes_counts_each_byte_once(monkeypatch: pytest.MonkeyPatch) -> 
 
 @pytest.mark.parametrize("restored", [True, False])
 def test_file_restored_from_backup_is_adopted_only_if_it_matches(restored: bool) -> None:
-    """Else a copy of many files would be sent although it lies there."""
+    """Otherwise many files would be sent to a replica that already has them."""
     primary_objects, objects = _store_with(b"a"), _store_with(b"a")
     objects.apply(AttributesChanged(FIRST_ID, Attributes(mtime=1 if restored else 2)))
     objects.forget(FIRST_ID)
@@ -216,7 +216,7 @@ def test_file_restored_from_backup_is_adopted_only_if_it_matches(restored: bool)
 
 
 def test_directory_stays_located_while_it_has_pending_work() -> None:
-    """A program that has looked at it is done with it: the other copy must not forget it then."""
+    """The replica must not forget the directory merely because an application has finished using it."""
     objects, sent = FakeObjectStore(Disk(random.Random(1)), lambda seconds, callback: callback()), list[ToReceiver]()
     objects.apply(Created(ROOT, b"d", FIRST_ID, S_IFDIR | 0o755, 0, 0, 1))
     sender, held = ResyncSender(objects, sent.append, set(), None, [], NEWEST_ID), 0
@@ -226,7 +226,7 @@ def test_directory_stays_located_while_it_has_pending_work() -> None:
             held += sender.is_holding(FIRST_ID) and listings[0].directory == FIRST_ID
             sent.remove(listings[0])
             sender.on_reply(ListingReply(listings[0].directory, (), ()))
-    assert held == 2  # it is cleared and filled
+    assert held == 2  # Once when it is cleared and once when it is filled.
     assert not sender.is_holding(FIRST_ID)
 
 

@@ -1,4 +1,4 @@
-"""A receiver, alone with its disk."""
+"""Test a receiver in isolation with its own disk."""
 
 from __future__ import annotations
 

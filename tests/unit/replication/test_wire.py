@@ -1,4 +1,4 @@
-"""Every message survives its way as bytes, and no bytes from outside do harm."""
+"""Test that every message survives encoding and decoding, and that untrusted bytes do no harm."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A writer, alone."""
+"""Test a primary that has no peers."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ def make_primary(events: list[str]) -> Primary:
 
 
 def test_empty_change_waits_for_no_replica() -> None:
-    """As when a name is renamed to another one of the same file."""
+    """This happens when a name is renamed to another link of the same file."""
     events: list[str] = []
     make_primary(events).after_change((), lambda: events.append("answered"))
     assert events == ["answered"]
 
 
 def test_fsync_right_after_start_is_not_timed_from_machine_boot() -> None:
-    """Else the disk would count as hanging, and the group would move again."""
+    """Otherwise the disk would count as stalled, and the group would move again."""
     primary = make_primary([])
     primary.tick(90_000.0)
     primary.pending.flush(1, lambda _: None, local_only=False)

@@ -1,1 +1,4 @@
-"""Drivers: pure parts in virtual time, processes and cgroups for real where the machine allows."""
+"""Unit tests of the resource drivers.
+
+Pure logic runs in virtual time. Processes and cgroups are real where the machine allows it.
+"""

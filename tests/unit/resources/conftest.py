@@ -1,4 +1,4 @@
-"""Virtual time: anyio on trio's mock clock, which jumps when everybody waits."""
+"""Run anyio tests in virtual time, on trio's mock clock, which jumps ahead when all tasks are waiting."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""IPVS in memory. ``tests/conformance/ipvs.py`` holds it against that of a real kernel."""
+"""An in-memory IPVS. ``tests/conformance/ipvs.py`` checks it against the IPVS of a real kernel."""
 
 from __future__ import annotations
 
@@ -10,11 +10,13 @@ from hasys.resources.port import TemporaryError
 
 
 class FakeIpvs(Ipvs):
+    """An IPVS table in memory that rejects duplicate and missing entries as the kernel does."""
+
     def __init__(self) -> None:
         self.services: dict[Frontend, VirtualService] = {}
         self.enabled_sysctls: set[str] = set()
         self.applied: list[IpvsChange] = []
-        """Every change, in order."""
+        """Every change that was applied, in order."""
 
     async def load_module(self) -> None:
         pass

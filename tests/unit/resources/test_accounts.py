@@ -1,4 +1,4 @@
-"""Users, while the user database answers, while it does not, and when it forgot them."""
+"""Test user lookups while the user database responds, while it hangs, and after it has lost a user."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.anyio
 
 @pytest.fixture
 def anyio_backend() -> str:
-    """Real time: threads answer."""
+    """Use real time, because the lookups run in threads."""
     return "asyncio"
 
 

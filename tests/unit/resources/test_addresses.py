@@ -1,4 +1,4 @@
-"""Who is woken by a change of the machine's addresses."""
+"""Test the table of the machine's addresses: which waiters a change wakes, and how writes reach the kernel."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.anyio
 
 @pytest.fixture(autouse=True)
 def close_listeners(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Close the sockets that a test leaves open. The garbage collector's warning would fail some later test."""
+    """Close the sockets that a test leaves open. Otherwise the garbage collector's warning would fail a later test."""
     opened: list[NetlinkListener] = []
 
     def tracked_listener() -> NetlinkListener:
@@ -31,7 +31,7 @@ def close_listeners(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr("hasys.resources.addresses.NetlinkListener", tracked_listener)
     yield
     for listener in opened:
-        listener.close()  # Addresses.close() may have left this to a thread that has not run yet.
+        listener.close()  # AddressTable.close() may have deferred this to a thread.
 
 
 def test_closing_twice_does_not_touch_reused_descriptor() -> None:
@@ -44,7 +44,7 @@ def test_closing_twice_does_not_touch_reused_descriptor() -> None:
 
 
 class Waiters:
-    """Each waits for one thing; ``woken`` tells whose wait ended."""
+    """Tasks that each wait for a change of one key. ``woken`` holds the keys whose wait has ended."""
 
     def __init__(self) -> None:
         self.addresses = AddressTable()
@@ -91,12 +91,12 @@ async def test_wait_returns_immediately_for_change_before_it_started() -> None:
 
 
 class FakeRouteNetlink:
-    """Does what it is told, and remembers how many changes came at once."""
+    """A netlink socket that accepts every change except for one address, and records the size of each batch."""
 
     def __init__(self) -> None:
         self.batches: list[int] = []
         self.invalid_address = b"nothing"
-        """A packed address that is invalid."""
+        """The packed address for which a change fails with ``EINVAL``."""
 
     def change(self, requests: Sequence[Request]) -> list[int]:
         self.batches.append(len(requests))
@@ -104,7 +104,7 @@ class FakeRouteNetlink:
 
 
 class SlowAddressTable(AddressTable):
-    """Every call of the kernel takes 10 ms; ``refreshes`` counts those that only read."""
+    """An address table for which every netlink call takes 10 ms. ``refreshes`` counts the reads from the kernel."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -170,7 +170,7 @@ async def test_refused_address_is_reported_and_others_are_added() -> None:
 
 
 async def test_cancellation_leaves_no_write_that_completes_later() -> None:
-    """One that has not begun is forgotten; one that has is waited for, so that it can be undone."""
+    """A write that has not started is dropped. A write in progress is awaited, so that it can be undone."""
     table = SlowAddressTable()
     async with anyio.create_task_group() as tasks:
         for i in (1, 2):
@@ -187,7 +187,7 @@ async def test_cancellation_leaves_no_write_that_completes_later() -> None:
 
 
 async def test_netlink_library_is_preloaded_before_timeout_starts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What the first look needs is loaded before its time runs: else the agent ends, and loads everything anew."""
+    """Otherwise a slow disk looks like a slow kernel, and the agent exits and has to load everything again."""
     addresses, loaded = AddressTable(), []
     monkeypatch.setattr("hasys.resources.addresses.preload", lambda: loaded.append(True))
 
@@ -203,7 +203,7 @@ async def test_netlink_library_is_preloaded_before_timeout_starts(monkeypatch: p
 
 @pytest.fixture
 def kernel_ready(monkeypatch: pytest.MonkeyPatch) -> Iterator[threading.Event]:
-    """A machine on which nothing has its time before this is set."""
+    """Shorten the netlink timeouts, and yield an event on which a test's fake kernel calls block."""
     for name, value in (("DEADLINE", 0.01), ("LOOK", 0.001), ("AGAIN", 0.001)):
         monkeypatch.setattr(f"hasys.resources.addresses.{name}", value)
     ready = threading.Event()
@@ -211,7 +211,7 @@ def kernel_ready(monkeypatch: pytest.MonkeyPatch) -> Iterator[threading.Event]:
     ready.set()
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])  # a thread does not wait for virtual time
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])  # threads ignore virtual time
 async def test_unresponsive_kernel_is_reported_and_retried_until_it_responds(
     kernel_ready: threading.Event, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -219,7 +219,7 @@ async def test_unresponsive_kernel_is_reported_and_retried_until_it_responds(
     monkeypatch.setattr("hasys.resources.addresses.list_interfaces", kernel_ready.wait)
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(addresses.run)
-        while not addresses.error:  # noqa: ASYNC110  # nobody is told
+        while not addresses.error:  # noqa: ASYNC110  # no event signals this
             await anyio.sleep(0.001)
         assert addresses.error == "the kernel did not list interfaces within 0.01 s"
         monkeypatch.undo()
@@ -230,11 +230,11 @@ async def test_unresponsive_kernel_is_reported_and_retried_until_it_responds(
         tasks.cancel_scope.cancel()
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])  # a thread does not wait for virtual time
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])  # threads ignore virtual time
 async def test_change_noticed_after_timeout_is_still_read(
     kernel_ready: threading.Event, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The thread that looks had no time: what it finds in the end still counts."""
+    """The listener thread misses its timeout, and its late result must still be used."""
     addresses, refreshes = AddressTable(), list[bool]()
 
     async def record_refresh(*, links: bool = True) -> None:

@@ -1,4 +1,4 @@
-"""The frames that announce an address, and when they are sent."""
+"""Test the frames that announce an address, and their schedule."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""D8: a file of settings says the same wherever its group runs, and nobody's text is lost."""
+"""Test that a configuration file has the same content wherever its group runs, and that no edit is lost (D8)."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ pytestmark = [pytest.mark.anyio, proves("D8")]
 
 
 class FakeStore:
-    """What a node knows of the file's text."""
+    """The stored ``ConfigFile`` resource, together with the file and the driver of one node."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -66,7 +66,7 @@ class FakeStore:
         return ConfigFileDriver(context, resource, paths, self.save, Quarantine(self.directory / "quarantine"))
 
     async def run_driver(self, epoch: int = 1) -> ConfigFileDriver:
-        """One that has settled."""
+        """Run a new driver until it has settled, and return it."""
         driver = self.make_driver(epoch)
         with anyio.move_on_after(3):
             await driver.run()
@@ -79,7 +79,7 @@ class FakeStore:
 @pytest.fixture
 def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeStore:
     async def run_inline(work: Callable[..., object], *args: object) -> object:
-        return work(*args)  # virtual time would not wait for a thread
+        return work(*args)  # virtual time does not wait for threads
 
     monkeypatch.setattr(to_thread, "run_sync", run_inline)
     return FakeStore(tmp_path)
@@ -200,7 +200,7 @@ async def test_sync_action_depends_on_current_written_and_desired_content(
 
 
 class FakeScripts:
-    """A program that refuses some texts, and what was called."""
+    """Fake ``check`` and ``reload`` commands that record their calls. The check rejects content with "mistake"."""
 
     def __init__(self, store: FakeStore, monkeypatch: pytest.MonkeyPatch) -> None:
         self.store, self.called = store, list[str]()

@@ -1,4 +1,7 @@
-"""By the schema the page tells people, before they save, which settings restart what runs: the drivers do the same."""
+"""Test that the drivers restart a resource for exactly those fields that the schema marks as restarting.
+
+The web UI uses the schema to tell users, before they save, which changes cause a restart.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ from tests.conformance.recorded import MessageFiller, filled_object
 
 pytestmark = pytest.mark.anyio
 SCRIPTS = ("start", "stop", "status")
-"""Of an Application: in the place of ``run``."""
+"""The fields that an Application uses instead of ``run``."""
 
 
 def spec_of(obj: pb.Object) -> Any:
@@ -33,7 +36,7 @@ def spec_of(obj: pb.Object) -> Any:
 
 
 def mutable_fields() -> list[tuple[str, FieldInfo]]:
-    """Those that may change while it runs."""
+    """Return the kind and field of every setting that may change while a resource runs."""
     specs = {kind: spec_of(filled_object(MessageFiller(), kind)).DESCRIPTOR for kind in RESOURCE_KINDS}
     return [(kind, field) for kind, spec in specs.items() for field in fields_of(spec) if not field.rule.immutable]
 
@@ -46,7 +49,7 @@ def make_driver(factory: DriverFactory, obj: pb.Object) -> Driver:
 
 
 def _set_valid_addresses(spec: pb.LoadBalancerSpec) -> None:
-    """Addresses that a kernel takes."""
+    """Replace the generated addresses with ones that a kernel accepts."""
     spec.address = "10.77.0.100"
     for number, server in enumerate(spec.servers):
         server.address = f"10.77.1.{server.port % 100 + number}"
@@ -60,7 +63,7 @@ async def test_driver_restarts_exactly_when_schema_says_field_restarts(
     if kind == "VirtualIP":
         before.virtual_ip.spec.address = "10.77.0.100/24"
         before.virtual_ip.spec.interface.ClearField("per_node")
-        before.virtual_ip.spec.ClearField("nodes")  # all
+        before.virtual_ip.spec.ClearField("nodes")  # all nodes
     elif kind == "Application":
         for name in ("run",) if field.name in SCRIPTS else SCRIPTS:
             before.application.spec.ClearField(name)  # type: ignore[arg-type]
@@ -72,7 +75,7 @@ async def test_driver_restarts_exactly_when_schema_says_field_restarts(
             _set_valid_addresses(balancer_spec)
     spec.ClearField(field.name)
     spec.MergeFrom(type(spec)(**{field.name: getattr(other, field.name)}))
-    if spec == spec_of(before):  # a truth
+    if spec == spec_of(before):  # a boolean
         spec.ClearField(field.name)
     assert spec != spec_of(before)
     records = RuntimeRecords(tmp_path)

@@ -1,4 +1,4 @@
-"""B6: Delay, in virtual time."""
+"""Test the Delay resource in virtual time (B6)."""
 
 from __future__ import annotations
 

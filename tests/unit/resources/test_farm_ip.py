@@ -1,4 +1,7 @@
-"""Addresses of a farm on machines that obey, in virtual time. On real kernels: tests/lab/test_farm_cluster.py."""
+"""Test the addresses of a farm on a fake machine, in virtual time.
+
+tests/lab/test_farm_cluster.py tests them on real kernels.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ ON_LO, ON_ETH0 = AssignedAddress("lo", "10.0.0.9", 32), AssignedAddress("eth0", 
 
 
 class FakeMulticastProbe:
-    """What the nodes of a farm hear of each other."""
+    """A multicast probe whose results the test sets. ``heard`` is when a frame from another node last arrived."""
 
     def __init__(self) -> None:
         self.heard = float("-inf")
@@ -62,7 +65,7 @@ def probe(monkeypatch: pytest.MonkeyPatch) -> FakeMulticastProbe:
 
 
 class InstanceHarness:
-    """The seat of farm ``web`` on n1; ``probing_nodes`` say that they send."""
+    """The instance of the farm ``web`` on n1. ``probing_nodes`` are the other nodes that report sending probes."""
 
     def __init__(self, way_in: pb.WayIn = pb.Relay) -> None:
         self.log: list[str] = []

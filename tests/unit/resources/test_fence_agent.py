@@ -1,5 +1,7 @@
-"""Fence agents: what they are told, what is believed, what nobody may see. With a power switch of the lab, and with
-agents of Debian's package where it is installed."""
+"""Test running fence agents: their input, which results are trusted, and that secrets stay hidden.
+
+The tests use the lab's power switch and, where it is installed, the agents of Debian's package.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,7 @@ def no_retry_delay(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Rack:
-    """Plugs that are on or off."""
+    """Power outlets that are on or off. While ``stuck`` is set, switching has no effect."""
 
     def __init__(self) -> None:
         self.on = {"n1": True}
@@ -122,7 +124,7 @@ async def test_invalid_line_in_secret_file_is_reported(switch: PowerSwitch, secr
 
 @pytest.fixture
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """On a busy machine a killed program may be there a while, though it does not hang in the kernel."""
+    """On a busy machine, a killed process may linger for a while without being hung in the kernel."""
     monkeypatch.setattr(programs, "KILL_TIMEOUT_SECONDS", 30.0)
 
 
@@ -137,7 +139,7 @@ async def test_hung_agent_is_killed(tmp_path: Path) -> None:
 
 @pytest.mark.usefixtures("patient")
 async def test_agent_that_times_out_while_starting_is_reaped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Else nobody ever asks how it ended: it stays as a zombie."""
+    """Otherwise its exit status is never collected and it remains a zombie."""
     started: list[subprocess.Popen[bytes]] = []
     original_init = subprocess.Popen.__init__
 
@@ -154,7 +156,7 @@ async def test_agent_that_times_out_while_starting_is_reaped(tmp_path: Path, mon
 
 
 async def test_agent_that_exits_before_reading_options_fails_cleanly(tmp_path: Path) -> None:
-    """As one whose own libraries are missing; the options are more than a pipe holds."""
+    """An agent whose libraries are missing behaves this way. The options are larger than a pipe's buffer."""
     agent = tmp_path / "fence_broken"
     agent.write_text("#!/bin/sh\necho No module named fencing\nexit 1\n")
     agent.chmod(0o755)
@@ -169,7 +171,7 @@ async def test_missing_agent_is_reported(tmp_path: Path) -> None:
         await fence(pb.FencingSpec(agent=str(tmp_path / "gone")))
 
 
-# ---------------------------------------------------------------- agents of Debian's package
+# ---------------------------------------------------------------- agents from Debian's package
 def require_agent(agent: str) -> str:
     path = Path("/usr/sbin") / agent
     if not path.is_file():
@@ -178,7 +180,7 @@ def require_agent(agent: str) -> str:
 
 
 async def test_real_agent_switches_its_device_off(tmp_path: Path) -> None:
-    """fence_dummy: the package's own agent whose device is a file."""
+    """``fence_dummy`` is the package's own test agent, whose device is a file."""
     device = tmp_path / "power"
     device.write_text("on")
     options = {"status_file": str(device), "type": "file"}
@@ -191,7 +193,7 @@ async def test_real_agent_switches_its_device_off(tmp_path: Path) -> None:
 
 
 async def test_real_ipmi_agent_receives_secret_and_address(tmp_path: Path) -> None:
-    """fence_ipmilan against a stand-in for ipmitool, which keeps the power in a file."""
+    """Run ``fence_ipmilan`` with a fake ``ipmitool`` that keeps the power state in a file."""
     power, tool = tmp_path / "power", tmp_path / "ipmitool"
     power.write_text("on")
     tool.write_text(f"""#!/bin/sh
@@ -228,7 +230,7 @@ async def test_lab_agent_advertises_standard_actions(switch: PowerSwitch) -> Non
 
 
 async def advertised_actions(program: str) -> set[str]:
-    """Names of the actions that an agent has."""
+    """Return the names of the actions in an agent's metadata."""
     assert shutil.which(program)
     result = await anyio.run_process([program], input=b"action=metadata\n")
     return {action.attrib["name"] for action in ET.fromstring(result.stdout).iter("action")}

@@ -1,4 +1,4 @@
-"""What a fence leaves of a resource is nothing, or what the manual says."""
+"""Test that a fence undoes every kind of resource completely, or that the manual says what remains."""
 
 from __future__ import annotations
 
@@ -39,13 +39,15 @@ AFTER_A_FENCE: dict[str, tuple[set[type], str]] = {
     "DnsName": (set(), "After a fence it stays as it is"),
     "LoadBalancer": (set(), "A fence leaves its rules on that node"),
 }
-"""By kind: what its driver lets the guard undo; and what else it changes on its node, which a fence leaves there, in
-the words of docs/flow.md."""
+"""For each kind, the fence targets that its driver gives the guard, and what a fence leaves behind on the node.
+
+The second item is a quotation from docs/flow.md.
+"""
 HINT = "a fence undoes addresses, processes and mounts alone: docs/development.md, 'What a fence undoes'"
 
 
 def example_resource(kind: str) -> Resource:
-    """Of that kind among the examples."""
+    """Return the first resource of the given kind in the example manifests."""
     sources = [(path.name, path.read_text("utf-8")) for path in sorted((ROOT / "examples").glob("*.yaml"))]
     resources = (kinds.resource_in(obj) for source in sources for obj in load([source]).objects)
     return next(resource for resource in resources if resource is not None and kinds.kind_name(resource) == kind)

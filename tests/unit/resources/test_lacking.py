@@ -1,4 +1,4 @@
-"""A30: what a standby lacks to run a group is known beforehand, and nothing is said that is not certain."""
+"""Test that the preflight check finds what a Standby lacks to run a group, and reports only certain problems (A30)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.anyio, proves("A30")]
 
 @pytest.fixture
 def anyio_backend() -> str:
-    """Real time: threads and programs answer."""
+    """Use real time, because the checks run threads and subprocesses."""
     return "asyncio"
 
 
@@ -35,7 +35,7 @@ def application(*argv: str, directory: str = "/", **env: str) -> pb.Application:
 
 @pytest.fixture
 def preflight(tmp_path: Path) -> Preflight:
-    """A machine whose systemd says the same of every unit."""
+    """Return the preflight check of a machine whose systemd reports every unit as loaded and enabled."""
     systemctl = tmp_path / "systemctl"
     systemctl.write_text("#!/bin/sh\necho LoadState=loaded\necho UnitFileState=enabled\n")
     systemctl.chmod(0o755)

@@ -1,4 +1,4 @@
-"""Interfaces as pyroute2 reads them are those that the guard sees."""
+"""Test that the agent, which uses pyroute2, sees the same interfaces as the guard."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""E3: real servers behind an address, on IPVS in memory and in virtual time."""
+"""Test the load balancer driver with an in-memory IPVS, in virtual time (E3)."""
 
 from __future__ import annotations
 
@@ -46,14 +46,14 @@ FOREIGN = Frontend("192.0.2.99", 25, socket.IPPROTO_TCP)
 
 
 class FakeNode:
-    """Where balancers run: its kernel, its records, and how the servers are."""
+    """A node that runs load balancers: its IPVS table, its runtime records and the health of the real servers."""
 
     def __init__(self, directory: Path) -> None:
         self.ipvs = FakeIpvs()
         self.records = RuntimeRecords(directory)
         self.down: set[str] = set()
         self.check_seconds = 0.0
-        """Seconds until a look is over."""
+        """The seconds that a health check takes."""
         self.events: list[tuple[str, str]] = []
 
     def balancer(
@@ -119,7 +119,7 @@ async def test_unhealthy_server_gets_no_clients_until_it_recovers(node: FakeNode
     driver = node.balancer()
     async with running(driver):
         node.down.add(SERVER_1.address)
-        await anyio.sleep(2)  # one bad look of the two that count
+        await anyio.sleep(2)  # one of the two failed checks that are needed
         assert node.servers == {SERVER_1: OPEN, SERVER_2: OPEN}
         await anyio.sleep(2)
         assert node.servers == {SERVER_1: CLOSED, SERVER_2: OPEN}
@@ -132,7 +132,7 @@ async def test_unhealthy_server_gets_no_clients_until_it_recovers(node: FakeNode
 
 
 async def test_unhealthy_udp_server_is_removed(node: FakeNode) -> None:
-    """Its weight alone would not change where a known client goes."""
+    """A weight of zero alone would not redirect a known client that keeps sending."""
     frontend, udp = FRONTEND._replace(protocol=socket.IPPROTO_UDP), pb.LoadBalancerSpec.UDP
     node.down.add(SERVER_1.address)
     async with running(node.balancer(protocol=udp)):
@@ -147,7 +147,7 @@ async def test_unhealthy_udp_server_is_removed(node: FakeNode) -> None:
 
 
 async def test_server_down_at_start_is_added_with_its_weight_and_then_closed(node: FakeNode) -> None:
-    """Its weight is known to the kernel, so that mh shares the others' clients as on the node before."""
+    """The kernel must learn its weight, so that ``mh`` distributes the other clients as it did on the previous node."""
     node.down.add(SERVER_2.address)
     async with running(node.balancer()):
         assert node.servers == {SERVER_1: OPEN, SERVER_2: CLOSED}
@@ -158,10 +158,10 @@ async def test_server_down_at_start_is_added_with_its_weight_and_then_closed(nod
 
 
 async def test_excluded_server_stays_excluded_after_failover(node: FakeNode) -> None:
-    """Its first look may take as long as a dead machine does not answer, and clients are here already."""
+    """The first check of a dead machine may take its full timeout, and clients are already arriving."""
     node.down.add(SERVER_2.address)
     node.check_seconds = 1.0
-    previous_health = {"192.0.2.81:80": "it drains", "192.0.2.82:80": "192.0.2.82 is down"}  # and drains no more
+    previous_health = {"192.0.2.81:80": "it drains", "192.0.2.82:80": "192.0.2.82 is down"}  # no longer draining
     driver = node.balancer(previous_health=previous_health)
     async with running(driver):
         assert node.servers == {SERVER_1: OPEN, SERVER_2: CLOSED}
@@ -198,7 +198,7 @@ async def test_changed_spec_applies_only_the_differences(node: FakeNode) -> None
 
 
 async def test_excluded_server_returns_after_its_check_is_changed(node: FakeNode) -> None:
-    """The check itself was wrong: its owner corrects it, and restarts nothing."""
+    """The check itself was wrong, and the user corrects it without restarting anything."""
     node.down.add(SERVER_1.address)
     first = node.balancer()
     async with running(first):
@@ -219,7 +219,7 @@ async def test_drained_server_gets_no_new_clients(node: FakeNode) -> None:
 
 
 async def test_draining_udp_server_is_removed(node: FakeNode) -> None:
-    """A sender of logs never pauses: the server would have clients for ever."""
+    """A client that sends logs never pauses, so the server would otherwise have clients forever."""
     frontend, udp = FRONTEND._replace(protocol=socket.IPPROTO_UDP), pb.LoadBalancerSpec.UDP
     driver = node.balancer(protocol=udp)
     driver._spec.servers[0].drain = True

@@ -1,4 +1,4 @@
-"""Who keeps a device from being mounted, in words that say what to do."""
+"""Test that the mount manager explains what keeps a device from being mounted, and what to do about it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.anyio
 
 
 class FakeMountManager(MountManager):
-    """Each device that is asked for is claimed."""
+    """A mount manager with a fixed mount table, for which every device is claimed."""
 
     mountinfo = ""
 
@@ -68,7 +68,7 @@ async def test_mounted_file_system_has_failed_when_its_disk_was_removed(
     assert await manager.has_failed(mount)
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])  # in real time: programs know no other
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])  # subprocesses run in real time
 async def test_command_is_killed_on_timeout_and_has_no_exit_code() -> None:
     mounts = MountManager()
     assert await mounts._run(("sleep", "600"), 0.05) == (None, "")

@@ -1,4 +1,4 @@
-"""A program that left its cgroup is told, with what to write."""
+"""Test that a process that has left its cgroup is reported, together with the setting that fixes the problem."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ INSTANCE = ResourceInstance("n1", "web", "vm", 3)
 
 @pytest.fixture
 def cgroup_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A hierarchy, and a /proc with one process that this test really runs."""
+    """Return the root of a fake cgroup hierarchy."""
     monkeypatch.setattr(module, "find_mount", lambda: tmp_path)
     return tmp_path
 
 
 @pytest.fixture
 def escaped_pid(cgroup_root: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
-    """It inherits what hasys gives a program, and is in the cgroup /machine.slice/guest1.scope."""
+    """Start a process that has the environment of a hasys program and appears in /machine.slice/guest1.scope."""
     marker_env = {"HASYS_GROUP": INSTANCE.group, "HASYS_RESOURCE": INSTANCE.name}
     process = subprocess.Popen(["sleep", "60"], env={**os.environ, **marker_env})
     monkeypatch.setattr(module, "_cgroup_of", lambda directory: "/machine.slice/guest1.scope")

@@ -1,4 +1,4 @@
-"""Settings, output, records, cgroup discovery: the small parts that drivers share."""
+"""Test the small modules that drivers share: setting defaults, output files, runtime records and cgroup discovery."""
 
 from __future__ import annotations
 

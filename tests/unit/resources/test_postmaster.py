@@ -1,4 +1,4 @@
-"""A postmaster.pid that names a process of another machine."""
+"""Test the removal of a postmaster.pid file that names a process of another machine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a program is given beside its own settings."""
+"""Test the environment that a program gets in addition to its own settings."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ ROOT = Account(0, 0, "root", "/root")
     [
         ({"LANG": "ko_KR.UTF-8"}, "ko_KR.UTF-8"),
         ({"LANG": "ko_KR.UTF-8", "LC_ALL": "ko_KR.eucKR"}, "ko_KR.eucKR"),
-        ({"LC_CTYPE": "C.UTF-8"}, None),  # Python's own doing
+        ({"LC_CTYPE": "C.UTF-8"}, None),  # set by Python itself
         ({}, None),
     ],
 )
 def test_program_inherits_file_name_encoding_but_not_message_language(
     machine_env: dict[str, str], encoding: str | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Java reads a Korean file name as question marks without it."""
+    """Without the encoding, Java reads a Korean file name as question marks."""
     for name in ("LANG", "LC_ALL", "LC_CTYPE"):
         monkeypatch.delenv(name, raising=False)
     for name, value in machine_env.items():

@@ -1,4 +1,4 @@
-"""A replicated directory runs when the application sees it through the worker, and not before."""
+"""Test that a replicated directory is running only once the application accesses it through the worker."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.anyio
 
 
 class FakeWorkerHandle:
-    """A worker that says these one after the other, and then ends."""
+    """A worker that reports the given states in order and then exits."""
 
     cgroup = Path("/cg")
 
@@ -43,7 +43,7 @@ class FakeWorkerHandle:
 
 
 async def reported_conditions(worker: FakeWorkerHandle, tmp_path: Path) -> list[tuple[State, str]]:
-    """What the reconciler hears."""
+    """Run a driver with this worker and return the conditions that it reports to the reconciler."""
     conditions: list[tuple[State, str]] = []
     instance = ResourceInstance("n1", "shop", "data", 3)
     context = DriverContext(

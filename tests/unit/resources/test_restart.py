@@ -1,4 +1,4 @@
-"""When a program is restarted in place."""
+"""Test when a program is restarted in place."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which changes put virtual addresses behind the machine's own."""
+"""Test the netlink requests that make the kernel prefer the machine's own addresses to virtual ones as the source."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What lies at the place of a replicated directory."""
+"""Test the inspection of a replicated directory's mount point for existing files and for processes that use it."""
 
 from __future__ import annotations
 

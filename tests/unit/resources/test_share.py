@@ -1,4 +1,7 @@
-"""What the kernel's NFS server holds for clients when a share ends. tests/vm/test_share.py has a real one."""
+"""Test what happens to the client state of the kernel's NFS server when a share stops.
+
+tests/vm/test_share.py uses a real server.
+"""
 
 from __future__ import annotations
 
@@ -21,13 +24,16 @@ MOUNTINFO = """1 0 0:20 / / rw - overlay root rw
 
 @pytest.fixture
 def anyio_backend() -> str:
-    """In real time: the kernel is asked in a thread."""
+    """Use real time, because the kernel is queried in a thread."""
     return "asyncio"
 
 
 @pytest.fixture
 def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> NfsExporter:
-    """With the clients 1, which has a file of the share open, and 2, which has one of the disk below it."""
+    """Return an exporter with two clients.
+
+    Client 1 has a file of the share open, and client 2 a file of the disk below.
+    """
     monkeypatch.setattr(NfsExporter, "NFSD_DIR", tmp_path)
     monkeypatch.setattr(NfsExporter, "FLOATING_SERVER_FILE", tmp_path / "moves")
     monkeypatch.setattr("hasys.resources.share.mount_table", lambda: mounts.parse_mountinfo(MOUNTINFO))

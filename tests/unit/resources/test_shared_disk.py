@@ -1,4 +1,4 @@
-"""What a driver makes of a mount that is refused. Under virtual time."""
+"""Test how the shared disk driver handles a mount that fails, in virtual time."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.anyio
 
 
 class BusyDiskDriver(SharedDiskDriver):
-    """mount(8) says that the device is busy as often as told, after so many seconds each time."""
+    """A driver whose mount(8) takes ``seconds`` per attempt and reports a busy device ``refusals`` times."""
 
     def __init__(self, refusals: int = 0, seconds: float = 0, mount_point: str = "/srv/data") -> None:
         async def permitted() -> None:
@@ -56,7 +56,7 @@ async def test_device_that_stays_busy_fails_after_mount_timeout() -> None:
     assert 60 <= anyio.current_time() - started_at < 61
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])  # a thread does not wait for virtual time
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])  # threads ignore virtual time
 async def test_mount_point_that_cannot_be_created_is_reported_with_advice(tmp_path: Path) -> None:
     (tmp_path / "data").touch()
     with pytest.raises(PermanentError, match="data is a file: move it away"):

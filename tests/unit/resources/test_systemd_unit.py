@@ -1,4 +1,4 @@
-"""SystemdUnit beside a systemd that says what it is told to say, under virtual time."""
+"""Test the SystemdUnit driver against a scripted systemd, in virtual time."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ UNIT, NODE_UNIT = "web.service", "hasys-demo-n1.service"
 
 
 class FakeSystemd:
-    """One service, whose cgroup is a folder. ``log``: the orders that it got."""
+    """A systemd with one service, whose cgroup is a plain directory. ``log`` holds the commands that it received."""
 
     def __init__(self, directory: Path) -> None:
         self.runtime_dir, self.cgroups, self.agent_sentinel = directory / "system", directory / "cgroup", directory
@@ -41,7 +41,7 @@ class FakeSystemd:
         self.node_properties = {"Id": NODE_UNIT, "ActiveState": "active"}
         self.unresponsive = self.skips_start = self.reload_fails = False
         self.hanging_starts = 0
-        """So many starts do not end."""
+        """The number of upcoming starts that never finish."""
         self.log: list[str] = []
         self.runtime_dir.mkdir()
 
@@ -85,7 +85,7 @@ class FakeSystemd:
         return 0, ""
 
     def set_unit_state(self, active: str, sub: str) -> None:
-        """The service got into this state."""
+        """Put the service into the given ``ActiveState`` and ``SubState``."""
         populated = active == "active" and sub != "exited"
         cgroup = f"/{self.properties.get('Slice', 'system.slice')}/{UNIT}"
         self.properties |= {
@@ -103,7 +103,7 @@ class FakeSystemd:
 
 
 class UnitHarness:
-    """A driver, and what it told the reconciler."""
+    """A driver, together with the events and permit requests that it sent to the reconciler."""
 
     def __init__(self, directory: Path, **spec: object) -> None:
         self.systemd = FakeSystemd(directory)
@@ -198,7 +198,7 @@ async def test_unit_without_process_is_reported_once_and_keeps_running(tmp_path:
 
 
 async def test_unit_outside_unified_hierarchy_is_stopped_and_refused(tmp_path: Path) -> None:
-    """A systemd on cgroup v1 puts no unit into a cgroup2 file system that was mounted by hand."""
+    """A systemd that uses cgroup v1 puts no unit into a manually mounted cgroup2 file system."""
     async with running(tmp_path, lambda systemd: setattr(systemd, "cgroups", tmp_path / "v1")) as harness:
         assert harness.condition[0] is State.FAILED
         assert "a fence could not kill it" in harness.condition[1]

@@ -1,4 +1,4 @@
-"""What hasys makes of systemd's words about a unit: where it runs, whether it may run in a group, what to say."""
+"""Test how hasys interprets a unit's properties: its cgroup, whether it may run in a group, and what is reported."""
 
 from __future__ import annotations
 

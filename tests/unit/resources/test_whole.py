@@ -1,4 +1,4 @@
-"""Which copies of a replicated volume are whole is recorded before anything is written that only one of them has."""
+"""Test that the in-sync replicas of a volume are recorded before anything is written that only one of them has."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ RESYNCING = Volume("Secondary", "UpToDate", 4, (Peer("", "SyncSource", "Secondar
 
 @dataclass
 class FakeRecordStore:
-    """The store's record, with its rules."""
+    """The store's replica record, which applies changes by the real rules."""
 
     epoch: int = 1
     record: ReplicaRecord = field(default_factory=ReplicaRecord)
@@ -52,7 +52,7 @@ class FakeRecordStore:
 
 
 class FakeDrbd:
-    """Says what it is told to, and promotes."""
+    """A DRBD that reports the volume state that the test sets, and whose promotion always succeeds."""
 
     def __init__(self, volume: Volume) -> None:
         self.volume = volume
@@ -99,7 +99,7 @@ async def test_peer_may_take_over_only_while_in_sync() -> None:
 
 
 async def test_new_primary_is_only_candidate_until_peer_has_caught_up() -> None:
-    """Else the old Active could come back while this one is off, and serve what it had before."""
+    """Otherwise the old Active could return while this node is off and serve its outdated data."""
     store = FakeRecordStore(epoch=2, node="n2", record=ReplicaRecord(system="uid", primary="n1", epoch=1, partner="n2"))
     await make_replica(store, FakeDrbd(DISCONNECTED)).promote(lambda reason: None)
     assert failover_candidates(store) == ["n2"]

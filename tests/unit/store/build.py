@@ -1,4 +1,4 @@
-"""Short ways to say objects, mutations and commands."""
+"""Build objects, mutations and commands for tests of the store."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ GROUP = Ref("Group", "", "web")
 
 
 class CommandLog:
-    """A machine fed command by command; every command gets the next index."""
+    """A log that applies each command directly to a state machine, at the next index."""
 
     def __init__(self, machine: ClusterStateMachine | None = None) -> None:
         self.machine = machine or ClusterStateMachine()
@@ -69,6 +69,7 @@ class CommandLog:
         return self.apply(*(Mutation(put_spec=obj) for obj in objects))
 
     def must_put(self, *objects: pb.Object) -> None:
+        """Store the specs of ``objects`` and assert that the command succeeds."""
         outcome = self.put(*objects)
         assert outcome.done, outcome.message
 

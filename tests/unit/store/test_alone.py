@@ -1,4 +1,4 @@
-"""What a store knew of other sites, the next process of it knows, until the machine boots."""
+"""Test that the result of a site takeover check survives a restart of the store, but not a reboot."""
 
 from __future__ import annotations
 

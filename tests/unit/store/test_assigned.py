@@ -1,4 +1,4 @@
-"""What grants learn from the stored objects."""
+"""Test the assignments and lease overruns that the grantor derives from the stored objects."""
 
 from __future__ import annotations
 
@@ -36,6 +36,7 @@ def log() -> CommandLog:
 
 
 def overrun_seconds(log: CommandLog, watchdog: float = 0.0) -> float:
+    """Assign ``web`` to n1 and return how long its resources can stay active there after the lease expires."""
     log.assign(node="n1", epoch=1)
     assignment = AssignmentCache(log.machine, lambda _: watchdog)().groups["web"]
     return max(assignment.overrun, assignment.node_overruns.get("n1", 0.0))
@@ -159,7 +160,7 @@ def test_irrelevant_status_change_returns_cached_result(log: CommandLog) -> None
 
 
 def random_mutation(rng: random.Random) -> Mutation:
-    """Of anything that grants depend on."""
+    """Return a random change to one of the objects that grants depend on."""
     web, shop, node = group("web"), group("shop", "n1", "n2", farm=True), pb.Object()
     instance, cluster, fencing = group("shop@n1", "n1"), pb.Object(), pb.Object()
     node.node.metadata.name = fencing.fencing.metadata.name = rng.choice(("n1", "n2"))

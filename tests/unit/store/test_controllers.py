@@ -1,4 +1,4 @@
-"""Decisions become conditional writes of a leader, and of nobody else."""
+"""Test that the controllers turn placement decisions into conditional writes, and only on the leader."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def config() -> NodeConfig:
 
 
 class FakeLeases:
-    """Guards as the test wants them: heard at every look, or silent."""
+    """A lease server whose guards are either always up to date (those in ``alive``) or unreachable."""
 
     def __init__(self) -> None:
         self.alive = {"n1", "n2"}
@@ -76,7 +76,7 @@ class FakeLeases:
 
 
 class ObservableControllers(Controllers):
-    """Tells when nothing is left to decide until news come or a time passes."""
+    """Controllers that show when they have nothing to decide until the next change or deadline."""
 
     waiting = False
 
@@ -93,7 +93,7 @@ class ObservableControllers(Controllers):
 
 
 class ControllerHarness:
-    """A machine, an engine in memory and controllers that run."""
+    """A state machine, an in-memory engine and running controllers."""
 
     def __init__(self) -> None:
         self.machine = ClusterStateMachine()
@@ -116,7 +116,7 @@ class ControllerHarness:
         await self.write(store_pb2.Mutation(put_spec=wrap(operation)))
 
     async def settle(self) -> None:
-        """Until the controllers have nothing left to decide."""
+        """Wait until the controllers have nothing left to decide."""
         await asyncio.sleep(0)
         while not self.controllers.is_idle:
             assert not self.task.done(), self.task.exception()
@@ -186,7 +186,7 @@ async def test_follower_writes_nothing() -> None:
 async def test_switchover_assignment_and_operation_start_are_written_atomically(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(MemoryEngine, "leading_for", 60.0)  # the grants of an earlier leader are over
+    monkeypatch.setattr(MemoryEngine, "leading_for", 60.0)  # grants of earlier leaders have expired
     async with running_controllers() as env:
         await env.apply_group()
         await env.settle()
@@ -302,7 +302,7 @@ async def test_status_shows_cluster_nodes_and_groups() -> None:
 
 @pytest.mark.anyio
 async def test_status_shows_messages_of_database_replicas() -> None:
-    """But for that which serves, whose word stands first, and for nodes that are lost."""
+    """The message of the serving resource comes first. The serving replica and lost nodes are left out."""
     async with running_controllers() as env:
         await env.apply_group()
         replicas = {node: pb.CopyStatus(state="InStep", message=f"word of {node}") for node in ("n1", "n2", "w")}
@@ -378,7 +378,7 @@ async def test_status_without_leader_shows_only_local_knowledge() -> None:
 
 @pytest.mark.anyio
 async def test_new_leader_reads_large_store_in_time_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Heartbeats of the same process go on meanwhile."""
+    """Heartbeats in the same process must continue meanwhile."""
     monkeypatch.setattr(picture, "TIME_SLICE_SECONDS", 0.0)
     async with running_controllers() as env:
         for number in range(20):
@@ -459,7 +459,7 @@ async def test_resource_changes_are_debounced_but_operations_are_not(
 async def test_farm_rebalance_does_not_trigger_another_pass_by_itself(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """With a hundred nodes a look takes longer than the guards need for the whole change."""
+    """The guards' reports go first. With 100 nodes, a pass takes longer than the guards need for the whole change."""
     monkeypatch.setattr(controllers, "RETRY_SECONDS", 3600.0)
     async with running_controllers() as env:
         await env.apply_group()
@@ -488,7 +488,7 @@ async def test_farm_rebalance_does_not_trigger_another_pass_by_itself(
 async def test_long_decision_yields_and_does_not_overwrite_concurrent_change(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """With thousands of groups it takes longer than a heartbeat may wait."""
+    """With thousands of groups, a decision takes longer than a heartbeat can wait."""
     monkeypatch.setattr(decide, "OBJECTS_PER_STEP", 1)
     monkeypatch.setattr(controllers, "MAX_CHANGES_PER_BATCH", 2)
     async with running_controllers() as env:
@@ -566,7 +566,7 @@ async def test_resource_added_to_group_fenced_while_empty_can_be_deleted() -> No
         env.leases.released["n1"] = {"web": 1}
         env.engine.elect("n2")
         await env.settle()
-        env.engine.elect("n1")  # a majority was missing: a new leader finds it fenced
+        env.engine.elect("n1")  # after a loss of quorum, the new leader finds it fenced
         await env.settle()
         assert (env.status().assignment.node, env.status().assignment.epoch, env.status().phase) == ("n1", 2, "Running")
 

@@ -1,4 +1,4 @@
-"""What people read of the copies of a replicated directory."""
+"""Test the status that users see for the replicas of a replicated directory."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def build_views(**statuses: pb.CopyStatus) -> list[api.CopyView]:
-    """Of a group that n1 writes; n2 is not in step."""
+    """Return the replica views of a group whose primary is n1 and whose replica on n2 is out of sync."""
     group = pb.Group(spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n1"), pb.GroupNode(name="n2")]))
     group.status.directories.CopyFrom(pb.CopySet(writer="n1", members={"n1": "life"}))
     return list(copyview.replica_views(group, pb.ReplicatedDirectory(status=pb.ResourceStatus(copies=statuses)), None))

@@ -1,4 +1,4 @@
-"""When a member takes the key of another: the rules in ``hasys.store.etcd.leading`` that keep an outage short."""
+"""Test when a member claims the leader key: the rules in ``hasys.store.etcd.leading`` that keep outages short."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ WAN = PROFILES["wan"]
 
 
 def follower(*, leader_unreachable: bool) -> Election:
-    """Saw n1 write at 0.0, and nothing since."""
+    """Return the election state of n2, which saw n1 write the key at time 0 and nothing since."""
     tokens = iter(range(100))
     election = Election("n2", WAN, lambda: str(next(tokens)))
     election.is_unreachable = lambda name: leader_unreachable
@@ -24,7 +24,7 @@ def follower(*, leader_unreachable: bool) -> Election:
 
 
 def sent_txns(election: Election, since: float, until: float) -> list[tuple[float, ElectionTxn]]:
-    """What it sends to an etcd that answers nothing."""
+    """Return the transactions that ``election`` sends to an etcd that never responds, each with its time."""
     sent, now = [], since
     while now < until:
         sent += [(now, txn) for txn in election.due_txns(now)]
@@ -44,7 +44,7 @@ def test_unreachable_leader_gets_no_grace_period_after_etcd_outage() -> None:
 
 
 def test_reachable_leader_keeps_key_after_etcd_outage() -> None:
-    """Nobody takes the key before etcd has answered for as long as its leader needs to write again."""
+    """No member claims the key until etcd has been back for long enough that the leader could write again."""
     election = follower(leader_unreachable=False)
     assert {txn.kind for _, txn in sent_txns(election, 0.0, 10.0)} == {TxnKind.POLL}
     recovered_at, now = 10.0, 10.0
@@ -71,7 +71,7 @@ def test_live_leader_is_replaced_only_if_partitioned_counting_from_last_write(
 def test_claim_succeeds_when_its_response_is_lost() -> None:
     election = follower(leader_unreachable=True)
     first, second = [txn for _, txn in sent_txns(election, 0.0, 2.0) if txn.kind is TxnKind.CLAIM][:2]
-    election.on_leader_key(2.0, 8, first.leader)  # the watch tells of it first
+    election.on_leader_key(2.0, 8, first.leader)  # the watch reports the claim first
     election.on_success(2.1, second, 8)
     assert election.has_proof(2.1, 8)
     assert election.t_q == first.sent_at

@@ -1,4 +1,7 @@
-"""Members of a cluster in etcd: who is there, and who is needed because a server of etcd stands beside it."""
+"""Test the members of a cluster on etcd: which are responsive, and which are critical to etcd's quorum.
+
+A member can be critical because an etcd server runs on the same machine.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,7 @@ def test_member_is_critical_when_etcd_would_lose_quorum_without_it(
 
 
 def test_server_reachable_on_other_network_is_not_an_error() -> None:
-    """A lost network between the members is told by them, once."""
+    """The members themselves report a lost network between them, so it must not be reported twice."""
     lost = {f"10.1.0.{host}:2379": "silent" for host in (1, 2, 3)}
     assert server_errors(COLOCATED_ENDPOINTS, lost, MEMBERS) == []
     assert server_errors(COLOCATED_ENDPOINTS, {**lost, "10.0.0.3:2379": "silent too"}, MEMBERS) == [

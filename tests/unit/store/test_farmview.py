@@ -1,4 +1,4 @@
-"""What the status says of a farm."""
+"""Test the status of a farm."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.unit.placement.test_farms import EVEN_SHARES, make_view
 
 
 def instance_view(node: str, state: str = "Running") -> api.GroupView:
-    """Of a seat."""
+    """Return the status of the farm instance on ``node``."""
     status = api.GroupView(name=f"web@{node}", phase="Running" if state == "Running" else "Failed")
     status.resources.add(kind="Application", name="nginx", node=node, state=state)
     status.monitors.add(name="page", state="Ok")

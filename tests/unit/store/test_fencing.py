@@ -1,4 +1,4 @@
-"""A fence from outside, as it is written, seen and reported."""
+"""Test how an external fence operation is stored, read back and reported."""
 
 from __future__ import annotations
 

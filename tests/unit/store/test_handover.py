@@ -1,4 +1,4 @@
-"""A planned move to another site ends the history only when no group is left anywhere, and for good."""
+"""Test that a site switchover ends the cluster generation permanently, and only when no node holds a group."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who should lead, and which port or network is to be mended, by what guards say of their ways to the stores."""
+"""Test how the guards' path reports select the best leader and identify the faulty port or network."""
 
 from __future__ import annotations
 
@@ -62,12 +62,9 @@ N1_SMALL_PACKETS_ONLY = {"n1": lost_paths("n2", "w", sizes=(True,)), "n2": lost_
         (HEALTHY, "n1", None),
         (WITNESS_PORT_BLOCKED, "w", "n1"),
         (WITNESS_PORT_BLOCKED, "n1", None),
-        ({"n1": lost_paths("w"), "n2": lost_paths()}, "w", "n1"),  # closed for one of them
-        (
-            {"n1": lost_paths("w", networks=(0,)), "n2": lost_paths("w", networks=(0,))},
-            "w",
-            None,
-        ),  # the other network carries
+        ({"n1": lost_paths("w"), "n2": lost_paths()}, "w", "n1"),  # blocked for one guard only
+        # the other network works
+        ({"n1": lost_paths("w", networks=(0,)), "n2": lost_paths("w", networks=(0,))}, "w", None),
         (N1_PORT_BLOCKED, "n1", "n2"),
         (N1_PORT_BLOCKED, "n2", None),
         (N1_PORT_BLOCKED, "w", None),
@@ -76,7 +73,8 @@ N1_SMALL_PACKETS_ONLY = {"n1": lost_paths("n2", "w", sizes=(True,)), "n2": lost_
         (N1_SMALL_PACKETS_ONLY, "n1", "n2"),
         (N1_SMALL_PACKETS_ONLY, "n2", None),
         (N1_SMALL_PACKETS_ONLY, "w", None),
-        ({"n2": lost_paths("w")}, "w", "n1"),  # n1 is off, its store is not: whoever hears n2 will do
+        # n1's guard is down but its store runs; any store that n2 reaches will do
+        ({"n2": lost_paths("w")}, "w", "n1"),
     ],
 )
 def test_leadership_moves_to_member_reachable_by_most_guards_and_is_stable(
@@ -110,7 +108,7 @@ def test_leadership_moves_to_member_reachable_by_most_guards_and_is_stable(
             {},
             {"n1": {"10.77.0.1 with large packets"}},
         ),
-        # a network that consensus does not reach either is its own news
+        # A network that is also down for consensus traffic is reported separately.
         ({"n1": lost_paths("w", networks=(1,)), "n2": lost_paths("w", networks=(1,))}, "n1", {"w": ("10.78.0.3",)}, {}),
     ],
 )
@@ -143,7 +141,7 @@ def test_lost_paths_of_reconnected_guard_are_ignored_at_first() -> None:
 
 
 def test_loss_reported_only_once_is_ignored() -> None:
-    """Cut off for a second it had no answer from anybody, and its first question on each network says so."""
+    """After a one-second partition the guard has no replies, and its first probe on each network reports that."""
     tracker, cut = ProbeTracker(), lost_paths("n2", "w").lost
     probes = [(100.0, frozenset()), (101.0, cut), (101.001, cut), (101.1, frozenset()), (101.2, cut), (101.3, cut)]
     counted = []
@@ -162,7 +160,7 @@ def test_store_is_isolated_once_known_guards_stop_probing() -> None:
 
 
 class FakeEngine:
-    """Leads until it hands over."""
+    """An engine that always leads and records requests to transfer its leadership."""
 
     def __init__(self, peer_reports: dict[str, tuple[float, bytes]]) -> None:
         self.peer_reports, self.transfers, self.transfer_requested = peer_reports, list[str](), asyncio.Event()
@@ -182,14 +180,10 @@ class FakeEngine:
 @pytest.mark.parametrize(
     ("serving", "reports", "delay", "successor"),
     [
-        ({"n1"}, WITNESS_PORT_BLOCKED, 0.0, "n1"),  # a lease ends soon
-        (set(), WITNESS_PORT_BLOCKED, FAULT_DELAY_SECONDS, "n1"),  # nobody needs it now: perhaps it passes
-        (
-            {"n1"},
-            {"n1": lost_paths("w", sizes=(True,)), "n2": lost_paths()},
-            FAULT_DELAY_SECONDS,
-            "n2",
-        ),  # leases are small
+        ({"n1"}, WITNESS_PORT_BLOCKED, 0.0, "n1"),  # a lease is about to expire
+        (set(), WITNESS_PORT_BLOCKED, FAULT_DELAY_SECONDS, "n1"),  # no lease depends on it; the fault may pass
+        # lease packets are small
+        ({"n1"}, {"n1": lost_paths("w", sizes=(True,)), "n2": lost_paths()}, FAULT_DELAY_SECONDS, "n2"),
     ],
 )
 async def test_leader_transfers_once_and_immediately_only_if_a_lease_is_at_risk(
@@ -212,7 +206,8 @@ async def test_leader_transfers_once_and_immediately_only_if_a_lease_is_at_risk(
         engine.peer_reports = {"n2": (now, remote.encode_reports(now))}
         await monitor._check(now)
         transfer_times += [now] * (len(engine.transfers) - len(transfer_times))
-    assert transfer_times == [pytest.approx(delay + 0.15, abs=0.06)]  # at the second look, or the first after that time
+    # at the second check, or the first one after the delay
+    assert transfer_times == [pytest.approx(delay + 0.15, abs=0.06)]
     assert engine.transfers == [successor]
 
 
@@ -232,7 +227,7 @@ def test_port_fault_is_omitted_when_whole_address_is_unreachable() -> None:
 
 
 def test_lasting_path_loss_is_reported_with_its_start_time() -> None:
-    """Also by a member that has begun to lead meanwhile: it heard of it before."""
+    """A member that becomes the leader meanwhile reports it too, because it received the earlier reports."""
     paths = LostPaths(lambda: 1_700_000_000.5)
     paths.update({"n1": lost_paths("n2", networks=(1,))}, 10.0)
     assert list(paths.from_node("n1")) == []

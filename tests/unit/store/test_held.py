@@ -1,4 +1,4 @@
-"""Which last states are enough to go on from: ``hasys store hold``."""
+"""Test which sets of final states from ``hasys store hold`` are sufficient for a restore."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from hasys.v1.api_pb2 import BackupHeader
 
 
 def held_backup(held: str, version: int, *, age: float = 0.0) -> Backup:
-    """Of a cluster with three voters."""
+    """Return a backup of a cluster with three voters, taken from the held member ``held``."""
     nodes = [pb.Node(metadata=pb.Metadata(name=name), spec=pb.NodeSpec(role="Voter")) for name in ("n1", "n2", "w")]
     data = store_pb2.Snapshot(index=version, objects=[wrap(node) for node in nodes]).SerializeToString()
     header = BackupHeader(cluster_id="c", term=1, resource_version=version, held=held)
@@ -29,7 +29,7 @@ def test_newest_state_of_a_majority_is_selected() -> None:
 
 
 def test_etcd_needs_states_of_all_members() -> None:
-    """Who was held first has not read what the others wrote after that."""
+    """The member that was held first has not read what the others wrote afterwards."""
     assert select_newest([held_backup(f"etcd:{name}", 7) for name in ("n1", "n2", "w")])
     with pytest.raises(Refused, match="give the files of n2, w too"):
         select_newest([held_backup("etcd:n1", 7)])

@@ -1,4 +1,4 @@
-"""A site takes over from the log that was copied there; the others make room for it when they are back."""
+"""Test cluster generations: a site takes over from its log replica, and the others yield when they return."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ pytestmark = proves("A25")
 
 @pytest.fixture
 def remote_config(config: NodeConfig) -> NodeConfig:
-    """n1 copies the log to busan; n2 is lost with the first site."""
+    """Return the configuration of n1, which replicates the log to the site busan. n2 is lost with the primary site."""
     config.run_dir.mkdir()
     members = replace(config.me, role="Observer", site="busan", copies=True), config.member("n2")
     backup = make_backup(config)
@@ -122,7 +122,7 @@ async def test_takeover_skips_past_later_generation_and_keeps_replica_records(
 
 
 def test_takeover_is_redone_after_crash_at_any_point(remote_config: NodeConfig) -> None:
-    """Whatever was written before: of the new log nothing, a part, or all."""
+    """The crash may have left none, a part or all of the new log on disk."""
     directory = LogDirectory(remote_config.data_dir)
     histories.schedule_takeover(directory, remote_config)
     pending, old = directory.read(histories.PENDING_FILE), directory.read(JOURNAL_FILE)
@@ -140,7 +140,7 @@ def test_takeover_is_redone_after_crash_at_any_point(remote_config: NodeConfig) 
 
 
 def test_yielding_member_replicates_new_log_and_does_not_vote(remote_config: NodeConfig, tmp_path: Path) -> None:
-    """Also when all members of its site have made room: together they would begin a new cluster."""
+    """This holds even if all members of its site have yielded, or together they would start a new cluster."""
     directory = LogDirectory(remote_config.data_dir)
     histories.schedule_yield(directory, Membership(remote_config.members, generation_id=7, generation=1))
     for _ in range(2):
@@ -166,7 +166,7 @@ def test_yielding_same_generation_again_keeps_every_old_log(remote_config: NodeC
 
 @pytest.mark.anyio
 async def test_takeover_raises_resource_versions_for_existing_watchers(remote_config: NodeConfig) -> None:
-    """Watchers take an object of the version that they have for the same one."""
+    """A watcher assumes that an object with a known resource version is unchanged."""
     before = ClusterStateMachine()
     async with running_engine(replace(remote_config, members=(remote_config.me,)), before):
         versions = [kinds.metadata(obj).resource_version for obj in before.list("Node") + before.list("Group")]
@@ -178,7 +178,7 @@ async def test_takeover_raises_resource_versions_for_existing_watchers(remote_co
 
 
 def test_planned_takeover_starts_only_if_log_has_final_entry(remote_config: NodeConfig) -> None:
-    """What was applied may not be on this disk yet: then the store copies it again."""
+    """An applied entry may not be on the local disk yet. The store then replicates it again."""
     directory = LogDirectory(remote_config.data_dir)
     histories.schedule_takeover(directory, remote_config, planned=True)
     assert directory.read(histories.PENDING_FILE) is None

@@ -1,4 +1,7 @@
-"""What only some members understand gets into no log, so that the states of all stay equal during an upgrade."""
+"""Test feature levels, which keep all members' states equal during an upgrade.
+
+Nothing is written to the log until every member understands it.
+"""
 
 from __future__ import annotations
 
@@ -35,14 +38,14 @@ ALL_UPGRADED = {member.name: level.LEVEL for member in MEMBERS}
 
 @pytest.fixture
 def log() -> CommandLog:
-    """The store of a cluster that an older version made."""
+    """Return the store of a cluster that an older version created."""
     store = CommandLog()
     store.must_put(wrap(pb.Cluster(metadata=pb.Metadata(name="demo"), spec=pb.ClusterSpec(profile="default"))))
     return store
 
 
 def try_raise_level(log: CommandLog, levels: Mapping[str, int], stores: tuple[Member, ...] | None = None) -> bool:
-    """Does the leader raise the level, knowing these?"""
+    """Return whether the leader raises the cluster's level when the members report ``levels``."""
     command = seed.raise_level(config(), log.machine, stores, levels)
     if command is None:
         return False
@@ -51,7 +54,7 @@ def try_raise_level(log: CommandLog, levels: Mapping[str, int], stores: tuple[Me
 
 
 def test_only_original_kinds_and_operations_have_base_level() -> None:
-    """What is added gets a higher one: hasys/model/level.py says how."""
+    """Anything added later needs a higher level. hasys/model/level.py explains how to add one."""
     assert {kind for kind in KINDS if level.kind_level(kind) == level.BASE_LEVEL} == BASE_KINDS, (
         "it needs a level of its own"
     )
@@ -59,9 +62,12 @@ def test_only_original_kinds_and_operations_have_base_level() -> None:
 
 
 def test_each_new_feature_has_its_own_level() -> None:
-    """Somebody runs a build of each earlier one. Up to 3 several things share one; Start came with Stop, Manager with
-    Access, ConfigFile and Share with ReplicatedDirectory, LoadBalancer with farms, Cancel with what it takes back,
-    DnsName with moves to another site."""
+    """Builds of every earlier level are in use, so a new feature cannot join an existing level.
+
+    Levels up to 3 cover several features each. Start shares its level with Stop, Manager with Access, ConfigFile and
+    Share with ReplicatedDirectory, LoadBalancer with farms, Cancel with the operations that it cancels, and DnsName
+    with site switchover.
+    """
     feature_levels = [
         number for name, number in vars(level).items() if type(number) is int and name not in ("LEVEL", "FIRST")
     ]
@@ -113,7 +119,7 @@ def test_new_cluster_starts_at_lowest_level_of_reachable_members() -> None:
 
 
 def test_state_machine_rule_applies_only_from_its_level(log: CommandLog) -> None:
-    """A member of the version before would not know it, and its state would be another."""
+    """A member of the previous version would not enforce the rule, and its state would diverge."""
     log.must_put(group())
     log.must_put(*(delay(f"d{number}") for number in range(transaction.MAX_GROUP_MEMBERS + 1)))
     assert try_raise_level(log, ALL_UPGRADED)

@@ -1,4 +1,4 @@
-"""The state machine: transactions, versions, two-phase deletion, bounds, determinism."""
+"""Test the state machine: transactions, versions, two-phase deletion, limits and determinism."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ def test_stale_status_write_cannot_lower_resources_version(log: CommandLog) -> N
     assert log.stored(GROUP).group.status.resources_version == 2
 
 
-# ---------------------------------------------------------------- invariants at apply time
+# ---------------------------------------------------------------- Invariants at apply time
 
 
 @pytest.mark.parametrize("other", ["10.77.0.100/24", "10.77.0.100/16"])
@@ -209,7 +209,7 @@ def test_timing_change_keeps_longest_ttl_as_ttl_max(log: CommandLog) -> None:
     assert stored.status.timing_version == 4
 
 
-# ---------------------------------------------------------------- deletion
+# ---------------------------------------------------------------- Deletion
 
 
 def test_unassigned_group_is_deleted_immediately_with_its_resources(log: CommandLog) -> None:
@@ -272,7 +272,7 @@ def test_purged_group_is_removed_and_its_name_never_reuses_an_epoch(log: Command
     assert log.stored(GROUP).group.status.assignment.epoch == 7
 
 
-# ---------------------------------------------------------------- bounds
+# ---------------------------------------------------------------- Limits
 
 
 @proves("bounds")
@@ -305,7 +305,7 @@ def test_oversized_group_is_refused(log: CommandLog) -> None:
     assert log.put(big).code == "TooLarge"
 
 
-# ---------------------------------------------------------------- listeners and snapshots
+# ---------------------------------------------------------------- Listeners and snapshots
 
 
 def test_listeners_see_each_change_once_and_deletions_with_their_version(log: CommandLog) -> None:
@@ -370,7 +370,7 @@ def test_full_store_refuses_growth_but_allows_shrinking_and_deletion(
 
 
 def test_restored_revision_ignores_log_entries_without_commands() -> None:
-    """Otherwise a watcher that resumes on another member is told that its version lies in the future."""
+    """Otherwise a watcher that resumes on another member would have a version that lies in the future there."""
     log = CommandLog()
     log.must_put(group())
     restored = ClusterStateMachine()

@@ -1,4 +1,7 @@
-"""Random histories: a member restored at any point goes on exactly like the others, and the invariants always hold."""
+"""Test the state machine with random command sequences.
+
+The invariants always hold, and a member restored from a snapshot at any point continues exactly like the others.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ refs = st.one_of(
 
 @st.composite
 def statuses(draw: st.DrawFn) -> Mutation:
-    """An assignment, the end of an operation, or a report."""
+    """Generate a status write: an assignment, an operation state or a resource report."""
     obj = draw(specs)
     node, epoch = draw(st.sampled_from(["", "n1", "n2"])), draw(st.integers(0, 4))
     if obj.HasField("group"):
@@ -60,7 +63,7 @@ commands = st.builds(
 
 
 def check_invariants(machine: ClusterStateMachine) -> None:
-    """What holds after every command."""
+    """Assert the invariants that must hold after every command."""
     objects = machine.list()
     addresses = Counter(obj.virtual_ip.spec.address.partition("/")[0] for obj in objects if obj.HasField("virtual_ip"))
     assert all(count == 1 for count in addresses.values())

@@ -1,4 +1,4 @@
-"""Who would go on without one member, by what the leader knows of the ways between the others."""
+"""Test whether a quorum would survive the loss of one member, given the connectivity between the others."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ def status(responsive: set[str], connectivity: dict[str, frozenset[str]]) -> Eng
     [
         ({"n2", "w"}, FULL_MESH, "n1", True),
         ({"n2", "w"}, FULL_MESH, "n2", True),
-        ({"n2", "w"}, {}, "n1", True),  # members of an older version do not tell
-        ({"n2"}, FULL_MESH, "n1", False),  # connected, and silent
+        ({"n2", "w"}, {}, "n1", True),  # older members do not report connectivity
+        ({"n2"}, FULL_MESH, "n1", False),  # w is connected but unresponsive
         ({"n2"}, FULL_MESH, "n2", False),
         ({"n2"}, FULL_MESH, "w", True),
         ({"n2", "w"}, {**FULL_MESH, "n2": frozenset({"n1"})}, "n1", False),

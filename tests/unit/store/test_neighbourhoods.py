@@ -1,4 +1,4 @@
-"""In a large cluster a node hears what concerns it: all of that, and nothing else."""
+"""Test that in a large cluster a node's watch delivers all the objects that concern the node, and no others."""
 
 from __future__ import annotations
 
@@ -137,7 +137,7 @@ def test_node_watches_are_not_needed_in_small_cluster() -> None:
 
 @pytest.mark.parametrize("seed", range(2))
 async def test_incremental_watch_matches_fresh_watch_after_random_changes(seed: int) -> None:
-    """So no change that concerns it fails to wake it."""
+    """This shows that every change that concerns the node wakes its watch."""
     rng, (log, watches), merger = random.Random(seed), cluster(), WatchMerger()
     cached: dict[Ref, pb.Object] = {}
 
@@ -161,7 +161,7 @@ async def test_incremental_watch_matches_fresh_watch_after_random_changes(seed: 
 
 
 def apply_random_change(log: CommandLog, rng: random.Random, step: int) -> None:
-    """Any, also one that is refused."""
+    """Apply a random change, which the state machine may refuse."""
     name, other, node_name = *rng.sample("wxyz", 2), rng.choice("vabcd")
     match rng.randrange(6):
         case 0 | 1:

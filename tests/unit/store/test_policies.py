@@ -1,4 +1,4 @@
-"""What the store keeps for the policies of a group, and what placement sees of it."""
+"""Test how the stored failover policies of a group are presented to placement."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How the kernel sees a store process."""
+"""Test the scheduling priority of a store process."""
 
 from __future__ import annotations
 

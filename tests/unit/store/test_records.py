@@ -1,4 +1,4 @@
-"""What a decision records is read back as it was written, whatever it is."""
+"""Test that every record that a decision writes is read back unchanged."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ READERS: dict[type, Callable[[pb.Object], Record]] = {
 
 
 def random_value(kind: Any, rng: random.Random) -> Any:
-    """A value of this type; of a record, one in which every field has its own."""
+    """Return a random value of type ``kind``. Each field of a record gets its own random value."""
     args = get_args(kind)
     if get_origin(kind) is tuple:
         return (

@@ -1,4 +1,4 @@
-"""The status does not call a replica in sync that cannot serve, and says why a resync does not advance."""
+"""Test that the status never shows an unusable replica as in sync, and that it explains a stalled resync."""
 
 from __future__ import annotations
 

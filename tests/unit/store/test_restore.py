@@ -1,4 +1,7 @@
-"""A backup begins a new history: nothing of the old one is taken for newer, and nothing is overwritten."""
+"""Test that restoring a backup starts a new cluster generation.
+
+Nothing from the old generation may count as newer, and no existing data is overwritten.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,7 @@ def config(tmp_path: Path) -> NodeConfig:
 
 
 def make_backup(config: NodeConfig) -> Backup:
-    """A store with one group that ran on n2."""
+    """Return the backup of a store with one group that ran on n2."""
     machine = ClusterStateMachine()
     command = sync_objects(config, machine)
     assert command is not None
@@ -163,7 +166,7 @@ def test_restore_is_refused_on_observer(config: NodeConfig) -> None:
 
 
 def unusable_state(defect: str) -> store_pb2.Snapshot:
-    """A state of the right form that no store could start with."""
+    """Return a well-formed state that no store can start with, because of the named defect."""
     state = store_pb2.Snapshot(index=5)
     match defect:
         case "index":

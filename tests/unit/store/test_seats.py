@@ -1,4 +1,4 @@
-"""A farm has a group on each of its nodes, kept like the farm itself."""
+"""Test that a farm has one instance group on each of its nodes, and that the instances follow the farm."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ LOW_BUCKETS, HIGH_BUCKETS = (1 << 128) - 1, ALL_BUCKETS & ~((1 << 128) - 1)
 
 
 class Farm(CommandLog):
-    """A farm, its seats, and a leader that keeps them."""
+    """A store with a farm and its instances, and the reconciler that a leader runs for them."""
 
     def __init__(self) -> None:
         super().__init__(ClusterStateMachine())
@@ -48,7 +48,7 @@ class Farm(CommandLog):
         )
 
     def reconcile(self) -> list[str]:
-        """What the leader writes next: the groups that it concerns."""
+        """Apply the reconciler's next command and return the names of the groups that it changed."""
         command = self.reconciler.next_command(self.view())
         if command is None:
             return []
@@ -60,7 +60,7 @@ class Farm(CommandLog):
         return sorted({ref.group or ref.name for ref in refs})
 
     def mark_serving(self, *instances: str) -> None:
-        """Their nodes have brought up what they should have."""
+        """Simulate that the nodes of ``instances`` have started all their current resources."""
         self.serving |= {*instances}
         for name in instances:
             node = name.partition("@")[2]
@@ -75,7 +75,7 @@ class Farm(CommandLog):
                 self.apply(Mutation(put_status=new))
 
     def set_shares(self, **shares: int) -> None:
-        """Node -> its buckets."""
+        """Store the buckets of each node, given as keyword arguments."""
         new = copy_object(self.stored(Ref("Group", "", "web")))
         new.group.status.farm.ClearField("shares")
         for node, buckets in shares.items():
@@ -114,7 +114,7 @@ def test_change_rolls_out_to_one_serving_instance_at_a_time(farm: Farm) -> None:
     farm.mark_serving(*INSTANCES)
     farm.must_put(delay("app", seconds=7))
     assert farm.reconcile() == ["web@n1"]
-    assert farm.reconcile() == []  # its node has not said yet that it runs with the change
+    assert farm.reconcile() == []  # n1 has not yet reported running with the change
     farm.mark_serving("web@n1")
     assert farm.reconcile() == ["web@n2"]
     farm.mark_serving("web@n2")
@@ -126,7 +126,7 @@ def test_rollout_starts_with_instance_that_is_not_serving(farm: Farm) -> None:
     farm.mark_serving("web@n1", "web@n2")
     farm.must_put(delay("app", seconds=7))
     assert farm.reconcile() == ["web@n3"]
-    assert farm.reconcile() == []  # it does not run with the change either: the others keep what runs
+    assert farm.reconcile() == []  # n3 is not running the change, so the others keep the old spec
     assert [farm.delay_seconds(name) for name in INSTANCES] == [1, 1, 7]
 
 

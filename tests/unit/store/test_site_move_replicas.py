@@ -1,4 +1,4 @@
-"""A site move starts a group only on a complete replica, and a recovery on the best one that the site has."""
+"""Test that a site switchover starts a group only on a complete replica, and a recovery on the site's best one."""
 
 from __future__ import annotations
 
@@ -109,7 +109,7 @@ def test_last_directory_batch_goes_to_live_node_when_preferred_one_is_lost() -> 
 
 
 def test_directory_replica_that_missed_last_batch_blocks_move() -> None:
-    """The writer's last report still says that the replica follows."""
+    """The primary's last report still shows the replica as following."""
     sites = TwoSites("n1", "n2", "dr1")
     sites.add_directory("n1", "n2", dr1=20)
     sites.stop()
@@ -119,7 +119,7 @@ def test_directory_replica_that_missed_last_batch_blocks_move() -> None:
 
 
 def test_blocked_group_does_not_block_move_that_lets_its_node_rejoin() -> None:
-    """After `hasys site yield`, dr1 is lost until the first site has moved to itself."""
+    """After ``hasys site yield``, dr1 is lost until the first site has done a switchover to itself."""
     sites = TwoSites("n1", "n2", "dr1", active="dr1")
     sites.add_directory("dr1", n1=20, n2=20)
     sites.lost.add("dr1")

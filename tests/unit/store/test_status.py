@@ -1,4 +1,4 @@
-"""What the status says of resources whose node cannot be asked."""
+"""Test the status of resources whose node is unreachable, and the advice for network faults."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the status keeps of a group between two looks is what it would say anew."""
+"""Test that the cached status of a group equals a freshly built one."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ async def test_cached_status_equals_uncached_status_after_every_change() -> None
 
 
 async def test_time_dependent_fields_age_in_cached_status(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The copy at another site, and a drill that should have been."""
+    """These fields are the lag of a remote replica and the flag for an overdue drill."""
     async with running_controllers() as env:
         started_at = convert.now().seconds
         await env.apply_group("web")

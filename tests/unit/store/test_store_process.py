@@ -1,4 +1,4 @@
-"""The store process as a whole: its parts serve together, and none may end alone."""
+"""Test the store process as a whole: its components serve together, and the process exits if one of them ends."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def files(tmp_path: Path) -> CertificateFiles:
 
 @pytest.fixture
 def config(tmp_path: Path, files: CertificateFiles) -> NodeConfig:
-    """A cluster of one voter: the smallest that has a majority."""
+    """Return the configuration of a one-voter cluster, the smallest that has a quorum."""
     secret = tmp_path / "lease.secret"
     secret.write_text(secrets.token_hex(32))
     api, raft, lease = free_ports(3)
@@ -51,7 +51,7 @@ def config(tmp_path: Path, files: CertificateFiles) -> NodeConfig:
 
 
 async def wait_for_status(config: NodeConfig) -> api_pb2.StatusResponse:
-    """The first status in which the cluster exists, as a client of the API gets it."""
+    """Return the first status from the API in which the cluster exists."""
     context = Context("demo", (f"127.0.0.1:{config.me.api_port}",), config.ca, config.certificate, config.key)
     async with Client(replace(context, patience=None)) as client:  # the store may still be starting
         async for status in client.watch_status():
@@ -119,7 +119,7 @@ async def test_outdated_store_exits_before_applying_entries_of_higher_level(
 async def test_successor_takes_over_only_after_final_entry_is_durable(
     config: NodeConfig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It may have come to a copy with the news that all others have it: that is applied before it is written."""
+    """A replica can receive an entry that is already committed, and then applies it before it is on disk."""
     durable, wait_started, stores = asyncio.Event(), asyncio.Event(), list[main.Store]()
 
     async def wait_durable(self: object) -> None:
@@ -149,7 +149,7 @@ async def test_process_exits_when_a_component_ends(
     async def end_immediately(self: object) -> None:
         await asyncio.sleep(0)
         if ending == "cancelled":
-            raise asyncio.CancelledError  # as a call does whose connection is closed under it
+            raise asyncio.CancelledError  # like a call whose connection is closed
 
     monkeypatch.setattr(Controllers, "run", end_immediately)
     with pytest.raises(ExceptionGroup) as error:

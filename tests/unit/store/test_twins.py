@@ -1,4 +1,4 @@
-"""When two guards speak for one node, and when it was only started again."""
+"""Test that two guards with the same node name are told apart from one guard that was restarted."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ def keepalive(boot: str, seq: int) -> KeepAlive:
 
 
 def duplicates_after(boots: str) -> frozenset[str]:
+    """Return the duplicated nodes after one keep-alive for each boot ID (one character) in ``boots``."""
     detector = DuplicateDetector()
     for tick, boot in enumerate(boots):
         detector.accept_keepalive(keepalive(boot, tick), tick / 10, relayed=False)

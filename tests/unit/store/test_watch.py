@@ -1,4 +1,4 @@
-"""Watches: nothing missed, nothing twice, bounded memory, a clear word when resuming is impossible."""
+"""Test watches: no missed or repeated changes, bounded memory, and a clear error when resuming is impossible."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ ADDED, MODIFIED, DELETED, SYNCED = (
 
 
 def change_summary(response: WatchResponse) -> list[tuple[int, str]]:
-    """Type and name of each change."""
+    """Return the type and object name of each change in a response."""
     return [
         (change.type, metadata(change.object).name if change.object.WhichOneof("kind") else "")
         for change in response.changes
@@ -36,7 +36,7 @@ def change_summary(response: WatchResponse) -> list[tuple[int, str]]:
 
 
 async def take(stream: AsyncIterator[WatchResponse], count: int) -> list[tuple[int, str]]:
-    """The next changes, at least so many."""
+    """Return at least the next ``count`` changes of the stream."""
     changes: list[tuple[int, str]] = []
     while len(changes) < count:
         changes += change_summary(await anext(stream))
@@ -56,7 +56,7 @@ async def test_watch_sends_existing_objects_then_synced_then_changes_in_order() 
 
 @proves("bounds")
 async def test_watch_holds_no_references_to_listed_objects() -> None:
-    """Else each watch would hold the whole state of its beginning for as long as it lives."""
+    """Otherwise each watch would retain its whole initial state for as long as it lives."""
     log = CommandLog()
     hub = WatchHub(log.machine)
     log.must_put(group(), vip())
@@ -216,7 +216,7 @@ def labeled_group(name: str, **labels: str) -> pb.Object:
 
 
 async def test_label_selector_adds_and_deletes_objects_as_labels_change() -> None:
-    """Whoever resumes may have one that has lost its label meanwhile: he is told so."""
+    """A resuming watcher may hold an object that has lost its label meanwhile, so it receives a deletion."""
     log = CommandLog()
     hub = WatchHub(log.machine)
     log.must_put(labeled_group("web", tier="front"), labeled_group("db", tier="back"))

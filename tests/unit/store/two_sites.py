@@ -1,4 +1,7 @@
-"""A stored cluster with n1 and n2 at the first site and dr1 and dr2 at busan, and the leader's view of it."""
+"""Provide a stored two-site cluster and the leader's view of it.
+
+n1 and n2 are at the first site; dr1 and dr2 are at the site busan.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ GROUP = Ref("Group", "", "db")
 
 
 class TwoSites(CommandLog):
-    """The group ``db`` runs on ``active``; its nodes are given in the order of their priority."""
+    """A store whose group ``db`` runs on ``active``. The group's nodes are given in order of priority."""
 
     def __init__(self, *nodes: str, active: str = "n1", primary_site: str = "") -> None:
         super().__init__()
@@ -65,7 +68,10 @@ class TwoSites(CommandLog):
         self.change(copies={"pg": ReplicaRecord("77", self.record.assignment.node, 3, sync_standby, line=5, number=5)})
 
     def add_directory(self, *members: str, **lag: int) -> None:
-        """Give the group a directory that ``members`` have in sync; ``lag``: of remote replicas, in seconds."""
+        """Give the group a directory that is in sync on ``members``.
+
+        ``lag`` is each remote replica's lag in seconds.
+        """
         primary = self.record.assignment.node
         record = CopySet(dict.fromkeys(members, "b.1"), primary, 3, begun=4, generation=4, line="a")
         obj = pb.Object(replicated_directory=pb.ReplicatedDirectory(metadata=pb.Metadata(name="files", group="db")))
@@ -88,7 +94,7 @@ class TwoSites(CommandLog):
         self.change(assignment=stopped, phase=Phase.STOPPED, starts_at=int(NOW) + 150 if for_move else 0)
 
     def take_over(self, local: str, *, planned: bool, without: tuple[str, ...] = ()) -> None:
-        """Go on with the next cluster generation, which begins on ``local``."""
+        """Continue with the next cluster generation, which starts on ``local``."""
         state = build_next_state(self.machine, local, SITES[local], without, planned=planned)
         self.machine, self.index = ClusterStateMachine(), state.index
         self.machine.restore(state.index, state.SerializeToString())

@@ -1,4 +1,4 @@
-"""An OTLP collector in this process: the real gRPC services of opentelemetry-proto, which keep what they are sent."""
+"""An in-process OTLP collector that implements the gRPC services of opentelemetry-proto and keeps every request."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class _TraceService(trace_service_pb2_grpc.TraceServiceServicer):
 
 
 class Collector:
-    """What came, in order."""
+    """The export requests that were received, in order."""
 
     def __init__(self) -> None:
         self.metrics: list[Any] = []
@@ -39,7 +39,7 @@ class Collector:
         self.endpoint = ""
 
     def latest_metrics(self) -> dict[str, Any]:
-        """The metrics of the last export, by name."""
+        """Return the metrics of the last export, by name."""
         return {m.name: m for r in self.metrics[-1].resource_metrics for s in r.scope_metrics for m in s.metrics}
 
     def spans(self) -> list[Any]:
@@ -48,7 +48,7 @@ class Collector:
 
 @contextmanager
 def running_collector() -> Iterator[Collector]:
-    """A collector on a port of the loopback interface."""
+    """Run a collector on a port of the loopback interface."""
     collector = Collector()
     server = grpc.server(ThreadPoolExecutor(2))
     register: Any = metrics_service_pb2_grpc.add_MetricsServiceServicer_to_server  # untyped

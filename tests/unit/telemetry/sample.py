@@ -1,4 +1,4 @@
-"""A cluster in the middle of its life, as status tells it."""
+"""A sample status response of a running cluster."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def sample_status() -> api.StatusResponse:
-    """Two nodes and a witness, one group with everything that can be told."""
+    """Return the status of two nodes and a witness, with one group that provides data for every metric."""
     cluster = api.ClusterView(name="demo", leader="n2", term=4, quorum=True, voters=3)
     times = {"median": 0.002, "p90": 0.004, "p99": 0.01, "longest": 0.05}
     cluster.commits.CopyFrom(api.CommitView(count=100, **{name: duration(time) for name, time in times.items()}))

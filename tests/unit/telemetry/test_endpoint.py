@@ -1,4 +1,4 @@
-"""The page for Prometheus: read-only, and garbage on its port does nothing."""
+"""Test that the Prometheus endpoint is read-only and unaffected by garbage on its port."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ async def test_idle_connection_is_closed_when_endpoint_stops(monkeypatch: pytest
     monkeypatch.setattr(plainhttp, "TIMEOUT_SECONDS", 1000)
     async with running_endpoint() as endpoint:
         reader, writer = await asyncio.open_connection("127.0.0.1", endpoint.port)
-        await http_request(endpoint, b"")  # the silent one is accepted by now
+        await http_request(endpoint, b"")  # the idle connection is accepted by now
     async with asyncio.timeout(waiting.LIMIT_SECONDS):
         with suppress(ConnectionError):
             assert await reader.read() == b""

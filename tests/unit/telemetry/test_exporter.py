@@ -1,4 +1,4 @@
-"""The real exporters: OTLP to a collector, and a scrape that Prometheus's own parser reads."""
+"""Test the real exporters: OTLP to a collector, and a scrape that is read by Prometheus's own parser."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""What the process makes of events: counted from now on, a move once and after its late reports."""
+"""Test how the telemetry process handles events.
+
+Only new events are counted, and each move is exported once, after its late reports have arrived.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ pytestmark = pytest.mark.anyio
 
 
 class RecordingExporter(Exporter):
-    """Notes what it is told."""
+    """An exporter that records the events, moves and reconciles that it is given."""
 
     def __init__(self) -> None:
         self.status = None
@@ -39,7 +42,7 @@ class RecordingExporter(Exporter):
 
 
 class FakeCluster:
-    """A cluster with these events before the watch, and those after it began."""
+    """A cluster that has the events ``before`` when the watch starts and produces the events ``after`` later."""
 
     def __init__(self, before: Sequence[pb.Event], after: Sequence[pb.Event]) -> None:
         self.before, self.after = before, after
@@ -66,6 +69,7 @@ def added(new_event: pb.Event) -> api.Change:
 
 
 async def export_events(before: Sequence[pb.Event], after: Sequence[pb.Event]) -> RecordingExporter:
+    """Watch a cluster with these events and return the exporter that recorded the results."""
     exporter, cluster = RecordingExporter(), FakeCluster(before, after)
     telemetry = TelemetryCollector(cluster, exporter, settle=0.0)
     task = asyncio.create_task(telemetry.watch_events())

@@ -1,4 +1,4 @@
-"""The table of metrics: its names, what is read of a status, the page and the dashboard that come from it."""
+"""Test the table of metrics: its names, the values read from a status, and the dashboard and alerts that use it."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_metric_values_match_status() -> None:
 
 
 def expressions(value: object) -> list[str]:
-    """Every query of a dashboard, of panels and of variables."""
+    """Return every query in a dashboard, from both panels and variables."""
     if isinstance(value, dict):
         own = [v for k, v in value.items() if k in ("expr", "query", "definition") and isinstance(v, str)]
         return own + [e for v in value.values() for e in expressions(v)]

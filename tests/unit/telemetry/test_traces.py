@@ -1,4 +1,4 @@
-"""One trace per failover: ids that every exporter derives alike, spans that lie within their parents."""
+"""Test the trace of a failover: every exporter derives the same IDs, and spans lie within their parents."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Small Debian guests under QEMU, for tests that need a real kernel of their own: DRBD, IPVS, watchdogs, boots.
+"""Small Debian guests under QEMU, for tests that need their own kernel: DRBD, IPVS, watchdogs and boots.
 
 :mod:`.image` builds the root file system, kernel and initramfs. :mod:`.qemu` runs guests from them. The files in
 ``guest/`` run inside a guest.

@@ -51,7 +51,7 @@ class Channel:
     def _read(self) -> None:
         with suppress(OSError), self._socket.makefile("rb") as lines:
             for line in lines:
-                with suppress(ValueError):  # a reset of the guest can cut a line short
+                with suppress(ValueError):  # A reset of the guest can truncate a line.
                     self._receive(json.loads(line))
         with self._changed:
             self._ended = True

@@ -20,7 +20,7 @@ ACCELERATORS = {
 }
 KERNEL_OPTIONS = (
     "console=ttyS0", "quiet", "panic=1", "net.ifnames=0", "mitigations=off", "nokaslr", "random.trust_cpu=on",
-    "no_timer_check",  # otherwise the kernel takes a late emulated timer for a broken one
+    "no_timer_check",  # Otherwise the kernel treats a late emulated timer as broken.
 )  # fmt: skip
 _PROBE_TIMEOUT = 8.0
 _MONITOR_TIMEOUT = 30.0
@@ -44,7 +44,7 @@ def _boot(image: Path, options: Sequence[str]) -> list[str]:
 
 
 def mac(name: str, interface: int) -> str:
-    """Return the MAC address of an interface. The digit that ends a guest's name tells guests apart."""
+    """Return the MAC address of an interface. The last digit of a guest's name distinguishes the guests."""
     return f"52:54:00:77:{interface:02x}:{int(name[-1]):02x}"
 
 
@@ -93,7 +93,7 @@ class Guest:
         for tag, path in exports.items():
             yield from ("-fsdev", f"local,id={tag},path={path},security_model=none,readonly=on,multidevs=remap")
             yield from ("-device", f"virtio-9p-pci,fsdev={tag},mount_tag={tag}")
-        for number, disk in enumerate(disks):  # the writeback cache turns a flush in the guest into fdatasync
+        for number, disk in enumerate(disks):  # The writeback cache turns a flush in the guest into fdatasync.
             yield from ("-drive", f"file={disk},format=raw,if=none,id=d{number},cache=writeback,discard=unmap")
             yield from ("-device", f"virtio-blk-pci,drive=d{number},serial=vml{number}")
         for number, tap in enumerate(taps):

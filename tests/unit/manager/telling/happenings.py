@@ -1,4 +1,4 @@
-"""Events as clusters tell them, for the tests here."""
+"""Builders for the cluster events and incidents that the notification tests use."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from hasys.model import events
 from hasys.v1 import objects_pb2 as objects
 
 MONDAY = 1_766_966_400.0
-"""2025-12-29 00:00 UTC."""
+"""The Unix time of Monday, 2025-12-29 00:00 UTC."""
 _event_numbers = itertools.count(1)
 
 
 def event(reason: str, at: float = MONDAY, group: str = "web", node: str = "n1", **fields: object) -> objects.Event:
-    """One of the catalogue."""
+    """Build an event from its catalog entry. ``fields`` overrides the values in the message template."""
     values = {"cause": "", "previous": "n1", "resource": "db", "interface": "eth0", "address": "192.0.2.1", **fields}
     result = objects.Event(
         reason=reason, type=str(events.get_reason(reason).severity), node=node, cause=str(values["cause"])
@@ -32,7 +32,7 @@ def event(reason: str, at: float = MONDAY, group: str = "web", node: str = "n1",
 
 
 def failover(at: float = MONDAY, group: str = "web", target: str = "n2") -> list[objects.Event]:
-    """One that went well."""
+    """Build the events of a successful failover."""
     return [
         event("FailoverStarted", at, group, target, cause="n1 is lost"),
         event("GroupGranted", at + 0.2, group, target, cause="the lease of n1 has ended"),
@@ -41,7 +41,7 @@ def failover(at: float = MONDAY, group: str = "web", target: str = "n2") -> list
 
 
 def incident(*source_events: objects.Event, cluster: str = "c1", labels: dict[str, str] | None = None) -> pb.Incident:
-    """Of these events, which are about one group or node."""
+    """Aggregate events that all concern the same group or node into an incident."""
     subject = source_events[0].regarding
     group = subject.group or (subject.name if subject.kind == "Group" else "")
     aggregator = IncidentAggregator(

@@ -1,4 +1,4 @@
-"""What belongs together is told once."""
+"""Tests for the aggregation of related events into one incident, and for when an incident is due."""
 
 from __future__ import annotations
 
@@ -56,6 +56,7 @@ def test_repeated_event_is_throttled_but_escalation_is_not(aggregator: IncidentA
 
 
 def test_resolution_keeps_severity_of_the_problem(aggregator: IncidentAggregator) -> None:
+    """The resolution must match the same rules as the problem, so that it reaches the same contacts."""
     aggregator.add(event("GroupFailed"), 0.0, MONDAY)
     _take_due(aggregator, MONDAY + QUIET_SECONDS)
     aggregator.add(event("GroupRunning"), 0.0, MONDAY + 60)

@@ -1,4 +1,4 @@
-"""What administrators set, what they see of it, and who may silence what."""
+"""Tests for the notification settings service: contacts, secrets, rules and permission to create silences."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from hasys.v1 import api_pb2 as api
 from tests.unit.manager.telling.happenings import event, failover
 from tests.unit.manager.telling.world import NotificationHarness, mail_contact
 
-pytestmark = [pytest.mark.anyio, pytest.mark.filterwarnings("ignore:'imghdr'")]  # a library of Apprise
+pytestmark = [pytest.mark.anyio, pytest.mark.filterwarnings("ignore:'imghdr'")]  # raised by a dependency of Apprise
 ADMINISTRATOR = Requester("192.0.2.1", user=User("root", administrator=True))
 KIM, LEE = Requester("192.0.2.2", user=User("kim")), Requester("192.0.2.3", user=User("lee"))
 SECRET = "swordfish"
@@ -70,7 +70,7 @@ def _new_contact(**mail_fields: object) -> pb.Contact:
 
 async def test_new_contact_receives_warnings_at_any_hour(service: Notifications, harness: NotificationHarness) -> None:
     await service.put_contact(_new_contact(), ADMINISTRATOR)
-    await harness.publish(event("GroupPaused", harness.now))  # at 21:00 in Seoul
+    await harness.publish(event("GroupPaused", harness.now))  # 21:00 in Seoul
     await harness.advance(60)
     assert harness.take_subjects() == []
     for events in (

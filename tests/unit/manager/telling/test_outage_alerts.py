@@ -1,4 +1,4 @@
-"""Alerts follow the observed state, and no message presents an outdated state as the current one."""
+"""Tests that alerts follow the observed state and never present an outdated state as the current one."""
 
 from __future__ import annotations
 
@@ -134,7 +134,7 @@ async def test_message_delayed_by_rule_hours_reports_current_state(harness: Noti
     harness.clusters[0].status = with_majority(epoch=2, node="n2")
     await harness.publish(*failover(harness.now))
     await harness.advance(60)
-    harness.clusters[0].status = with_majority(epoch=3, node="n1")  # a switchover, whose events match no rule
+    harness.clusters[0].status = with_majority(epoch=3, node="n1")  # a switchover; its events match no rule
     await harness.advance(600, 2)
     assert harness.take_subjects() == ["[Warning] web runs on n1 (earlier: web runs on n2 after a failover) - factory"]
 

@@ -1,4 +1,4 @@
-"""Who is told, and when."""
+"""Tests for the notification rules and silences that decide which contacts are notified, and when."""
 
 from __future__ import annotations
 

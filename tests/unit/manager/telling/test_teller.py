@@ -1,4 +1,4 @@
-"""Nothing is told twice, nothing is lost, and silence is noticed."""
+"""Tests that the dispatcher neither duplicates nor loses notifications, and that it sends heartbeats."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ async def test_message_is_sent_once_when_manager_is_killed_at_any_point(world: N
     events = failover(world.now)
     for number, next_event in enumerate(events):
         await world.publish(next_event)
-        await world.start()  # the event was not written yet: the cluster tells all it has again
+        await world.start()  # The event is not stored yet, so the cluster replays all events.
         await world.publish(*events[: number + 1])
         await world.advance(1)
         await world.start()

@@ -1,4 +1,4 @@
-"""Messages arrive at real servers, which the tests run on this machine."""
+"""Tests that each notification channel delivers to a real server, which the test runs on loopback."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from tests.unit.manager.telling.world import NOON, NotificationHarness
 pytestmark = [
     pytest.mark.anyio,
     proves("F7", "F15"),
-    pytest.mark.filterwarnings("ignore:'imghdr'"),  # a library of Apprise
+    pytest.mark.filterwarnings("ignore:'imghdr'"),  # raised by a dependency of Apprise
 ]
 LOOPBACK = "127.0.0.1"
 PASSWORD = "비밀 word"
@@ -67,7 +67,7 @@ def _message(contact: pb.Contact, *causes: str) -> Message:
 
 # ------------------------------------------------------------ mail
 class Mailbox:
-    """Takes mail as a mail server does."""
+    """An aiosmtpd handler that records mail and can reject or greylist recipients."""
 
     def __init__(self) -> None:
         self.mails: list[EmailMessage] = []
@@ -191,7 +191,7 @@ Requests = list[tuple[str, dict[str, str], bytes]]
 
 @asynccontextmanager
 async def _web_server(status: str, server_tls: ssl.SSLContext | None = None) -> AsyncIterator[tuple[int, Requests]]:
-    """Gives this answer to everybody."""
+    """Run an HTTP server that answers every request with ``status``. Yield its port and the received requests."""
     requests: Requests = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -202,7 +202,7 @@ async def _web_server(status: str, server_tls: ssl.SSLContext | None = None) -> 
         writer.write(f"HTTP/1.1 {status}\r\nConnection: close\r\n\r\nthe answer\n".encode())
         await writer.drain()
         writer.close()
-        with suppress(ConnectionResetError):  # whoever asked has left already
+        with suppress(ConnectionResetError):  # The client has already disconnected.
             await writer.wait_closed()
 
     async with await asyncio.start_server(serve, LOOPBACK, 0, ssl=server_tls) as server:
@@ -228,7 +228,7 @@ async def test_webhook_receives_signed_json(server_context: ssl.SSLContext, ca_p
 
 
 def test_signature_matches_standard_webhooks_example() -> None:
-    # the example of its specification
+    # This is the example from the Standard Webhooks specification.
     signature = sign(
         "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", "msg_p5jXN8AQM9LWM0D4loKWxJek", "1614265330", b'{"test": 2432232314}'
     )
@@ -289,7 +289,7 @@ async def test_apprise_service_with_private_ca_needs_trust_from_contact_or_host(
     assert len(requests) == (trusted_by != "nobody")
 
 
-# ------------------------------------------------------------ syslog, traps
+# ------------------------------------------------------------ syslog and SNMP traps
 class _DatagramCollector(asyncio.DatagramProtocol):
     def __init__(self) -> None:
         self.received: asyncio.Queue[bytes] = asyncio.Queue()
@@ -368,13 +368,14 @@ async def test_snmp_trap_is_sent_for_each_event() -> None:
 
 
 def _decode_ber(data: bytes) -> Any:
-    """One value of BER: a constructed one is the list of its parts."""
+    """Decode exactly one BER value. A constructed value becomes the list of its components."""
     value, rest = _read_ber_value(data)
     assert rest == b""
     return value
 
 
 def _read_ber_value(data: bytes) -> tuple[Any, bytes]:
+    """Decode the first BER value in ``data`` and return it with the remaining bytes."""
     tag, size, start = data[0], data[1], 2
     if size & 0x80:
         start += size & 0x7F

@@ -1,4 +1,4 @@
-"""Messages say why, what to do and what happened, whatever people and programs wrote."""
+"""Tests that messages give the cause, advice and event timeline, whatever text the events contain."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A manager that tells, in a time of its own: clusters are told here, and messages are kept."""
+"""A harness that runs the notification dispatcher in virtual time, with fake clusters and a recording sender."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ NOON = MONDAY + 12 * 3600
 
 @dataclass(eq=False)
 class FakeCluster:
-    """What the teller sees of a cluster."""
+    """The part of a watched cluster that the dispatcher uses."""
 
     id: str = "c1"
     name: str = "factory"
     clock_skew: float = 0.0
     error: str = ""
-    """Why no server answers. While it is empty, ``status`` arrives at every step."""
+    """The reason why the cluster is unreachable. While this is empty, every step delivers ``status``."""
     state: ClusterState = field(default_factory=ClusterState)
     outages: OutageTracker = field(default_factory=lambda: OutageTracker(0.0, 0.0))
     status: api.StatusResponse = field(default_factory=lambda: api.StatusResponse(cluster=api.ClusterView(quorum=True)))
@@ -54,7 +54,7 @@ def mail_contact(contact_id: str = "kim", **overrides: object) -> pb.Contact:
 
 
 class NotificationHarness:
-    """``await world.pass_time(60)``: a turn for each second, as the manager has them."""
+    """A dispatcher in virtual time. ``await harness.advance(60)`` runs one pass per second, as the manager does."""
 
     def __init__(self, database: Database, directory: Path) -> None:
         self.now = NOON
@@ -62,12 +62,12 @@ class NotificationHarness:
         self.clusters = [FakeCluster()]
         self.sent: list[tuple[str, Message]] = []
         self.send_error = ""
-        """What the other side says instead of taking a message."""
+        """If not empty, every send fails with this error."""
         self.database = database
         self._directory = directory
 
     async def start(self) -> None:
-        """Also after the manager was killed: what only its memory had is gone."""
+        """Start the dispatcher. Calling this again simulates a restart after a crash: all in-memory state is lost."""
         for cluster in self.clusters:
             cluster.outages = OutageTracker(self.monotonic, self.now - self.monotonic)
         self.store = NotificationState(self.database, Vault(self._directory / "key"))
@@ -81,9 +81,11 @@ class NotificationHarness:
         return "250 OK"
 
     async def publish(self, *events: objects.Event) -> None:
+        """Deliver events from the first cluster to the dispatcher."""
         await self.dispatcher.on_events(self.clusters[0], events)  # type: ignore[arg-type]
 
     async def advance(self, seconds: float, step: float = 1.0) -> None:
+        """Advance both clocks by ``seconds`` and run one dispatcher pass every ``step`` seconds."""
         for _ in range(int(seconds / step)):
             self.now += step
             self.monotonic += step
@@ -93,6 +95,6 @@ class NotificationHarness:
             await self.dispatcher.wait_idle()
 
     def take_subjects(self) -> list[str]:
-        """Of what was sent since the last call."""
+        """Return the subjects of the messages that were sent since the last call."""
         subjects, self.sent = [message.subject for _, message in self.sent], []
         return subjects

@@ -62,11 +62,11 @@ def main() -> None:
     pending = b""
     while True:
         data = os.read(port, 65536)
-        if not data:  # a virtio port reports end of file while the host is not connected
+        if not data:  # A virtio port reports end of file while the host is not connected.
             time.sleep(0.05)
         *lines, pending = (pending + data).split(b"\n")
         for line in lines:
-            with contextlib.suppress(ValueError):  # a reset of the guest can cut a line short
+            with contextlib.suppress(ValueError):  # A reset of the guest can truncate a line.
                 threading.Thread(target=answer, args=(port, json.loads(line)), daemon=True).start()
 
 
