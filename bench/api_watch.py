@@ -1,11 +1,11 @@
-"""How many events reach a watcher of a running cluster, and how long after they were written.
+"""Measure the throughput and latency of events delivered to a watcher of a running cluster.
 
     python -m bench.api_watch [--context DIR/client/client.yaml] [--events 10000] [--batch 50]
 
-Without ``--context`` it starts three stores of its own on loopback (``bench/loopback.py``).
+Without ``--context``, the benchmark starts its own three stores on loopback (``bench/loopback.py``).
 
-Events are recorded by reports of ``--batch`` each, one report after the other, while a watcher listens on a connection
-of its own. Both are in this process, which shares the machine with whatever servers run on it.
+A writer sends sequential reports of ``--batch`` events each, while a watcher listens on a separate connection. Both run
+in this process, which shares the machine with any servers that run on it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ REASON = "Benchmark"
 
 
 async def collect_latencies(client: Client, count: int, listening: asyncio.Event, latencies: list[float]) -> None:
-    """Collect the delay of each event since its report was begun, in seconds."""
+    """Append to ``latencies`` the seconds from the start of each event's report until the event arrives."""
     async for response in client.watch(["Event"]):
         now = time.perf_counter()
         for change in response.changes:
@@ -41,7 +41,7 @@ async def collect_latencies(client: Client, count: int, listening: asyncio.Event
 
 
 async def run(arguments: argparse.Namespace, context_path: Path) -> None:
-    """Write, listen, print."""
+    """Write the events, wait until the watcher has received all of them, and print the results."""
     context = load_context(context_path)
     async with Client(context) as writer, Client(context) as watcher:
         node = next(obj.node.metadata.name for obj in (await writer.list("Node")).objects)
@@ -63,7 +63,7 @@ async def run(arguments: argparse.Namespace, context_path: Path) -> None:
 
 
 def main() -> None:
-    """Command line."""
+    """Parse the command line and run the benchmark."""
     parser = argparse.ArgumentParser(description="Events that reach a watcher of a running cluster.")
     parser.add_argument("--context", type=Path, help="client.yaml of the cluster; default: one made for this run")
     parser.add_argument("--events", type=int, default=10_000)

@@ -1,14 +1,15 @@
-"""Durable writes through the API of a running cluster: one after the other, then many clients at once.
+"""Measure durable writes through the API of a running cluster, first sequential and then concurrent.
 
     python -m bench.api_writes [--context DIR/client/client.yaml] [--seconds 5] [--clients 64] [--json FILE]
 
-Without ``--context`` it starts three stores of its own on loopback (``bench/loopback.py``).
+Without ``--context``, the benchmark starts its own three stores on loopback (``bench/loopback.py``).
 
-Every write is an apply that changes one Delay of a group made for the purpose and removed at the end; at last each
-apply changes ``--batch`` of them. A write counts when its answer arrived: on disk on a majority, applied. Clients are
-coroutines over ``--connections`` connections of one process, which shares the machine with whatever servers run on it:
-state the machine with the figures. One client uses the client library; many are a load generator that calls the leader
-through bare gRPC stubs, so that the machine's time goes to the servers.
+Each write is an apply that changes one Delay in a temporary group. In the last phase, each apply changes ``--batch``
+Delays. A write counts when its response arrives, which means that it is on disk on a majority and has been applied.
+
+The clients are coroutines that share ``--connections`` connections in one process. That process shares the machine with
+any servers that run on it, so report the hardware together with the results. The single client uses the client library.
+The concurrent clients call the leader through bare gRPC stubs, which leaves the CPU to the servers.
 """
 
 from __future__ import annotations
@@ -36,15 +37,15 @@ from hasys.v1 import objects_pb2 as pb
 
 GROUP = "bench-writes"
 BATCH_CLIENTS = 4
-"""Clients that write many objects at once."""
+"""The number of concurrent clients in the batched phase."""
 
 
 ApplyFunction = Callable[[Sequence[pb.Object]], Awaitable[object]]
-"""One apply, by whatever way."""
+"""A function that applies objects, through either the client library or a bare gRPC stub."""
 
 
 def make_delay(number: int, nanos: int) -> pb.Object:
-    """A Delay whose duration makes each write a change."""
+    """Return a Delay object. Changing its duration makes each write a real change."""
     obj = pb.Object()
     obj.delay.metadata.name = f"d{number}"
     obj.delay.metadata.group = GROUP
@@ -53,7 +54,7 @@ def make_delay(number: int, nanos: int) -> pb.Object:
 
 
 async def run_writer(write: ApplyFunction, number: int, batch: int, deadline: float, latencies: list[float]) -> None:
-    """One client: write after write until a time."""
+    """Write sequentially as one client until ``deadline``, and record the latency of each write."""
     objects = [make_delay(number * batch + i, 0) for i in range(batch)]
     while (start := time.perf_counter()) < deadline:
         for obj in objects:
@@ -65,7 +66,10 @@ async def run_writer(write: ApplyFunction, number: int, batch: int, deadline: fl
 async def measure(
     writers: Sequence[ApplyFunction], count: int, seconds: float, cluster: LoopbackCluster | None, batch: int = 1
 ) -> dict[str, float | dict[str, float]]:
-    """Rate and latencies (milliseconds) of ``count`` clients, and what one object cost each process (milliseconds)."""
+    """Run ``count`` concurrent clients and return the write rate, the latencies and the CPU cost.
+
+    Latencies and the CPU time per object of each process are in milliseconds.
+    """
     latencies: list[float] = []
     store_cpu_before = cluster.cpu_seconds() if cluster else {}
     start = time.perf_counter()
@@ -96,7 +100,7 @@ async def measure(
 async def connect_stubs(
     client: Client, context: Context, connections: int, stack: AsyncExitStack
 ) -> list[ApplyFunction]:
-    """Bare stubs of the leader's Apply, one for each connection."""
+    """Open ``connections`` connections to the leader and return a bare ``Apply`` stub for each."""
     leader = (await client.status()).cluster.leader
     node = (await client.get("Node", leader)).node
     address = node.spec.addresses[0]
@@ -106,7 +110,7 @@ async def connect_stubs(
 
 
 async def _open_stub(target: str, credentials: grpc.ChannelCredentials, stack: AsyncExitStack) -> ApplyFunction:
-    options = ("grpc.use_local_subchannel_pool", 1)  # a connection of its own
+    options = ("grpc.use_local_subchannel_pool", 1)  # do not share the connection
     channel = await stack.enter_async_context(grpc.aio.secure_channel(target, credentials, options=[options]))
     call = channel.unary_unary(
         "/hasys.v1.Resources/Apply", api_pb2.ApplyRequest.SerializeToString, api_pb2.ApplyResponse.FromString
@@ -120,7 +124,7 @@ async def _open_stub(target: str, credentials: grpc.ChannelCredentials, stack: A
 
 
 async def create_group(client: Client) -> None:
-    """The group that the writes go to: paused, so that nobody starts it."""
+    """Create the group that receives the writes. Its failover mode is Manual, so that no node starts it."""
     nodes = [obj.node for obj in (await client.list("Node")).objects]
     group = pb.Object()
     group.group.metadata.name = GROUP
@@ -130,7 +134,7 @@ async def create_group(client: Client) -> None:
 
 
 async def run(arguments: argparse.Namespace, cluster: LoopbackCluster | None) -> list[dict[str, Any]]:
-    """Prepare, measure, remove."""
+    """Create the group, run the three phases, and delete the group."""
     context = load_context(cluster.context if cluster else arguments.context)
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(Client(context))
@@ -147,7 +151,7 @@ async def run(arguments: argparse.Namespace, cluster: LoopbackCluster | None) ->
 
 
 def main() -> None:
-    """Command line."""
+    """Parse the command line, run the benchmark and print the results."""
     parser = argparse.ArgumentParser(description="Durable writes through the API of a running cluster.")
     parser.add_argument("--context", type=Path, help="client.yaml of the cluster; default: one made for this run")
     parser.add_argument("--profile", type=Path, help="a folder for a cProfile of each store of the cluster made here")

@@ -1,10 +1,11 @@
-"""An application that dies: how soon it is started again, and how soon elsewhere once it cannot run here (root).
+"""Measure how quickly a killed application is restarted in place and how quickly it fails over.
 
     python -m bench.application [--runs 20] [--json FILE]
 
-``measure_restarts``: from SIGKILL until the new process exists (its start time as the kernel has it, to 10 ms). ``measure_failovers``:
-from SIGKILL on a machine where every further start fails until the other node's process exists; default restart policy:
-three restarts in place, the first at once, 0.5 s between the others.
+Requires root. ``measure_restarts`` is the time from SIGKILL until the new process exists, taken from the kernel's
+process start time, which has a resolution of 10 ms. ``measure_failovers`` is the time from SIGKILL on a machine where
+every further start fails until the process exists on the other node. The default restart policy applies: three restarts
+in place, the first immediately and the others 0.5 s apart.
 """
 
 from __future__ import annotations
@@ -26,11 +27,11 @@ from hasys.procfs import started_at
 SLEEP_COMMAND = "sleep 86399"
 PROGRAM = ("sh", "-c", f"test ! -e /run/broken && exec {SLEEP_COMMAND}")
 RESTARTS_PER_FAILOVER = 3
-"""How often the way to the other node is measured for each run in place: it takes a few seconds."""
+"""One failover is measured for this many in-place restarts, because a failover takes several seconds."""
 
 
 def process_start_time(pid: int) -> float:
-    """When a process was started, on the monotonic clock."""
+    """Return the start time of a process on the monotonic clock."""
     ticks = started_at(pid)
     assert ticks is not None, "it runs"
     suspended = time.clock_gettime(time.CLOCK_BOOTTIME) - time.monotonic()
@@ -38,7 +39,10 @@ def process_start_time(pid: int) -> float:
 
 
 def kill_and_time_restart(cluster: Cluster, victim: str, target_name: str) -> float:
-    """Kill the program on one machine; seconds until it exists on another (or the same) one."""
+    """Kill the application on ``victim`` and return the seconds until it exists on ``target_name``.
+
+    The two can be the same machine.
+    """
     machine, target = cluster.machine(victim), cluster.machine(target_name)
     old_pids = set(target.processes("86399"))
     killed_at = time.monotonic()
@@ -48,7 +52,11 @@ def kill_and_time_restart(cluster: Cluster, victim: str, target_name: str) -> fl
 
 
 def measure_restarts(cluster: Cluster, runs: int) -> list[float]:
-    """Restarts in place, each the first one of its assignment: later ones wait, and too many are a failover."""
+    """Return the duration in seconds of ``runs`` in-place restarts.
+
+    A switchover follows each run, so that every restart is the first of its assignment. Later restarts are delayed, and
+    too many cause a failover.
+    """
     durations = []
     for _ in range(runs):
         active = cluster.wait_redundant("web")
@@ -59,7 +67,7 @@ def measure_restarts(cluster: Cluster, runs: int) -> list[float]:
 
 
 def measure_failovers(cluster: Cluster, runs: int) -> list[float]:
-    """Failovers after all restarts in place."""
+    """Return the duration in seconds of ``runs`` failovers, each after all in-place restarts have failed."""
     durations = []
     for _ in range(runs):
         active = cluster.wait_redundant("web")
@@ -69,13 +77,13 @@ def measure_failovers(cluster: Cluster, runs: int) -> list[float]:
         cluster.machine(active).run("rm", "/run/broken")
         cluster.wait_running("web", active=standby)
         cluster.hasys("retry", "web")
-        cluster.hasys("switchover", "web", "--to", active)  # forgets the failure
+        cluster.hasys("switchover", "web", "--to", active)  # clears the recorded failure
         cluster.wait_running("web", active=active)
     return durations
 
 
 def main() -> int:
-    """Command line."""
+    """Parse the command line, run the benchmark and print the results."""
     parser = argparse.ArgumentParser(description="How soon an application that died runs again.")
     parser.add_argument("--runs", type=int, default=20)
     parser.add_argument("--json", type=Path)

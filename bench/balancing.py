@@ -1,11 +1,12 @@
-"""What a load balancer costs: connections to a server itself and through IPVS of a guest, one run (root, QEMU,
-the packages of ``make vm-test``).
+"""Measure load balancer overhead: direct connections compared with connections through IPVS in a guest.
 
     python -m bench.balancing [--rounds 5] [--json FILE]
 
-By direct routing only what clients send goes through the guest. Client and server are namespaces of this machine. The
-ratio is the median of the rounds, the figures are the best of them. Without KVM the guest is emulated, which makes each
-of its instructions about ten times slower.
+Requires root, QEMU and the packages of ``make vm-test``. Both paths are measured in the same run.
+
+With direct routing, only the traffic that clients send passes through the guest. The client and the server are network
+namespaces on this machine. The ratio is the median over all rounds, and the absolute values are the best of any round.
+Without KVM the guest is emulated, which makes its instructions about ten times slower.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ UPLOAD_BYTES = 32 << 20
 
 
 class SinkHandler(socketserver.StreamRequestHandler):
-    """Takes so many bytes as the first line says, and confirms them."""
+    """A request handler that reads the number of bytes given in the first line and then acknowledges them."""
 
     def handle(self) -> None:
         with suppress(OSError, ValueError):
@@ -42,14 +43,14 @@ class SinkHandler(socketserver.StreamRequestHandler):
 
 
 def upload(address: str, size: int) -> None:
-    """One connection that brings so many bytes."""
+    """Open a connection, send ``size`` bytes and wait for the acknowledgment."""
     with socket.create_connection((address, PORT), timeout=SLOW_TIMEOUT) as connection:
         connection.sendall(b"%d\n" % size + bytes(size))
         assert connection.recv(1) == b"\n"
 
 
 def measure_rate(action: Callable[[], object], count: int = 1) -> float:
-    """So often in a second."""
+    """Call ``action`` ``count`` times and return the number of calls per second."""
     start = time.perf_counter()
     for _ in range(count):
         action()

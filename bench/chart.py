@@ -1,6 +1,9 @@
-"""The failover benchmark as a picture: ``python -m bench.chart RESULTS.json docs/failover.svg``.
+"""Draw the results of the failover benchmark as an SVG chart.
 
-Every run is a dot on a logarithmic axis, the median a bar; red where two machines held the address.
+    python -m bench.chart RESULTS.json docs/failover.svg
+
+Each run is a dot on a logarithmic axis, and the median is a bar. A row is red if two machines ever held the address at
+the same time.
 """
 
 from __future__ import annotations
@@ -16,12 +19,12 @@ from typing import Any
 
 PLOT_LEFT, PLOT_WIDTH, ROW_HEIGHT, PLOT_TOP = 290, 520, 24, 64
 AXIS_MIN_SECONDS, AXIS_MAX_SECONDS = 0.005, 20.0
-"""Seconds at the ends of the axis."""
+"""The durations at the two ends of the axis."""
 _TEXT_COLOR, _MUTED_COLOR, _DOT_COLOR, _OVERLAP_COLOR = "#1f2937", "#9ca3af", "#2563eb", "#dc2626"
 
 
 def x_position(seconds: float) -> float:
-    """Horizontal position of a duration."""
+    """Return the horizontal position of a duration on the axis."""
     fraction = math.log(min(max(seconds, AXIS_MIN_SECONDS), AXIS_MAX_SECONDS) / AXIS_MIN_SECONDS) / math.log(
         AXIS_MAX_SECONDS / AXIS_MIN_SECONDS
     )
@@ -29,12 +32,12 @@ def x_position(seconds: float) -> float:
 
 
 def format_duration(seconds: float) -> str:
-    """A duration in the unit that people say."""
+    """Format a duration in milliseconds if it is below one second, and in seconds otherwise."""
     return f"{seconds * 1000:.0f} ms" if seconds < 1 else f"{seconds:.2f} s"
 
 
 def render_chart(results: dict[str, Any]) -> str:
-    """The picture: one block for each fault, one row for each product."""
+    """Return the SVG document, with one block per fault and one row per product."""
     series = [s for s in results["series"] if s["outages"] and not s["fault"].startswith("kill")]
     faults = list(dict.fromkeys(s["fault"] for s in series))
     lines: list[str] = []
@@ -87,7 +90,7 @@ def _render_text(x: float, y: float, text: str, color: str = _TEXT_COLOR, size: 
 
 
 def main() -> None:
-    """Command line."""
+    """Read the results file named by the first argument and write the chart to the second."""
     source, target = map(Path, sys.argv[1:3])
     target.write_text(render_chart(json.loads(source.read_text())), encoding="utf-8")
 

@@ -1,12 +1,16 @@
-"""Does memory stay where it is? Objects come, change and go, events and operations pile up, watchers come and go.
+"""Check that store memory stays bounded under sustained churn of objects, events, operations and watchers.
 
     python -m bench.churn [--minutes 10] [--pause 0.3] [--json FILE]
 
-Starts three stores of its own on loopback (``bench/loopback.py``) and prints the resident memory of each once in a
-while, at the end what it consists of in each quarter of the time (``bench/inside.py``), before and after a collection
-and after the allocator gave back what was free. At first the bounded histories are filled (20,000 changes for
-watchers, 4,096 answers, 5,000 events, 1,000 operations), which would otherwise take a quarter of an hour and look like
-a leak. ``--pause`` is the time between two rounds of a writer: 4 s cost a tenth of a core, 0.1 s are forty times that.
+The benchmark starts its own three stores on loopback (``bench/loopback.py``) and periodically prints the resident
+memory of each. At the end it prints a memory breakdown for each quarter of the run (``bench/inside.py``), and the
+resident size before a garbage collection, after it, and after the allocator has released its free memory.
+
+The bounded histories are filled first: 20,000 changes for watchers, 4,096 responses, 5,000 events and 1,000 operations.
+Otherwise they would take a quarter of an hour to fill and would look like a leak.
+
+``--pause`` is the time between two rounds of a writer. A pause of 4 s uses a tenth of a core, and 0.1 s is forty times
+that load.
 """
 
 from __future__ import annotations
@@ -29,25 +33,25 @@ from hasys.v1 import objects_pb2 as pb
 
 GROUPS = 8
 RESOURCES_PER_GROUP = 20
-"""Per group, created, changed and deleted over and over."""
+"""The number of resources that each group repeatedly creates, changes and deletes."""
 PADDING = "x" * 1_000
-"""Makes each object about a kilobyte."""
+"""Padding that makes each object about a kilobyte in size."""
 PAUSE_SECONDS = 0.3
-"""Seconds between two rounds of a writer: a busy cluster, not a saturated one."""
+"""The default time between two rounds of a writer. It keeps the cluster busy without saturating it."""
 SAMPLE_INTERVAL_SECONDS = 10.0
-"""Seconds between two readings of the memory."""
+"""The time between two memory samples."""
 OBJECTS_PER_HOUR = 150_000
-"""Objects that change in an hour with a pause of 4 s."""
+"""The number of objects that change in one hour with a pause of 4 s."""
 GROWTH_THRESHOLD = 200
-"""Objects of one type more than before are told."""
+"""A type is reported if its instance count grows by more than this."""
 MEMORY_FIELDS = ("rss", "pss", "used", "free", "mapped", "blocks", "objects")
-"""See ``bench/inside.py``."""
+"""The fields of a memory sample that are summarized. ``bench/inside.py`` describes them."""
 MAX_EVENTS, MAX_OPERATIONS, MAX_CHANGES = 5_000, 1_000, 20_000
-"""What the bounded histories hold."""
+"""The capacities of the store's bounded histories."""
 
 
 def make_application(group: int, number: int, generation: int) -> pb.Object:
-    """A resource of about a kilobyte that differs from generation to generation."""
+    """Return an Application of about a kilobyte that differs in each generation."""
     obj = pb.Object()
     obj.application.metadata.name = f"a{number}-{generation % 7}"
     obj.application.metadata.group = f"churn{group}"
@@ -57,7 +61,7 @@ def make_application(group: int, number: int, generation: int) -> pb.Object:
 
 
 def make_group(group: int) -> pb.Object:
-    """A group that nothing starts."""
+    """Return a Group in Manual failover mode, so that no node starts it."""
     obj = pb.Object()
     obj.group.metadata.name = f"churn{group}"
     obj.group.spec.nodes.add(name="n1", priority=10)
@@ -66,7 +70,7 @@ def make_group(group: int) -> pb.Object:
 
 
 async def request_operation(client: Client, group: int, generation: int, counts: dict[str, int]) -> None:
-    """Ask for an operation that ends at once."""
+    """Request a Pause or Resume operation, which completes immediately."""
     with contextlib.suppress(HasysError):
         kind = pb.OperationSpec.Pause if generation % 2 else pb.OperationSpec.Resume
         await client.create_operation(pb.OperationSpec(type=kind, group=f"churn{group}"))
@@ -74,7 +78,7 @@ async def request_operation(client: Client, group: int, generation: int, counts:
 
 
 async def fill_histories(client: Client, counts: dict[str, int]) -> None:
-    """Fill every bounded history."""
+    """Fill every bounded history of the store to its capacity."""
     await client.apply([make_group(group) for group in range(GROUPS)])
     for _ in range(MAX_EVENTS // 100):
         events = [pb.Event(type="Normal", reason="Churn", message=PADDING[:100], time=now()) for _ in range(100)]
@@ -90,7 +94,7 @@ async def fill_histories(client: Client, counts: dict[str, int]) -> None:
 
 
 async def run_writer(client: Client, group: int, deadline: float, pause: float, counts: dict[str, int]) -> None:
-    """One writer: whole groups of resources come, change and go; operations are asked for."""
+    """Create, change and delete the resources of one group until ``deadline``, and request operations on it."""
     group_object = make_group(group)
     generation = 0
     while time.monotonic() < deadline:
@@ -99,7 +103,7 @@ async def run_writer(client: Client, group: int, deadline: float, pause: float, 
             group_object,
             *(make_application(group, number, generation) for number in range(RESOURCES_PER_GROUP)),
         ]
-        with contextlib.suppress(HasysError):  # a conflict with a deletion that is under way: the next round writes
+        with contextlib.suppress(HasysError):  # conflict with a pending deletion; retry next round
             await client.apply(objects, prune=True)
             counts["objects"] += len(objects)
         if generation % 5 == 0:
@@ -111,7 +115,7 @@ async def run_writer(client: Client, group: int, deadline: float, pause: float, 
 
 
 async def run_watcher(client: Client, deadline: float, pause: float, counts: dict[str, int]) -> None:
-    """Watchers that come, take a little and go; one in ten wants everything."""
+    """Open and close short-lived watches until ``deadline``. Every tenth watch subscribes to all kinds."""
     number = 0
     while time.monotonic() < deadline:
         kinds = ("Application", "Group") if number % 10 else ()
@@ -124,7 +128,7 @@ async def run_watcher(client: Client, deadline: float, pause: float, counts: dic
 
 
 def resident_mib(pid: int) -> float:
-    """Resident memory of a process in MiB."""
+    """Return the resident memory of a process in MiB."""
     for line in Path(f"/proc/{pid}/status").read_text().splitlines():
         if line.startswith("VmRSS:"):
             return int(line.split()[1]) / 1024
@@ -132,7 +136,7 @@ def resident_mib(pid: int) -> float:
 
 
 async def sample_memory(cluster: LoopbackCluster, deadline: float, counts: dict[str, int]) -> None:
-    """Ask each store for its memory once in a while; print how much is resident."""
+    """Periodically request a memory sample from each store and print its resident size."""
     start = time.monotonic()
     while time.monotonic() < deadline:
         await asyncio.sleep(SAMPLE_INTERVAL_SECONDS)
@@ -143,14 +147,14 @@ async def sample_memory(cluster: LoopbackCluster, deadline: float, counts: dict[
 
 
 def quarterly_means(rows: list[dict[str, Any]], field: str) -> list[float]:
-    """Mean of a figure in each quarter of the time."""
+    """Return the mean of ``field`` in each quarter of the run."""
     values = [float(row[field]) for row in rows if not row["label"]]
     size = max(1, len(values) // 4)
     return [round(statistics.mean(values[n * size : (n + 1) * size] or [0.0]), 2) for n in range(4)]
 
 
 def growing_types(rows: list[dict[str, Any]]) -> dict[str, int]:
-    """Types of which there are many more at the end than after the first quarter."""
+    """Return the types whose instance count grew notably between the first quarter and the end of the run."""
     samples = [row["kinds"] for row in rows if not row["label"]]
     early, late = samples[len(samples) // 4], samples[-1]
     growth = {kind: count - early.get(kind, 0) for kind, count in late.items()}
@@ -160,7 +164,7 @@ def growing_types(rows: list[dict[str, Any]]) -> dict[str, int]:
 
 
 async def run(cluster: LoopbackCluster, minutes: float, pause: float) -> dict[str, Any]:
-    """Churn for so long; what each store's memory was in each quarter of that time."""
+    """Generate churn for ``minutes`` and return each store's memory use in each quarter of that time."""
     counts = {"objects": 0, "operations": 0, "watches": 0, "watched": 0}
     context = load_context(cluster.context)
     async with Client(context) as writer_client, Client(context) as watcher_client:
@@ -192,7 +196,7 @@ async def run(cluster: LoopbackCluster, minutes: float, pause: float) -> dict[st
 
 
 def main() -> None:
-    """Print, and write JSON when asked."""
+    """Run the benchmark, print the results and optionally write them as JSON."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--minutes", type=float, default=10.0)
     parser.add_argument("--pause", type=float, default=PAUSE_SECONDS)

@@ -1,12 +1,14 @@
-"""Replicated directories beside the plain directory and GlusterFS, on one disk in one run (root).
+"""Compare a replicated directory with a plain directory and GlusterFS, on the same disk in the same run.
 
     python -m bench.copies [--rounds 3] [--only write] [--at /srv] [--gluster] [--json FILE]
 
-Two workers on this machine keep a directory the same, over mutual TLS on the loopback: each change is confirmed by
-both. GlusterFS has two bricks of a replicated volume here too, with write-behind off, so that it answers as late, and
-the same priority. All take their turn in each round: the ratio is the median of the rounds, the figures are the best of
-them. The last columns are the processor's seconds of all rounds, in the programs that keep the copies: a busy machine
-changes them least.
+Requires root. Two workers on this machine replicate a directory over mutual TLS on loopback, and both acknowledge each
+change. GlusterFS likewise runs two bricks of a replicated volume on this machine. It has the same scheduling priority,
+and write-behind is off so that it acknowledges writes equally late.
+
+The products take turns in each round. The ratio is the median over all rounds, and the absolute values are the best of
+any round. The last columns show the CPU seconds that the replication processes used in all rounds. Other load on the
+machine affects those values least.
 """
 
 from __future__ import annotations
@@ -31,10 +33,10 @@ from bench.pgbench import transaction_rate
 from tests.directories.stage import create_environment
 
 HOST_ADDRESS = "10.99.0.1"
-"""Of this machine, in a network of its own: GlusterFS takes no loopback address."""
+"""The address of this machine in a private network namespace. GlusterFS rejects loopback addresses."""
 IN_NAMESPACE_ENV = "HASYS_BENCH_INSIDE"
 NICE_PREFIX = ("nice", "-n", "-10")
-"""The workers of hasys give themselves this priority: GlusterFS gets it too, as other programs may be at work."""
+"""Gives GlusterFS the priority that the hasys workers give themselves, because other programs may be running."""
 
 
 WORKLOADS: dict[str, tuple[str, Callable[[str], float]]] = {
@@ -51,7 +53,7 @@ WORKLOADS: dict[str, tuple[str, Callable[[str], float]]] = {
 
 @contextmanager
 def hasys_directory(root: Path) -> Iterator[str]:
-    """The directory that two workers keep the same."""
+    """Yield the path of a directory that two workers replicate."""
     with create_environment(root, loss_timeout=10.0, direct=True) as pair:
         pair.init_replica_set()
         for node in pair.nodes:
@@ -63,7 +65,7 @@ def hasys_directory(root: Path) -> Iterator[str]:
 
 @contextmanager
 def gluster_volume(root: Path) -> Iterator[str]:
-    """A volume with two bricks, mounted."""
+    """Yield the mount point of a replicated GlusterFS volume with two bricks."""
     state_dirs = {"lib": "/var/lib/glusterd", "log": "/var/log/glusterfs", "run": "/run/gluster"}
     for name, path in state_dirs.items():
         (root / name).mkdir(parents=True)
@@ -99,7 +101,7 @@ def gluster_volume(root: Path) -> Iterator[str]:
 
 
 def cpu_seconds(root: Path) -> float:
-    """Seconds of the processor, of all programs that work below a directory."""
+    """Return the total CPU seconds of all processes whose command line mentions ``root``."""
     total = 0.0
     for process in psutil.process_iter():
         with suppress(psutil.Error):

@@ -1,10 +1,13 @@
-"""A farm of sixteen whole nodes: what each of them costs, and how soon all kernels have other clients (root).
+"""Measure the per-node cost of a farm of sixteen full nodes, and how quickly clients are redistributed.
 
     python -m bench.crew [--nodes 16] [--seconds 20] [--rounds 10] [--json FILE]
 
-Each node is a machine of the lab with all of its processes, two of them and a witness have stores. Real machines share
-no processor, so here stores come before agents, as guards do everywhere. ``measure_redistribution`` is from the decision, as its event
-is dated, until the kernel of the last node that had to was told of other buckets.
+Requires root. Each node is a lab machine that runs all hasys processes. Two of the nodes and a witness run stores. Real
+machines do not share CPUs, so the benchmark raises the scheduling priority of the stores and then of the agents. Guards
+always run at raised priority.
+
+``measure_redistribution`` is the time from the decision, as dated by its event, until the kernel of the last affected
+node has received its new buckets.
 """
 
 from __future__ import annotations
@@ -34,24 +37,24 @@ from hasys.netlink import attributes, messages, read_events
 from tests.lab.watched import Cluster, Lab
 
 NFT_MSG_NEWSETELEM, NFT_MSG_DELSETELEM = 12, 14
-"""linux/netfilter/nf_tables.h."""
+"""Message types from linux/netfilter/nf_tables.h."""
 NFTA_SET_ELEM_LIST_SET = 2
-"""Of a message about elements: the attribute with the set's name."""
+"""The attribute of a set element message that holds the name of the set."""
 TIMEOUT_SECONDS = 120.0
-"""Seconds within which all must serve."""
+"""The time within which all nodes must be serving."""
 SETTLE_SECONDS = 10.0
 VOTERS = 3
 """Two nodes and the witness."""
 QUIET_SECONDS = 1.0
-"""Seconds without a change in any kernel: all is shared."""
+"""Redistribution counts as complete when no kernel has changed for this long."""
 
 
 class BucketMonitor:
-    """When buckets were opened or closed on any node, as the kernels tell it."""
+    """A monitor of nftables events that records when any node last opened or closed buckets."""
 
     def __init__(self, cluster: Cluster, names: Sequence[str]) -> None:
         self.last_change = 0.0
-        """By the wall clock."""
+        """The wall-clock time of the last bucket change."""
         self._selector = selectors.DefaultSelector()
         for name in names:
             self._selector.register(in_netns(cluster.machine(name).netns, _open_event_socket), selectors.EVENT_READ)
@@ -65,12 +68,13 @@ class BucketMonitor:
             for key, _ in self._selector.select(0.2):
                 now = time.time()
                 assert isinstance(key.fileobj, socket.socket)
-                matches = [_is_bucket_change(data) for data in read_events(key.fileobj)]  # all of it is taken
+                # a list, so that the socket is drained
+                matches = [_is_bucket_change(data) for data in read_events(key.fileobj)]
                 if any(matches):
                     self.last_change = now
 
     def wait_quiet(self, since: float) -> float:
-        """Wait for the last change of one that began after ``since``."""
+        """Wait until the bucket changes that began after ``since`` have stopped, and return the time of the last."""
         deadline = time.time() + TIMEOUT_SECONDS
         while self.last_change < since or time.time() < self.last_change + QUIET_SECONDS:
             if time.time() > deadline:
@@ -88,6 +92,7 @@ class BucketMonitor:
 
 
 def _open_event_socket() -> socket.socket:
+    """Return a non-blocking netlink socket that is subscribed to nftables events."""
     sock = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, NETLINK_NETFILTER)
     sock.bind((0, 0))
     sock.setsockopt(270, 1, NFNLGRP_NFTABLES)  # SOL_NETLINK, NETLINK_ADD_MEMBERSHIP
@@ -95,7 +100,10 @@ def _open_event_socket() -> socket.socket:
 
 
 def _is_bucket_change(data: bytes) -> bool:
-    """Whether other clients are served from now on: an element of a set ``mine_...``."""
+    """Return whether ``data`` adds or deletes an element of a ``mine_...`` set.
+
+    Such a change alters the set of clients that the node serves.
+    """
     return any(
         kind >> 8 == NFNL_SUBSYS_NFTABLES
         and kind & 0xFF in (NFT_MSG_NEWSETELEM, NFT_MSG_DELSETELEM)
@@ -105,20 +113,20 @@ def _is_bucket_change(data: bytes) -> bool:
 
 
 def farm_manifest(names: Sequence[str], weight: int = 1) -> str:
-    """On all of them; ``weight``: of the first one, beside the others' 1."""
+    """Return the manifest of a farm on all given nodes. The first node has ``weight``, the others 1."""
     nodes = [{"name": name, "weight": 1 if index else weight} for index, name in enumerate(names)]
     spec = {"mode": "Farm", "nodes": nodes}
     return "---\n" + json.dumps({"apiVersion": "hasys/v1", "kind": "Group", "metadata": {"name": "web"}, "spec": spec})
 
 
 def is_serving(status: Status, count: int) -> bool:
-    """Every node has its part of the clients."""
+    """Return whether ``count`` farm instances each have a share of the clients."""
     web: dict[str, Any] = next((group for group in status["groups"] if group["name"] == "web"), {})
     return len([instance for instance in web.get("seats", []) if instance["percent"]]) == count
 
 
 def set_realtime_priority(cluster: Cluster, role: str) -> None:
-    """Machines of their own would leave them their processors."""
+    """Give all processes of ``role`` real-time priority, to imitate machines that have their own CPUs."""
     for name in cluster.members:
         for pid in cluster.machine(name).processes(role):
             for task in Path(f"/proc/{pid}/task").iterdir():
@@ -130,13 +138,13 @@ def _store_pids(cluster: Cluster) -> list[int]:
 
 
 def list_events(cluster: Cluster, *args: str) -> list[dict[str, Any]]:
-    """The newest last."""
+    """Return the events that ``hasys events`` lists with the given arguments, oldest first."""
     events: list[dict[str, Any]] = json.loads(cluster.hasys("events", "-o", "json", *args, timeout=TIMEOUT_SECONDS))
     return events
 
 
 def measure_redistribution(cluster: Cluster, monitor: BucketMonitor, weight: int) -> float:
-    """Seconds from the decision until the last kernel was told, after another weight of the first node."""
+    """Change the first node's weight and return the seconds from the decision until the last kernel update."""
     start = time.time()
     cluster.apply(farm_manifest(cluster.nodes, weight))
     last_change = monitor.wait_quiet(start)
@@ -145,7 +153,7 @@ def measure_redistribution(cluster: Cluster, monitor: BucketMonitor, weight: int
 
 
 def run(options: argparse.Namespace) -> dict[str, Any]:
-    """Figures of one cluster."""
+    """Start one cluster, measure it and return the results."""
     with Lab() as lab:
         cluster = Cluster(lab, observers=[f"o{n}" for n in range(1, options.nodes - 1)])
         cluster.start()
@@ -181,7 +189,7 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
 
 
 def main() -> int:
-    """Command line."""
+    """Parse the command line, run the benchmark and print the results."""
     parser = argparse.ArgumentParser(description="What a farm of whole nodes costs.")
     parser.add_argument("--nodes", type=int, default=16)
     parser.add_argument("--seconds", type=float, default=20.0)

@@ -1,15 +1,16 @@
-"""A hundred nodes of which three vote: what the leader's store costs (no root).
+"""Measure the load on the leader's store in a cluster of a hundred nodes with three voters.
 
     python -m bench.crowd [--nodes 100] [--groups 100] [--farms 0] [--seconds 30] [--json FILE] [--profile-to DIR]
 
-The stores of two nodes and a witness are real processes on loopback (``bench/loopback.py``). The guards of all nodes
-that run groups are simulated in this process: the keeper of each with its real datagrams, ten keep-alives a second.
-Another process stands for their agents: two watches each, and figures every three seconds. Each group is assigned to a
-node, so that grants name it; nothing is started. Processor time is what /proc says of each store.
+Does not require root. The stores of two nodes and a witness are real processes on loopback (``bench/loopback.py``).
+This process simulates the guards of all nodes that run groups: each has a real lease holder that sends real datagrams,
+ten keepalives per second. A second process simulates the agents, each with two watches and a metrics report every three
+seconds. Each group is assigned to a node, so that it appears in grants, but nothing is started. The CPU time of each
+store is read from /proc.
 
-``--farms`` of them run on every node. Then a weight is changed, and changed back, which gives every node other buckets:
-``shared`` is from the decision, as its event is dated, until the last guard has them all, without the time of its
-kernel.
+``--farms`` of the groups are farms that run on every node. The benchmark then changes a weight and changes it back,
+which gives every node different buckets. ``shared`` is the time from the decision, as dated by its event, until the
+last guard has all of its buckets. It does not include the time that the kernel would need.
 """
 
 from __future__ import annotations
@@ -53,30 +54,30 @@ from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 SETTLE_SECONDS = 10.0
-"""Seconds after the last node was Ready."""
+"""The time to wait after the last node has become Ready."""
 TIMEOUT_SECONDS = 120.0
-"""Seconds within which every node must be Ready."""
+"""The time within which every node must become Ready."""
 HEALTH = GuardHealth(armed=True, agent_connected=True, version="bench")
 
 
 @dataclass
 class SimulatedGuard:
-    """A node's guard without anything to fence: keeper and datagrams."""
+    """A guard that has nothing to fence. It consists of a lease holder and its datagram socket."""
 
     config: NodeConfig
     grant_count: int = 0
     buckets_changed: asyncio.Event = field(default_factory=asyncio.Event)
-    """Other buckets are open than before."""
+    """Set when the open buckets change."""
     _planned_epochs: dict[str, int] = field(default_factory=dict)
-    """Group -> epoch."""
+    """The epoch of the registered plan, by group name."""
     revocation_count: int = 0
-    """How many groups it has lost."""
+    """The number of times that this guard has lost a group."""
     buckets_changed_at: float = 0.0
-    """By the wall clock."""
+    """The wall-clock time of the last bucket change."""
     _timer: asyncio.TimerHandle | None = field(default=None, repr=False)
 
     def start(self) -> None:
-        """Begin to send."""
+        """Open the socket and start sending keepalives."""
         config, loop = self.config, asyncio.get_running_loop()
         self._key = parse_secret(config.node_secret.read_bytes())
         stores = [m.name for m in config.voters]
@@ -89,14 +90,14 @@ class SimulatedGuard:
         self._on_timer()
 
     def stop(self) -> None:
-        """As if its machine lost power."""
+        """Stop abruptly, as if the machine had lost power."""
         if self._timer is not None:
             self._timer.cancel()
         asyncio.get_running_loop().remove_reader(self._socket)
         self._socket.close()
 
     def held_groups(self) -> set[str]:
-        """The groups that it may serve now."""
+        """Return the groups that this guard may currently serve."""
         return {group for group, held in self._holder.holdings().items() if held.permitted_version is not None}
 
     def _on_timer(self) -> None:
@@ -133,9 +134,12 @@ class SimulatedGuard:
             self._holder.schedule.on_hint(message, time.monotonic())
 
     def _apply_effects(self, effects: Iterable[Effect]) -> None:
-        """The filter of a seat is what it would do for; addresses it has none."""
+        """Apply the lease holder's effects.
+
+        Only revocations and the bucket filter of a farm instance are simulated. There are no addresses.
+        """
         for effect in effects:
-            if isinstance(effect, Revoke):  # this process was late
+            if isinstance(effect, Revoke):  # this process renewed too late
                 self.revocation_count += 1
                 self._holder.instances.record_open(effect.group, 0, 0)
                 self._apply_effects(self._holder.on_released(effect.group, effect.epoch, time.monotonic()))
@@ -146,35 +150,38 @@ class SimulatedGuard:
                 asyncio.get_running_loop().call_soon(self._on_timer)
 
     def open_buckets(self, farm: str) -> int:
-        """The buckets that this node serves."""
+        """Return the bitmap of the buckets of ``farm`` that this node serves."""
         return self._holder.instances.open_buckets().get(instance_name(farm, self.config.name), 0)
 
 
 async def simulate_agent(config: NodeConfig) -> None:
-    """What an agent asks of the cluster all the time."""
+    """Generate the steady load of one agent: two watches and periodic metrics reports."""
     async with Client(from_node_config(config)) as client, asyncio.TaskGroup() as tasks:
         tasks.create_task(_consume_watch(client, []))
         tasks.create_task(_consume_watch(client, ["Operation"]))
         while True:
             await asyncio.sleep(METRICS_INTERVAL_SECONDS)
             metrics = mpb.NodeFigures(cpu=3.0, memory=20.0, processes=100, time=wall_clock())
-            with contextlib.suppress(HasysError):  # as agents do: the next ones come soon
+            with contextlib.suppress(HasysError):  # like a real agent; the next report follows soon
                 await client.report(config.name, figures=metrics)
 
 
 async def simulate_agents(directory: Path) -> None:
-    """All of them. Each would have a machine of its own: here they come after what is measured."""
-    os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))  # what is measured may have real-time priority
+    """Simulate all agents.
+
+    Real agents would have their own machines, so these run at a lower priority than the measured processes.
+    """
+    os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))  # the parent may have real-time priority
     os.nice(10)
     async with asyncio.TaskGroup() as tasks:
         configs = _load_configs(directory)
         for config in configs:
             tasks.create_task(simulate_agent(config))
-            await asyncio.sleep(METRICS_INTERVAL_SECONDS / len(configs))  # machines do not start at the same instant
+            await asyncio.sleep(METRICS_INTERVAL_SECONDS / len(configs))  # stagger the starts
 
 
 def _load_configs(directory: Path) -> list[NodeConfig]:
-    """Of all nodes that run groups, in this order on each call."""
+    """Return the configurations of all nodes that run groups, in a stable order."""
     configs = (load(file) for file in sorted(directory.glob("*/node.yaml")))
     return [config for config in configs if config.me.runs_groups]
 
@@ -185,7 +192,7 @@ async def _consume_watch(client: Client, kinds: Sequence[str]) -> None:
 
 
 def make_groups(count: int, nodes: Sequence[str]) -> list[pb.Object]:
-    """Empty groups, one node each."""
+    """Return ``count`` empty groups with one node each."""
     objects = []
     for number in range(count):
         obj = pb.Object()
@@ -196,7 +203,7 @@ def make_groups(count: int, nodes: Sequence[str]) -> list[pb.Object]:
 
 
 def make_farm(number: int, nodes: Sequence[str], *, weight: int = 1) -> pb.Object:
-    """On all nodes; ``weight``: of the first one, beside the others' 1."""
+    """Return a farm on all given nodes. The first node has ``weight``, the others 1."""
     obj = pb.Object()
     obj.group.metadata.name, obj.group.spec.mode = f"farm{number}", pb.GroupSpec.Farm
     for index, node in enumerate(nodes):
@@ -205,7 +212,7 @@ def make_farm(number: int, nodes: Sequence[str], *, weight: int = 1) -> pb.Objec
 
 
 class FarmTracker:
-    """What the leader has decided about the clients of ``farm0``, and whether every guard does so."""
+    """A tracker of the leader's bucket assignment for ``farm0`` and of whether every guard has applied it."""
 
     def __init__(self, client: Client, guards: Sequence[SimulatedGuard]) -> None:
         self._client, self._guards = client, guards
@@ -215,7 +222,7 @@ class FarmTracker:
             guard.buckets_changed = self._updated
 
     async def watch_decisions(self) -> None:
-        """Read each decision."""
+        """Watch the cluster and record each new bucket assignment with its time."""
         async for response in self._client.watch(["Group", "Event"], "farm0"):
             for obj in (change.object for change in response.changes):
                 if obj.event.reason == "ClientsShared":
@@ -225,7 +232,10 @@ class FarmTracker:
             self._updated.set()
 
     async def wait_converged(self, since: float = 0.0) -> float:
-        """Seconds from the last decision, which is younger than ``since``, until the last guard had what it should."""
+        """Wait until all guards have applied a decision made after ``since``.
+
+        Return the seconds from the last decision until the last guard had its buckets.
+        """
         async with asyncio.timeout(TIMEOUT_SECONDS):
             while self._decided_at <= since or not self._is_converged():
                 self._updated.clear()
@@ -237,14 +247,17 @@ class FarmTracker:
         return all_assigned and all(g.open_buckets("farm0") == self._shares[g.config.name] for g in self._guards)
 
     async def reweight(self, weight: int) -> float:
-        """The same after another weight of the first node."""
+        """Change the first node's weight and return the convergence time, as :meth:`wait_converged` does."""
         start = time.time()
         await self._client.apply([make_farm(0, [guard.config.name for guard in self._guards], weight=weight)])
         return await self.wait_converged(start)
 
 
 async def run(cluster: LoopbackCluster, options: argparse.Namespace) -> dict[str, object]:
-    """Share of a core that each store used, and how many keep-alives were answered a second."""
+    """Start the simulated agents and return the results.
+
+    The results include each store's share of a core and the number of keepalives answered per second.
+    """
     guards = [SimulatedGuard(config) for config in _load_configs(cluster.directory)]
     agents_process = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "bench.crowd", "--agents-of", str(cluster.directory), stderr=asyncio.subprocess.DEVNULL
@@ -269,7 +282,7 @@ async def _measure(
             ready = 0
             while ready < len(cluster.names):
                 await asyncio.sleep(0.5)
-                with contextlib.suppress(HasysError):  # so many that come at once may cost a leader its place
+                with contextlib.suppress(HasysError):  # the burst of new nodes can cause an election
                     ready = sum(node.state == "Ready" for node in (await client.status()).nodes)
         if options.farms:
             tracker = FarmTracker(client, guards)
@@ -298,7 +311,7 @@ async def _measure(
 
 
 def main() -> int:
-    """Command line."""
+    """Parse the command line, run the benchmark and print the results."""
     parser = argparse.ArgumentParser(description="What a hundred nodes cost the leader.")
     parser.add_argument("--nodes", type=int, default=100)
     parser.add_argument("--groups", type=int, default=100)

@@ -1,6 +1,7 @@
-"""How long can a client not write when its database's server is lost, and is a confirmed row ever missing?
+"""Measure the write outage after a database server fails, and check that no committed row is lost.
 
-hasys's copied PostgreSQL beside Patroni, same run, same kind of machines. See bench/README.md.
+The benchmark compares PostgreSQL replicated by hasys with Patroni, in the same run and on the same kind of machines.
+See bench/README.md.
 """
 
 from __future__ import annotations
@@ -24,17 +25,20 @@ from tests.lab.watched import Cluster, Lab
 VIP = "10.77.0.100"
 FAULTS = ("power loss", "switchover", "server killed")
 OBSERVE_SECONDS = 2.0
-"""Seconds watched after the client can write again."""
+"""How long observation continues after the client can write again."""
 
 
 class DatabaseProduct(ABC):
-    """Keeps a copy of one database on each of two machines, and an address with the one that takes writes."""
+    """A product that replicates a database across two machines and keeps an address on the primary."""
 
     name: str
     setup_commands: int
-    """Lines that a person types on three bare Debian machines until clients can write; bench/README.md lists them."""
+    """The number of commands that a user types on three bare Debian machines before clients can write.
+
+    bench/README.md lists them.
+    """
     edited_files: int
-    """Files to edit meanwhile."""
+    """The number of files that the user edits during that setup."""
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
@@ -42,15 +46,15 @@ class DatabaseProduct(ABC):
 
     @abstractmethod
     def stabilize(self) -> str:
-        """Undo the last fault and wait until no confirmed row would be lost in the next; returns who takes writes."""
+        """Undo the last fault, wait until another would lose no committed row, and return the primary's name."""
 
     @abstractmethod
     def switchover(self) -> None:
-        """The orderly move."""
+        """Perform a planned switchover."""
 
 
 class Hasys(DatabaseProduct):
-    """hasys with a witness."""
+    """hasys with two nodes and a witness."""
 
     setup_commands, edited_files = 8, 0
 
@@ -59,7 +63,7 @@ class Hasys(DatabaseProduct):
         self.name = f"hasys, profile {profile}"
         self.cluster = Cluster(lab, profile=profile)
         self.cluster.start()
-        lab.record.data.chmod(0o711)  # the database's user must get there
+        lab.record.data.chmod(0o711)  # the database user needs access
         for name in self.cluster.nodes:
             install(self.cluster.machine(name))
         self.cluster.wait_ready()
@@ -104,14 +108,14 @@ PRODUCTS: dict[str, Callable[[Lab], DatabaseProduct]] = {
 
 @dataclass
 class Series:
-    """All runs of one fault on one product."""
+    """The results of all runs of one fault on one product. The field names are keys of the JSON output."""
 
     product: str
     fault: str
     outages: list[float] = field(default_factory=list)
-    """Seconds."""
+    """The outage of each run, in seconds."""
     lost: int = 0
-    """Confirmed rows that were missing after any of these runs or an earlier one."""
+    """The number of committed rows that were missing after any of these runs or an earlier one."""
 
     def table_row(self) -> list[str]:
         median, worst = statistics.median(self.outages), max(self.outages)
@@ -119,7 +123,7 @@ class Series:
 
 
 def measure(product: DatabaseProduct, writer: Writer, series: Series) -> None:
-    """Do the fault once, and watch until another could follow."""
+    """Inject the fault once, and observe until the product is ready for the next fault."""
     active = product.stabilize()
     writer.wait_answer(60)
     machine = product.lab.machines[active]
@@ -141,7 +145,7 @@ def measure(product: DatabaseProduct, writer: Writer, series: Series) -> None:
 
 
 def main() -> int:
-    """Run, print, and fail (1) when hasys lost a confirmed row."""
+    """Run the benchmark and print the results. Return 1 if hasys lost a committed row."""
     parser = argparse.ArgumentParser(prog="bench.databases", description=__doc__)
     parser.add_argument("--runs", type=int, default=5, help="how often each fault (default 5)")
     parser.add_argument("--product", action="append", choices=sorted(PRODUCTS), help="only these (default: all)")

@@ -1,9 +1,10 @@
-"""What the file system of replicated directories costs, beside the plain directory in the same run (root).
+"""Measure the overhead of the replicated directory file system against a plain directory in the same run.
 
     python -m bench.directories [--rounds 5] [--only write] [--at /srv] [--json FILE]
 
-One directory is served with no other copy: this is what FUSE and the worker's own loop take. The network comes on top.
-Both take their turn in each round; the ratio is the median of the rounds, the figures are the best of them.
+Requires root. The directory is served without a second replica, so the result is the cost of FUSE and of the worker's
+event loop. Network costs come on top of that. The two directories take turns in each round. The ratio is the median
+over all rounds, and the absolute values are the best of any round.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ MIB = 1 << 20
 
 
 def sequential_write_rate(directory: str, size: int, total: int, synced: bool = False) -> float:
-    """Bytes a second, into a new file."""
+    """Write ``total`` bytes to a new file in blocks of ``size`` and return the bytes per second."""
     data = os.urandom(size)
     Path(f"{directory}/file").unlink(missing_ok=True)
     fd = os.open(f"{directory}/file", os.O_CREAT | os.O_WRONLY)
@@ -58,7 +59,7 @@ def sequential_write_rate(directory: str, size: int, total: int, synced: bool = 
 
 
 def scattered_write_rate(directory: str, count: int) -> float:
-    """Writes of 4 KiB a second, here and there in a file that exists."""
+    """Write 4 KiB blocks at scattered offsets of an existing file and return the writes per second."""
     data, blocks = os.urandom(4096), 4096
     fd = os.open(f"{directory}/small", os.O_CREAT | os.O_WRONLY)
     os.truncate(fd, blocks * 4096)
@@ -80,7 +81,10 @@ def _write_and_sync(path: str, count: int) -> None:
 
 
 def synced_write_rate(directory: str, writers: int, count: int) -> float:
-    """Writes of 4 KiB, each with fdatasync, a second, by so many processes with a file each."""
+    """Return the rate per second of 4 KiB writes that are each followed by fdatasync.
+
+    Each of the ``writers`` processes writes to its own file.
+    """
     context = get_context("fork")
     processes = [context.Process(target=_write_and_sync, args=(f"{directory}/log{n}", count)) for n in range(writers)]
     start = time.perf_counter()
@@ -92,7 +96,7 @@ def synced_write_rate(directory: str, writers: int, count: int) -> float:
 
 
 def create_rate(directory: str, count: int) -> float:
-    """New files a second, each with a few bytes."""
+    """Create ``count`` files of a few bytes each and return the files per second."""
     subdirectory = tempfile.mkdtemp(dir=directory)
     start = time.perf_counter()
     for number in range(count):
@@ -103,7 +107,7 @@ def create_rate(directory: str, count: int) -> float:
 
 
 def stat_rate(directory: str, count: int) -> float:
-    """Files a second that are listed and looked at, for the first time."""
+    """List and stat ``count`` files with a cold cache and return the files per second."""
     subdirectory = Path(tempfile.mkdtemp(dir=directory))
     for number in range(count):
         (subdirectory / str(number)).touch()
@@ -116,13 +120,13 @@ def stat_rate(directory: str, count: int) -> float:
 
 
 def read_rate(directory: str, total: int, cached: bool) -> float:
-    """Bytes a second of a file, in pieces of 128 KiB."""
+    """Read a file in 128 KiB blocks and return the bytes per second."""
     path = f"{directory}/read"
     if not os.path.exists(path):
         Path(path).write_bytes(os.urandom(total))
     fd = os.open(path, os.O_RDONLY)
     if not cached:
-        os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)  # of this mount alone: the directory below keeps it
+        os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)  # this mount only; the backing file stays cached
     start = time.perf_counter()
     while os.read(fd, 128 << 10):
         pass
@@ -147,7 +151,7 @@ WORKLOADS: dict[str, tuple[str, Callable[[str], float]]] = {
 
 @dataclass(frozen=True)
 class WorkloadResult:
-    """One load."""
+    """The result of one workload. The field names are keys of the JSON output."""
 
     load: str
     unit: str
@@ -157,7 +161,7 @@ class WorkloadResult:
 
 
 def measure(workload: str, plain: str, served: str, rounds: int) -> WorkloadResult:
-    """Both in turn, so that what else the computer does hits both."""
+    """Run a workload alternately in both directories, so that background load affects both equally."""
     unit, run = WORKLOADS[workload]
     pairs = [(run(plain), run(served)) for _ in range(rounds)]
     ratio = median(served_rate / plain_rate for plain_rate, served_rate in pairs)

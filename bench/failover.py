@@ -1,6 +1,8 @@
-"""How long is a virtual IP away, and did two machines ever hold it? hasys beside keepalived and Pacemaker, same run.
+"""Measure the outage of a virtual IP after a fault, and check whether two machines ever held it.
 
-Usage: ``python -m bench.failover [--runs N] [--product NAME...] [--json FILE]`` (root). See bench/README.md.
+    python -m bench.failover [--runs N] [--product NAME...] [--json FILE]
+
+Requires root. The benchmark compares hasys with keepalived and Pacemaker in the same run. See bench/README.md.
 """
 
 from __future__ import annotations
@@ -35,25 +37,31 @@ PRODUCTS: dict[str, Callable[[Lab, Sequence[str]], FailoverProduct]] = {
 DEFAULT_PRODUCTS = ("hasys", "keepalived-1s", "keepalived-0.1s", "pacemaker", "pacemaker-1000")
 
 OBSERVE_SECONDS = 0.5
-"""Seconds watched after service has returned: a late second holder must show."""
+"""How long observation continues after service has returned, so that a late second holder is detected."""
 OBSERVE_AFTER_KILL_SECONDS = 2.0
-"""Seconds watched after a kill, which should not be felt at all: long enough for a restart to go wrong."""
+"""How long observation continues after a process is killed.
+
+Clients should not notice the kill at all. The time is long enough for a restart to go wrong.
+"""
 IDLE_SECONDS = 10.0
-"""Seconds over which the cost at rest is taken."""
+"""The period over which the idle cost is measured."""
 
 
 @dataclass
 class Series:
-    """All runs of one fault on one product; seconds."""
+    """The results of all runs of one fault on one product.
+
+    Times are in seconds. The field names are keys of the JSON output.
+    """
 
     product: str
     fault: str
     outages: list[float] = field(default_factory=list)
     lost: list[int] = field(default_factory=list)
     overlaps: list[float] = field(default_factory=list)
-    """Length of each time with two holders."""
+    """The duration of each period with two holders."""
     blind: float = 0.0
-    """Longest pause of probe or watcher in any run: nothing shorter than this can be told apart."""
+    """The longest stall of the probe or the observer in any run. Shorter times cannot be resolved."""
 
     def table_row(self) -> list[str]:
         worst = max(self.overlaps, default=0.0)
@@ -72,24 +80,24 @@ class Series:
 
 @dataclass(frozen=True)
 class IdleCost:
-    """One machine at rest."""
+    """The resource use of one idle machine. The field names are keys of the JSON output."""
 
     product: str
     machine: str
     cpu_percent: float
-    """Of one core."""
+    """CPU use as a percentage of one core."""
     resident_mb: float
     proportional_mb: float
 
 
 def quantile(values: Sequence[float], q: float) -> float:
-    """The smallest value that at least the share ``q`` of all values do not exceed (nearest rank)."""
+    """Return the smallest value that at least the fraction ``q`` of all values do not exceed (nearest rank)."""
     ordered = sorted(values)
     return ordered[max(0, -(-len(ordered) * round(q * 100) // 100) - 1)]
 
 
 def measure(product: FailoverProduct, fault: str, runs: int) -> Series:
-    """Do a fault ``runs`` times, each from a settled state."""
+    """Inject a fault ``runs`` times, each time from a stable state, and return the results."""
     series = Series(product.name, fault)
     for i in range(runs):
         active = product.stabilize()
@@ -115,14 +123,14 @@ def measure(product: FailoverProduct, fault: str, runs: int) -> Series:
 
 
 def ratio_rows(series: Sequence[Series]) -> list[list[str]]:
-    """Each median as a multiple of the first product's."""
+    """Return table rows that give each median outage as a multiple of the first product's median."""
     baseline = {s.fault: statistics.median(s.outages) for s in series if s.product == series[0].product}
     others = [s for s in series if s.product != series[0].product and s.fault in baseline]
     return [[s.product, s.fault, f"{statistics.median(s.outages) / baseline[s.fault]:.2f}"] for s in others]
 
 
 def measure_idle_cost(product: FailoverProduct) -> list[IdleCost]:
-    """What each machine costs while nothing happens."""
+    """Return the CPU and memory use of each machine while the cluster is idle."""
     product.stabilize()
     names = [n for n in product.lab.machines if n in ("n1", "n2", "w")]
     before = {n: product.lab.machines[n].usage() for n in names}
@@ -138,7 +146,7 @@ def measure_idle_cost(product: FailoverProduct) -> list[IdleCost]:
 
 
 def describe_host() -> str:
-    """What this was measured on."""
+    """Return a one-line description of the hardware, software and current load of this machine."""
     model = "unknown processor"
     for line in Path("/proc/cpuinfo").read_text().splitlines():
         if line.startswith("model name"):
@@ -153,7 +161,7 @@ def describe_host() -> str:
 
 
 def format_table(header: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    """Plain columns, first two to the left, figures to the right."""
+    """Format a plain-text table. The first two columns are left-aligned and the others right-aligned."""
     widths = [max(len(r[i]) for r in (header, *rows)) for i in range(len(header))]
     return "\n".join(
         "  ".join(c.ljust(w) if i < 2 else c.rjust(w) for i, (c, w) in enumerate(zip(r, widths, strict=True))).rstrip()
@@ -166,7 +174,7 @@ def _format_ms(seconds: float) -> str:
 
 
 def main() -> int:
-    """Run, print, and fail (1) when hasys ever had two holders."""
+    """Run the benchmark and print the results. Return 1 if hasys ever had two holders."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--runs", type=int, default=10, help="how often each fault (default 10)")
     parser.add_argument(

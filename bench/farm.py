@@ -1,11 +1,13 @@
-"""A farm of three nodes beside HAProxy in front of the same three servers, in one run (root, nginx, haproxy, wrk).
+"""Compare a farm of three nodes with HAProxy in front of the same three servers, in the same run.
 
     python -m bench.farm [--rounds 5] [--seconds 3] [--json FILE]
 
-Clients, servers and HAProxy are namespaces of this machine, so all share its processors: what costs less work is
-faster. Gate and filter are those of the guard, without any process of hasys. Then one node serves everybody, with
-the relay on it and on another node: the difference is what the way over the relay costs. Figures are medians of the
-rounds, ratios too.
+Requires root, nginx, haproxy and wrk. The clients, the servers and HAProxy are network namespaces that share this
+machine's CPUs, so the setup that does less work is faster. The packet filters are those that the guard installs, but no
+hasys process runs.
+
+In a second comparison, one node serves all clients, with the relay first on that node and then on another. The
+difference is the cost of the hop through the relay. All values and ratios are medians over the rounds.
 """
 
 from __future__ import annotations
@@ -31,9 +33,8 @@ from tests.lab.guard_rig import Namespace, until
 
 PORT = 8090
 TRANSFER_BYTES = 1 << 20
-"""Bytes of one download or upload."""
+"""The size of one download or upload."""
 HAPROXY_ADDRESS = "10.88.0.9"
-"""Of HAProxy."""
 NGINX_CONFIG = """\
 user root; daemon off; worker_processes 1; pid {folder}/{name}.pid; error_log /dev/null crit;
 events {{ worker_connections 4096; }}
@@ -59,11 +60,11 @@ WORKLOADS: Mapping[str, tuple[str, str, float]] = {
     "download": ("MB/s", "-c 8 {at}/big", TRANSFER_BYTES / 1e6),
     "upload": ("MB/s", "-c 8 -s {folder}/upload.lua {at}/new/file", TRANSFER_BYTES / 1e6),
 }
-"""Unit, words for wrk, and what one request counts."""
+"""For each workload: the unit, the arguments for wrk, and the value of one request in that unit."""
 
 
 def run_wrk(client: Namespace, directory: Path, address: str, workload: str, seconds: float) -> float:
-    """What wrk reaches; what fails counts as nothing."""
+    """Run a workload with wrk and return the throughput. Exit if wrk reports no completed request."""
     _, wrk_args, units_per_request = WORKLOADS[workload]
     output = client.run(
         f"wrk -t 1 -d {seconds:g}s --timeout 5s {wrk_args.format(at=f'http://{address}:{PORT}', folder=directory)}"
@@ -86,7 +87,7 @@ def _running(ns: Namespace, *argv: str) -> Iterator[None]:
 
 @contextmanager
 def farm_environment(directory: Path) -> Iterator[Farm]:
-    """Three nodes with a web server each, and HAProxy on a machine of its own on the same switch."""
+    """Yield a farm of three nodes that each run a web server, with HAProxy on another machine of the same switch."""
     with ExitStack() as stack:
         farm = stack.enter_context(Farm(Path(stack.enter_context(tempfile.TemporaryDirectory(dir=directory)))))
         for node in farm.nodes:
@@ -118,11 +119,11 @@ def _is_responding(address: str) -> bool:
 
 
 Measurements = dict[str, dict[str, list[float]]]
-"""Load -> way -> figures."""
+"""The throughput of each round, by workload and then by setup."""
 
 
 def compare(setups: Mapping[str, Callable[[str], float]], rounds: int) -> Measurements:
-    """All ways in turn, each load."""
+    """Run every workload on each setup in turn, ``rounds`` times."""
     results: Measurements = {workload: {setup: [] for setup in setups} for workload in WORKLOADS}
     for _ in range(rounds):
         for workload in WORKLOADS:
@@ -133,7 +134,7 @@ def compare(setups: Mapping[str, Callable[[str], float]], rounds: int) -> Measur
 
 
 def build_comparisons(farm: Farm, directory: Path, seconds: float) -> dict[str, dict[str, Callable[[str], float]]]:
-    """What is compared with what."""
+    """Return, for each comparison, the functions that run a workload on its two setups."""
 
     def on_all_nodes(workload: str) -> float:
         farm.reset()
@@ -159,7 +160,7 @@ def build_comparisons(farm: Farm, directory: Path, seconds: float) -> dict[str, 
 
 
 def table_rows(results: Measurements) -> list[list[str]]:
-    """Load, unit, both figures, and the second by the first."""
+    """Return one row per workload: its name, the unit, both medians, and the ratio of the second to the first."""
     lines = []
     for workload, by_setup in results.items():
         first, second = by_setup.values()
@@ -171,7 +172,7 @@ def table_rows(results: Measurements) -> list[list[str]]:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Command line."""
+    """Parse the command line, run the benchmark and print the results."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=3.0, help="of each measurement")
@@ -181,7 +182,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if shutil.which(program) is None:
             sys.exit(f"needs {program}: apt install {program}")
     results = {}
-    with tempfile.TemporaryDirectory(dir="/dev/shm") as name:  # what is uploaded costs no disk
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as name:  # keep uploads off the disk
         directory = Path(name)
         directory.chmod(0o755)
         (directory / "files" / "new").mkdir(parents=True)

@@ -1,11 +1,14 @@
-"""A thousand nodes with five thousand groups, their state in etcd: what that costs, and how it fails over (no root).
+"""Measure the cost and the failover times of a thousand nodes with five thousand groups stored in etcd.
 
     python -m bench.fleet [--nodes 1000] [--groups 5000] [--store etcd] [--seconds 30] [--json FILE]
 
-Three stores and three servers of etcd are real processes on loopback. Every other node is added through the API, with
-a certificate of its own. Their guards are simulated in a process as in ``bench/crowd.py``, their agents in another:
-each has a real agent's connection, watches and cache, tells its figures, and reports at once that what it got runs.
-A group has two nodes and one step. Then one node is lost, and then the leader.
+Does not require root. Three stores and three etcd servers are real processes on loopback. Every other node is added
+through the API with its own certificate. One process simulates the guards of these nodes, as in ``bench/crowd.py``, and
+another simulates their agents. Each simulated agent has the connection, watches and cache of a real agent, reports its
+metrics, and immediately reports its assigned resources as running.
+
+Each group has two nodes and one resource. After measuring the idle cost, the benchmark fails one node and then the
+leader.
 """
 
 from __future__ import annotations
@@ -49,9 +52,9 @@ from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 TIMEOUT_SECONDS = 300.0
-"""Seconds for each step."""
+"""The timeout of each step."""
 START_INTERVAL_SECONDS = 0.02
-"""Seconds between the starts of two machines."""
+"""The time between the starts of two simulated machines."""
 TIMING_SECONDS = {
     "ttl": 15,
     "heartbeat": 1,
@@ -60,20 +63,20 @@ TIMING_SECONDS = {
     "election_min": 5,
     "election_max": 7,
 }
-"""Seconds, as docs/reference/large.md recommends."""
+"""The timing that docs/reference/large.md recommends."""
 GROUPS_PER_APPLY = 250
-"""Groups of one apply; the next one follows when they run."""
+"""The number of groups in one apply. The next apply follows when they are running."""
 
 
-# ---------------------------------------------------------------- the machines
+# ---------------------------------------------------------------- simulated nodes
 class SimulatedAgent:
-    """Runs nothing, and says that all runs."""
+    """An agent that runs nothing and reports all of its assigned resources as running."""
 
     def __init__(self, config: NodeConfig) -> None:
         self._config, self.cache = config, ObjectCache()
         self._report_due = asyncio.Event()
         self.received_count = 0
-        """Objects that it was told."""
+        """The number of object changes that this agent has received."""
 
     async def run(self) -> None:
         async with Client(from_node_config(self._config), lasting=True) as client, asyncio.TaskGroup() as tasks:
@@ -91,7 +94,7 @@ class SimulatedAgent:
             pass
 
     def _pending_statuses(self) -> dict[Ref, pb.ResourceStatus]:
-        """What was assigned to this node, and is not reported yet."""
+        """Return a Running status for each resource that is assigned to this node and not yet reported."""
         node, statuses = self._config.name, {}
         for name, group in self.cache.groups.items():
             assignment = group.status.assignment
@@ -109,12 +112,15 @@ class SimulatedAgent:
                     await self._report_due.wait()
             self._report_due.clear()
             metrics = mpb.NodeFigures(cpu=3.0, memory=20.0, processes=100, time=wall_clock())
-            with contextlib.suppress(HasysError):  # as agents do: the next one comes soon
+            with contextlib.suppress(HasysError):  # like a real agent; the next report follows soon
                 await store.report(AgentReport(self._pending_statuses(), metrics=metrics))
 
 
 def _use_store_priority() -> None:
-    """Processors are shared among sessions, and these stand for a thousand machines."""
+    """Give this process its own session, with the priority of a store.
+
+    The kernel shares CPU time among sessions, and this process stands for a thousand machines.
+    """
     os.setsid()
     with contextlib.suppress(OSError):
         Path("/proc/self/autogroup").write_text(str(NICE))
@@ -153,19 +159,22 @@ async def _run_guards(configs: Sequence[NodeConfig], pipe: Connection) -> None:
 
 
 async def _serve_commands(pipe: Connection, handler: Callable[[str, str], object]) -> None:
-    """Without a thread, which would keep a process that failed from ending and saying why."""
+    """Answer the commands that arrive on ``pipe``, forever.
+
+    No thread is used, because it would keep a failed process from exiting and printing its error.
+    """
     asyncio.get_running_loop().add_reader(pipe, lambda: pipe.send(handler(*pipe.recv())))
     await asyncio.Event().wait()
 
 
 def _run_simulator(role: str, directory: Path, pipe: Connection) -> None:
     configs = [config for file in sorted(directory.glob("*/node.yaml")) if (config := load(file)).me.runs_groups]
-    gc.set_threshold(100_000, 50, 1_000)  # a collection of one machine would stop all of them
+    gc.set_threshold(100_000, 50, 1_000)  # one collection would stall every simulated machine
     asyncio.run({"agents": _run_agents, "guards": _run_guards}[role](configs, pipe))
 
 
 class SimulatorProcess:
-    """The process of all guards, or of all agents."""
+    """A child process that simulates either all guards or all agents."""
 
     def __init__(self, role: str, directory: Path) -> None:
         context = multiprocessing.get_context("spawn")
@@ -175,7 +184,11 @@ class SimulatorProcess:
         child_pipe.close()
 
     async def send_command(self, command: str = "count", name: str = "") -> Any:
-        """Guards: groups held and given up; agents: objects heard. ``lose``: that machine falls silent."""
+        """Send a command to the child process and return the response.
+
+        For ``count``, the guards return the number of groups held and the number lost, and the agents return the number
+        of object changes received. ``lose`` makes the node ``name`` unreachable.
+        """
         self._pipe.send((command, name))
         return await asyncio.to_thread(self._pipe.recv)
 
@@ -184,8 +197,9 @@ class SimulatorProcess:
         self._process.join()
 
 
-# ---------------------------------------------------------------- what is measured
+# ---------------------------------------------------------------- measurements
 async def apply_timing(client: Client) -> None:
+    """Apply ``TIMING_SECONDS`` to the cluster."""
     (obj,) = (await client.list("Cluster")).objects
     obj.cluster.metadata.ClearField("resource_version")
     for name, value in TIMING_SECONDS.items():
@@ -194,7 +208,7 @@ async def apply_timing(client: Client) -> None:
 
 
 async def add_nodes(client: Client, cluster: LoopbackCluster, count: int) -> list[str]:
-    """Observers, as 'hasys member add' makes them; returns their names."""
+    """Add ``count`` observers in the same way as ``hasys member add``, and return their names."""
     first, ca = (
         load(cluster.directory / VOTER_NAMES[0] / "node.yaml"),
         CertificateAuthority.load(cluster.directory / "ca"),
@@ -210,7 +224,10 @@ async def add_nodes(client: Client, cluster: LoopbackCluster, count: int) -> lis
 
 
 def make_group(number: int, nodes: Sequence[str]) -> list[pb.Object]:
-    """It prefers one node; the groups of that one have different second ones."""
+    """Return a group and its single resource.
+
+    Groups that prefer the same node have different second nodes.
+    """
     name, preferred = f"g{number}", number % len(nodes)
     group, delay = pb.Object(), pb.Object()
     group.group.metadata.name = name
@@ -222,7 +239,7 @@ def make_group(number: int, nodes: Sequence[str]) -> list[pb.Object]:
 
 
 class ClusterWatcher:
-    """A client that follows every node and group."""
+    """A client that watches every node and group."""
 
     def __init__(self) -> None:
         self.cache, self._updated = ObjectCache(), asyncio.Event()
@@ -233,7 +250,7 @@ class ClusterWatcher:
             self._updated.set()
 
     async def wait_until(self, condition: Callable[[], bool]) -> float:
-        """Seconds that it took."""
+        """Wait until the cache is synced and ``condition`` is true, and return the elapsed seconds."""
         start = time.monotonic()
         async with asyncio.timeout(TIMEOUT_SECONDS):
             while not (self.cache.synced and condition()):
@@ -254,7 +271,7 @@ class ClusterWatcher:
 
 
 async def measure_idle_cost(pids: dict[str, int], seconds: float) -> dict[str, object]:
-    """Percent of a core, and resident megabytes."""
+    """Return the CPU use, as a percentage of one core, and the resident megabytes of each process."""
     before = {name: process_usage(pid)[0] for name, pid in pids.items()}
     await asyncio.sleep(seconds)
     after = {name: process_usage(pid) for name, pid in pids.items()}
@@ -262,7 +279,7 @@ async def measure_idle_cost(pids: dict[str, int], seconds: float) -> dict[str, o
 
 
 async def measure(cluster: LoopbackCluster, etcd: Etcd | None, options: argparse.Namespace) -> dict[str, object]:
-    """Each figure is printed when it is known."""
+    """Run all measurements and return the results. Each result is also printed as soon as it is known."""
     results: dict[str, object] = {}
 
     def record(label: str, value: object) -> None:
@@ -293,7 +310,7 @@ async def measure(cluster: LoopbackCluster, etcd: Etcd | None, options: argparse
             await watcher.wait_until(partial(watcher.has_running, numbers.stop))
         record("all groups applied and Running, s", round(time.monotonic() - start, 1))
         record("objects that an agent has heard by then", round(await agents.send_command() / options.nodes))
-        await asyncio.sleep(10)  # not measured: the leader looks whether the groups are redundant
+        await asyncio.sleep(10)  # not measured; the leader checks group redundancy
 
         start = time.monotonic()
         leader = (await client.status(timeout=TIMEOUT_SECONDS)).cluster.leader
@@ -321,10 +338,10 @@ async def measure(cluster: LoopbackCluster, etcd: Etcd | None, options: argparse
         await client.apply(make_group(options.groups, nodes[1:]), timeout=TIMEOUT_SECONDS)
         await watcher.wait_until(lambda: watcher.count_running() == options.groups + 1)
         record("leader killed: a new group is Running, s", round(time.monotonic() - start, 1))
-        live_nodes = options.nodes - 1 - (leader == "w")  # a witness is its store
+        live_nodes = options.nodes - 1 - (leader == "w")  # a witness consists of its store alone
         await watcher.wait_until(lambda: watcher.count_ready() == live_nodes)
         record("... and all living nodes are Ready, s", round(time.monotonic() - start, 1))
-        await asyncio.sleep(TIMING_SECONDS["ttl"] + 5)  # not measured: every lease of the old leader is over
+        await asyncio.sleep(TIMING_SECONDS["ttl"] + 5)  # not measured; the old leader's leases expire
         held, lost_after = await guards.send_command()
         record("groups given up for that", lost_after - lost_before)
         record("groups held in the end", held)
@@ -345,7 +362,7 @@ async def run(options: argparse.Namespace) -> dict[str, object]:
 
 
 def main() -> int:
-    """Command line."""
+    """Parse the command line and run the benchmark."""
     parser = argparse.ArgumentParser(description="A thousand nodes with five thousand groups.")
     parser.add_argument("--nodes", type=int, default=1_000)
     parser.add_argument("--groups", type=int, default=5_000)

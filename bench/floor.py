@@ -1,10 +1,11 @@
-"""What a write costs at least when a program outside of the kernel keeps two copies, whatever the program is (root).
+"""Measure the minimum cost of a write for any user-space program that keeps two replicas.
 
     python -m bench.floor [--size 131072] [--rounds 30]
 
-The plain directory copies the bytes into memory once. Here are two of the steps that a copy on another node adds, each
-with nothing around it: FUSE hands the bytes to a server, which forgets them; TLS encrypts and decrypts them, in one
-process without a network. The ratio is the most that any such program reaches of the plain directory.
+Requires root. A write to a plain directory copies the data into memory once. This benchmark isolates two of the steps
+that replication to another node adds. In the first, FUSE passes the data to a server that discards it. In the second,
+TLS encrypts and decrypts the data within one process, without a network. The ratio is an upper bound on the throughput
+of any such program, relative to the plain directory.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ WRITES_PER_ROUND = 200
 
 
 class TlsPair:
-    """Both ends of a connection between two nodes."""
+    """Both ends of a TLS connection between two nodes, connected in memory."""
 
     def __init__(self, directory: Path) -> None:
         ca, to_server, to_client = make_ca(), ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -71,7 +72,7 @@ class TlsPair:
                 continue
 
     def time_transfer(self, size: int) -> float:
-        """For so many bytes, there and out of it again."""
+        """Return the mean seconds needed to encrypt and decrypt ``size`` bytes."""
         data, buffer = memoryview(os.urandom(size)), bytearray(TLS_RECORD_BYTES)
         start = time.perf_counter()
         for _ in range(WRITES_PER_ROUND):

@@ -1,11 +1,12 @@
-"""What a cluster costs while nothing happens, process by process (root).
+"""Measure the resource use of each process of an idle cluster.
 
     python -m bench.idle [--seconds 60] [--telemetry] [--json FILE]
 
-Two nodes and a witness in a lab, one group with one virtual IP; nobody watches; with ``--telemetry`` each node exports
-and its page is read every 15 s. Processor time is what /proc says of
-every process (user and system), so it does not depend on what else the computer does, except for colder caches.
-Proportional memory counts pages that several processes share once.
+Requires root. The lab has two nodes, a witness and one group with one virtual IP, and no client watches the cluster.
+With ``--telemetry``, each node exports metrics, which are scraped every 15 s.
+
+CPU time (user and system) is read from /proc for each process, so other load on the machine affects it only through
+colder caches. Proportional memory counts shared pages once.
 """
 
 from __future__ import annotations
@@ -25,34 +26,34 @@ from hasys.lab.lab import Lab, missing
 
 ROLES = ("node", "witness", "store", "guard", "agent", "telemetry")
 SCRAPE_INTERVAL_SECONDS = 15.0
-"""Seconds between two readings of the page for Prometheus."""
+"""The time between two scrapes of the Prometheus endpoint."""
 SCRAPE_SCRIPT = "import sys, urllib.request; urllib.request.urlopen(sys.argv[1], timeout=10).read()"
 SETTLE_SECONDS = 10.0
-"""Seconds after the cluster has come to rest: connections are tried again, caches are filled."""
+"""The time to wait after the cluster is stable, while connections are retried and caches fill."""
 
 
 @dataclass(frozen=True)
 class ProcessCost:
-    """One process, over the time of the measurement."""
+    """The resource use of one process during the measurement. The field names are keys of the JSON output."""
 
     machine: str
     role: str
     cpu_percent: float
-    """Of one core."""
+    """CPU use as a percentage of one core."""
     resident_mb: float
     proportional_mb: float
     wakes_per_second: float
-    """Voluntary context switches of all of its threads."""
+    """The rate of voluntary context switches, summed over all threads."""
 
 
 def cpu_ticks(pid: int) -> int:
-    """Processor time of a process so far, in clock ticks."""
+    """Return the CPU time that a process has used so far, in clock ticks."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()
     return int(fields[11]) + int(fields[12])
 
 
 def count_wakeups(pid: int) -> int:
-    """Voluntary context switches of a process so far."""
+    """Return the number of voluntary context switches of a process so far."""
     return sum(
         int(line.split()[1])
         for task in Path(f"/proc/{pid}/task").iterdir()
@@ -62,7 +63,7 @@ def count_wakeups(pid: int) -> int:
 
 
 def memory_mib(pid: int) -> tuple[float, float]:
-    """Resident and proportional MiB."""
+    """Return the resident and the proportional set size of a process, in MiB."""
     sizes_kib = {
         key: int(rest.split()[0])
         for key, _, rest in (
@@ -73,7 +74,7 @@ def memory_mib(pid: int) -> tuple[float, float]:
 
 
 def measure_processes(cluster: Cluster, seconds: float, scraped: Sequence[str] = ()) -> list[ProcessCost]:
-    """Every process of every member, while the pages of the members in ``scraped`` are read."""
+    """Return the cost of every process of every member, while scraping the members in ``scraped``."""
     pids = [
         (name, role, pid) for name in cluster.members for role in ROLES for pid in cluster.machine(name).processes(role)
     ]
@@ -99,7 +100,7 @@ def measure_processes(cluster: Cluster, seconds: float, scraped: Sequence[str] =
 
 
 def main() -> int:
-    """Command line."""
+    """Parse the command line, run the benchmark and print the results."""
     parser = argparse.ArgumentParser(description="What an idle cluster costs.")
     parser.add_argument("--seconds", type=float, default=60.0)
     parser.add_argument("--telemetry", action="store_true")

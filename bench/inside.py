@@ -1,9 +1,10 @@
-"""Runs a command of hasys in this process and tells, when asked by a signal, what its memory consists of.
+"""Run a hasys command in this process and write a breakdown of its memory when a signal arrives.
 
     python bench/inside.py FILE store run --config node.yaml
 
-SIGUSR1 appends one line of JSON to FILE. SIGUSR2 does so before, after a full collection, and after the allocator has
-given back what it does not need: what only waited to be freed, and what only lay free, are then told apart.
+SIGUSR1 appends one line of JSON to FILE. SIGUSR2 appends three: one immediately, one after a full garbage collection,
+and one after the allocator has released its unused memory. Comparing them separates uncollected garbage from memory
+that was merely free.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ from pathlib import Path
 from types import FrameType
 
 TOP_TYPES = 40
-"""So many of the most frequent types of objects are told."""
+"""The number of most frequent object types that are reported."""
 
 
 class _Mallinfo(ctypes.Structure):
-    """``struct mallinfo2`` of the C library; bytes, all arenas together."""
+    """The C library's ``struct mallinfo2``. Sizes are in bytes and cover all arenas."""
 
     _fields_ = tuple((name, ctypes.c_size_t) for name in (
         "arena", "ordblks", "smblks", "hblks", "hblkhd", "usmblks", "fsmblks", "uordblks", "fordblks", "keepcost",
@@ -36,7 +37,7 @@ _libc.mallinfo2.restype = _Mallinfo
 
 
 def _page_usage() -> dict[str, float]:
-    """Resident and proportional size, and the part of it that no file stands behind, in MiB."""
+    """Return the resident, proportional and anonymous memory of this process, in MiB."""
     sizes = {}
     for line in Path("/proc/self/smaps_rollup").read_text("ascii").splitlines()[1:]:
         name, _, rest = line.partition(":")
@@ -45,8 +46,11 @@ def _page_usage() -> dict[str, float]:
 
 
 def sample_memory(label: str = "") -> dict[str, object]:
-    """What there is now. ``used``, ``free``, ``mapped``: of the C library's allocator, in MiB; ``blocks``: Python's
-    small objects; ``objects``, ``type_counts``: those that its collector knows."""
+    """Return a breakdown of the current memory use.
+
+    ``used``, ``free`` and ``mapped`` describe the C library's allocator, in MiB. ``blocks`` counts Python's
+    small-object allocations. ``objects`` and ``type_counts`` count the objects that the garbage collector tracks.
+    """
     blocks = sys.getallocatedblocks()
     info = _libc.mallinfo2()
     mib = 1024.0 * 1024.0
@@ -69,7 +73,7 @@ def sample_memory(label: str = "") -> dict[str, object]:
 
 
 def collect_garbage() -> dict[str, object]:
-    """Free what only waited for the collector; tell what it was, and which functions' frames were in it."""
+    """Run a full collection and return the types of the garbage and the functions whose frames were in it."""
     gc.set_debug(gc.DEBUG_SAVEALL)
     gc.collect()
     gc.set_debug(0)
@@ -81,7 +85,7 @@ def collect_garbage() -> dict[str, object]:
 
 
 def main() -> None:
-    """Install the signals, then be hasys."""
+    """Install the signal handlers and run hasys with the remaining arguments."""
     output_path = Path(sys.argv[1])
 
     def write_sample(label: str = "", **extra: object) -> None:

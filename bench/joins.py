@@ -1,11 +1,13 @@
-"""How long copies of many files take to be filled, compared, and brought up to date again (root).
+"""Measure the initial sync, the verification and the incremental resync of a replica with many files.
 
     python -m bench.joins [--files 1000000] [--together 1000] [--changed 100] [--restored] [--disk FILE] [--at /srv]
 
-Two workers on this machine, each with a disk of its own in a file, over mutual TLS on the loopback. The first join
-fills an empty copy; then everything is compared, once more while a program writes 4 KiB after 4 KiB; then the second
-node is lost, some files change, and the node comes back. What is sent first, and the copy that comes back, are not in
-memory. With ``--restored`` both copies have the files from the beginning, as from one backup.
+Requires root. Two workers run on this machine, each with its own disk image, and connect over mutual TLS on loopback.
+The first resync fills an empty replica. The replicas are then compared in full twice, the second time while a program
+writes 4 KiB blocks continuously. Finally the second node is killed, some files change, and the node returns.
+
+The page cache is cold for the initial sync and for the returning replica. With ``--restored``, both replicas start with
+all files, as if restored from the same backup.
 """
 
 from __future__ import annotations
@@ -27,11 +29,11 @@ from hasys.directories import talk
 from tests.directories import stage
 
 DISK_BYTES_PER_FILE = 5400
-"""Bytes of a disk for each file: a block, its inode, and what the file system has beside them."""
+"""The disk space for each file: one block, its inode, and the overhead of the file system."""
 
 
 class BackgroundWriter:
-    """Writes 4 KiB, again and again."""
+    """A thread that writes 4 KiB blocks to a file continuously."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -50,31 +52,31 @@ class BackgroundWriter:
                     file.seek(0)
 
     def stop(self) -> float:
-        """Writes in a second."""
+        """Stop the thread and return the mean number of writes per second."""
         self._stop.set()
         self._thread.join()
         return self._writes / (time.monotonic() - self._started_at)
 
 
 def peak_memory_mb(pid: int, field: str = "VmHWM") -> int:
-    """Most resident memory so far, in MB."""
+    """Return the peak resident memory of a process so far, in MB."""
     lines = Path(f"/proc/{pid}/status").read_text("ascii").splitlines()
     return next(int(line.split()[1]) for line in lines if line.startswith(field)) // 1000
 
 
 def cpu_seconds(pid: int) -> float:
-    """Seconds."""
+    """Return the CPU seconds that a process has used so far."""
     times = Path(f"/proc/{pid}/stat").read_text("ascii").rsplit(")", 1)[1].split()[11:13]
     return sum(map(int, times)) / os.sysconf("SC_CLK_TCK")
 
 
 @contextmanager
 def timed(label: str, nodes: Sequence[stage.Node]) -> Iterator[None]:
-    """Says how long it took, and what the workers needed."""
+    """Print the duration of the block, with the CPU time and the peak memory of the workers."""
     pids = [node.worker.pid for node in nodes if node.worker is not None]
     before = [cpu_seconds(pid) for pid in pids]
     for pid in pids:
-        Path(f"/proc/{pid}/clear_refs").write_text("5", "ascii")  # the most is counted anew
+        Path(f"/proc/{pid}/clear_refs").write_text("5", "ascii")  # reset the peak
     start = time.monotonic()
     yield
     elapsed = time.monotonic() - start
@@ -89,7 +91,10 @@ def timed(label: str, nodes: Sequence[stage.Node]) -> Iterator[None]:
 
 
 def file_path(node: stage.Node, number: int, files_per_directory: int) -> Path:
-    """Of a file: so many are in a directory, and a hundred such directories in another one."""
+    """Return the path of file ``number``.
+
+    Each directory holds ``files_per_directory`` files, and each parent directory holds a hundred such directories.
+    """
     directory = number // files_per_directory
     return node.path / f"part{directory // 100}" / str(directory) / str(number)
 
@@ -97,7 +102,7 @@ def file_path(node: stage.Node, number: int, files_per_directory: int) -> Path:
 def create_files(
     node: stage.Node, files: int, files_per_directory: int, create_file: Callable[[Path, int], None]
 ) -> None:
-    """On a new disk."""
+    """Create ``files`` files on the node's empty disk."""
     for number in range(files):
         path = file_path(node, number, files_per_directory)
         if number % files_per_directory == 0:
@@ -112,7 +117,7 @@ def _write_file(path: Path, number: int) -> None:
 
 
 def create_disk(node: stage.Node, files: int) -> None:
-    """With an inode for each of them."""
+    """Create and mount an ext4 disk image that has an inode for each of ``files`` files."""
     image = node.path.with_name("bench.img")
     with image.open("wb") as file:
         file.truncate((files * DISK_BYTES_PER_FILE) + (600 << 20))
@@ -122,15 +127,15 @@ def create_disk(node: stage.Node, files: int) -> None:
 
 
 def _mount(node: stage.Node) -> None:
-    """As a disk that does several things at once."""
+    """Mount the node's disk image on a loop device with direct I/O, so that it serves requests concurrently."""
     command = ["losetup", "--find", "--show", "--direct-io=on", node.path.with_name("bench.img")]
     disk = subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
     subprocess.run(["mount", disk, node.path], check=True)
-    subprocess.run(["losetup", "--detach", disk], check=True)  # once it is unmounted
+    subprocess.run(["losetup", "--detach", disk], check=True)  # takes effect at unmount
 
 
 def restore_disk(node: stage.Node, disk: Path) -> None:
-    """It begins with what lies on such a disk."""
+    """Copy the image ``disk`` to the node and mount it."""
     subprocess.run(["cp", "--sparse=always", disk, node.path.with_name("bench.img")], check=True)
     _mount(node)
 
@@ -138,7 +143,10 @@ def restore_disk(node: stage.Node, disk: Path) -> None:
 def stat_random_files(
     node: stage.Node, files: int, files_per_directory: int, stop: threading.Event
 ) -> tuple[float, float]:
-    """Files that are looked at for the first time, anywhere: how many a second, and the longest of 100 waits."""
+    """Stat random uncached files until ``stop`` is set.
+
+    Return the files per second and the 99th percentile of the latency in seconds.
+    """
     rng, latencies = random.Random(1), []
     while not stop.is_set():
         start = time.monotonic()
@@ -148,7 +156,7 @@ def stat_random_files(
 
 
 def drop_caches(nodes: Sequence[stage.Node]) -> None:
-    """Nothing of these disks is in memory: they are mounted anew."""
+    """Remount the nodes' disks, so that none of their content is in the page cache."""
     for node in nodes:
         node.unmount_disk()
         image = node.path.with_name("bench.img")
@@ -159,7 +167,7 @@ def drop_caches(nodes: Sequence[stage.Node]) -> None:
 
 
 def compare_replicas(node: stage.Node) -> None:
-    """Until it has said how it went."""
+    """Request a full comparison and wait until the worker reports that the replicas are identical."""
     node.events.clear()
     node.send(talk.Compare())
     stage.wait_until(lambda: "was compared: it is the same" in node.event_log(), "it was compared", node)

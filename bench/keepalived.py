@@ -1,8 +1,8 @@
-"""keepalived in a lab, as Debian ships it: the rival that the benchmark and the lab's own tests are held against.
+"""Run Debian's keepalived in a lab, as a baseline for the failover benchmark and the lab's own tests.
 
-One VRRP instance; the highest priorities, because the skew that lower ones add is up to a whole interval; no
-preemption, because an address that came back would move twice; everything else at its default. VRRP version 3 where
-adverts come more often than each second: version 2 counts in whole seconds.
+There is one VRRP instance. It uses the highest priorities, because lower ones add a skew of up to a whole advertisement
+interval. Preemption is off, because the address would otherwise move twice when a machine returns. All other settings
+are the defaults. Intervals below one second use VRRP version 3, because version 2 counts in whole seconds.
 """
 
 from __future__ import annotations
@@ -31,11 +31,14 @@ vrrp_instance web {{
 """
 
 ROLE = "keepalived"
-"""Name of its processes for :meth:`Machine.kill` and friends."""
+"""The process name to pass to :meth:`Machine.kill` and similar methods."""
 
 
 def start(lab: Lab, machines: Mapping[str, int], address: str, interval: float) -> dict[str, Machine]:
-    """Machines (name -> host number) that run keepalived with adverts every ``interval`` seconds."""
+    """Start machines that run keepalived and advertise every ``interval`` seconds.
+
+    ``machines`` maps each machine name to its host number.
+    """
     version = 2 if interval >= 1 else 3
     started = {}
     for rank, (name, host) in enumerate(machines.items()):

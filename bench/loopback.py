@@ -1,4 +1,4 @@
-"""A cluster of three real store processes on loopback addresses, for benchmarks: no root, no namespaces."""
+"""Run three real store processes on loopback addresses for benchmarks, without root or namespaces."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from typing import Any, Self
 
 VOTER_NAMES = ("n1", "n2", "w")
 READY_TIMEOUT_SECONDS = 15.0
-"""Seconds within which a fresh cluster must answer."""
+"""The time within which a new cluster must respond."""
 TRIM_TIMEOUT_SECONDS = 120.0
-"""Seconds within which each store must have told about its memory, on a busy computer too."""
+"""The time within which each store must have written its memory samples, even on a busy machine."""
 MEMORY_SAMPLER = Path(__file__).with_name("inside.py")
 
 
@@ -29,14 +29,17 @@ def _hasys_argv(*args: str) -> list[str]:
 
 
 def process_usage(pid: int) -> tuple[float, float]:
-    """Processor seconds of a process so far, and its resident megabytes."""
+    """Return the CPU seconds that a process has used so far, and its resident megabytes."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()
     seconds = (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
     return seconds, int(fields[21]) * os.sysconf("SC_PAGE_SIZE") / 2**20
 
 
 class LoopbackCluster:
-    """``with Loopback() as cluster``: three ``hasys store run`` processes; ``cluster.context`` is their client.yaml."""
+    """A context manager that runs three ``hasys store run`` processes.
+
+    ``context`` is the path of the cluster's ``client.yaml``.
+    """
 
     def __init__(
         self,
@@ -47,18 +50,21 @@ class LoopbackCluster:
         init_options: Sequence[str] = (),
         separate_sessions: bool = False,
     ) -> None:
-        """``init_options``: more of ``hasys init``. ``separate_sessions``: each store has a session, and so the priority over other
-        sessions that it has on a real machine."""
+        """Create the cluster's directory without starting anything.
+
+        ``init_options`` are additional arguments for ``hasys init``. With ``separate_sessions``, each store runs in its
+        own session and so has the same priority over other sessions as on a real machine.
+        """
         self._init_options, self._separate_sessions = init_options, separate_sessions
         self.names = (*VOTER_NAMES, *(f"o{i}" for i in range(1, observers + 1)))
-        """Members; stores run for :data:`VOTER_NAMES` alone."""
+        """The names of all members. Only those in :data:`VOTER_NAMES` run a store."""
         self.directory = self._directory = Path(tempfile.mkdtemp(prefix="hasys-bench."))
         self._profile_to = profile_to
-        """When given, each process runs under cProfile and writes ``NAME.prof`` there at its end."""
+        """If set, each process runs under cProfile and writes ``NAME.prof`` to this directory when it exits."""
         self._sample_memory = sample_memory
-        """Each process tells what its memory consists of: see :meth:`memory_samples`."""
+        """Whether each process can report a breakdown of its memory. See :meth:`memory_samples`."""
         self._subnet = f"127.77.{secrets.randbelow(256)}"
-        """A random one: several clusters may run beside each other."""
+        """The subnet is random, so that several clusters can run at the same time."""
         self.context = self._directory / "client" / "client.yaml"
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
 
@@ -88,7 +94,7 @@ class LoopbackCluster:
         return self
 
     def start_member(self, name: str) -> None:
-        """Start this member, which does not run."""
+        """Start the store of a member that is not running."""
         self.processes[name] = self._spawn(name)
 
     def _spawn(self, name: str) -> subprocess.Popen[bytes]:
@@ -115,16 +121,16 @@ class LoopbackCluster:
                 )
 
     def cpu_seconds(self) -> dict[str, float]:
-        """Processor seconds used by each store so far."""
+        """Return the CPU seconds that each store has used so far."""
         return {name: process_usage(process.pid)[0] for name, process in self.processes.items()}
 
     def request_memory_sample(self, *, trim: bool = False) -> None:
-        """Let each process write down what its memory consists of (``bench/inside.py``)."""
+        """Signal each process to write a breakdown of its memory (``bench/inside.py``)."""
         for process in self.processes.values():
             process.send_signal(signal.SIGUSR2 if trim else signal.SIGUSR1)
 
     def trim_memory(self) -> None:
-        """The same, and wait: each frees first what it can, in steps that are labelled."""
+        """Make each process free all the memory it can, and wait for the labeled sample of each step."""
         self.request_memory_sample(trim=True)
         deadline = time.monotonic() + TRIM_TIMEOUT_SECONDS
         while any(not rows or rows[-1]["label"] != "trimmed" for rows in self.memory_samples().values()):
@@ -133,7 +139,7 @@ class LoopbackCluster:
             time.sleep(0.1)
 
     def memory_samples(self) -> dict[str, list[dict[str, Any]]]:
-        """What each process has written down so far."""
+        """Return the memory samples that each process has written so far."""
         samples = {}
         for name in self.processes:
             file = self._directory / f"{name}.inside"

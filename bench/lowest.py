@@ -1,10 +1,11 @@
-"""How short can the timings of the profile ``fast`` be on this machine before something moves for nothing (root)?
+"""Find how far the timings of the ``fast`` profile can be shortened before spurious failovers occur.
 
     python -m bench.lowest [--factors 1,0.8,0.6,0.5,0.4] [--runs 10] [--seconds 60] [--loads processors,disk]
 
-Every time of the profile is multiplied by a factor, but for what networks and disks need (``rtt``, ``fsync``). For
-each factor a cluster of its own: what it costs at rest, the outage of power losses, then minutes of overload, in
-which no role may change (``tests/lab/endurance``).
+Requires root. Every duration of the profile is multiplied by a factor, except ``agent_grace`` and those that the
+network and the disks dictate (``rtt``, ``fsync``). Each factor gets its own cluster. The benchmark measures the idle
+cost and the outage after power losses. It then overloads the machine for minutes, during which no role may change
+(``tests/lab/endurance``).
 """
 
 from __future__ import annotations
@@ -26,11 +27,11 @@ from tests.lab.watched import Cluster, Lab
 
 UNSCALED_FIELDS = ("rtt", "fsync", "agent_grace")
 IDLE_SECONDS = 10.0
-"""Seconds over which the cost at rest is taken."""
+"""The period over which the idle cost is measured."""
 
 
 def scaled_timing(factor: float) -> Timing:
-    """The profile with every time that is free to choose multiplied; whole microseconds."""
+    """Return the ``fast`` profile with every adjustable duration multiplied, rounded to microseconds."""
     base = PROFILES["fast"]
     values = {f.name: getattr(base, f.name) for f in fields(base)}
     return Timing(
@@ -39,12 +40,12 @@ def scaled_timing(factor: float) -> Timing:
 
 
 def format_timing(timing: Timing) -> dict[str, str]:
-    """As in a manifest."""
+    """Return the timing settings as they are written in a manifest."""
     return {key: f"{value * 1000:g}ms" for key, (_, value) in timing_settings(timing).items()}
 
 
 def measure(factor: float, options: argparse.Namespace) -> list[str]:
-    """One row."""
+    """Measure a cluster whose timings are scaled by ``factor``, and return its table row."""
     timing = scaled_timing(factor)
     name = f"x {factor:g} (ttl {timing.ttl * 1000:.0f} ms)"
     with Lab() as lab:
@@ -76,7 +77,7 @@ def _measure_idle_cpu(env: FailoverEnv) -> str:
 
 
 def _measure_power_losses(env: FailoverEnv, runs: int) -> str:
-    """Power losses of the Active: median and worst outage."""
+    """Power off the Active ``runs`` times and return the median and the worst outage as a table cell."""
     outages = []
     for _ in range(runs):
         active = env.settle()
@@ -98,7 +99,7 @@ def _measure_overload(env: FailoverEnv, load: str, seconds: float) -> str:
 
 
 def main() -> int:
-    """Print a row for each factor."""
+    """Run the benchmark and print one row per factor."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--factors", default="1,0.8,0.6,0.5,0.4")
     parser.add_argument("--runs", type=int, default=10, help="power losses for each factor")

@@ -1,8 +1,11 @@
-"""The web manager with 500 groups in 50 clusters and 20 browsers: ``python -m bench.manager [--seconds 30]``.
+"""Measure the web manager with 500 groups in 50 clusters and 20 browsers.
 
-The clusters are simulated: one process speaks their API, with everything that a status has, five changes a second all
-together, and new figures of each node every three seconds. 19 browsers are programs that read the live stream; the last
-one is Debian's Chromium, which says when a change has become text on the page. All share this machine: state it.
+    python -m bench.manager [--seconds 30]
+
+One process simulates the API of all clusters. It serves complete status responses, with five changes per second in
+total and new metrics for each node every three seconds. 19 of the browsers are programs that read the live stream. The
+last is Debian's Chromium, which reports when a change has become text on the page. All processes share this machine, so
+report the hardware together with the results.
 """
 
 from __future__ import annotations
@@ -47,15 +50,15 @@ CLUSTERS, GROUPS_PER_CLUSTER, BROWSERS = 50, 10, 20
 MANAGER_PORT, FIRST_CLUSTER_PORT = 7543, 20_000
 MANAGER_URL = f"https://127.0.0.1:{MANAGER_PORT}"
 CHANGES_PER_SECOND = 5.0
-"""A second, of all clusters together."""
+"""The rate of changes in all clusters together."""
 USER_NAME = "bench"
 PAGE_LOADS = 5
-"""Times that the first page is opened."""
+"""The number of times that the first page is loaded."""
 NODES = ("n1", "n2", "w")
 
 
 class SimulatedCluster:
-    """One cluster: what its leader would tell."""
+    """The API responses that the leader of one cluster would send."""
 
     def __init__(self, name: str) -> None:
         self._changed = asyncio.Condition()
@@ -75,7 +78,7 @@ class SimulatedCluster:
                 group.resources.add(kind=kind, name=f"{group.name}-{suffix}", node="n1", state="Running")
 
     async def change_group(self) -> None:
-        """A group has a new reason: the time."""
+        """Change the reason of a random group to the current time, and notify the watchers."""
         group = random.choice(self.status.groups)
         group.redundant, group.phase = False, "Degraded"
         group.reason = group.alone = f"at {time.time() * 1000:.0f}"
@@ -111,6 +114,8 @@ class SimulatedCluster:
 
 
 class RpcHandler(grpc.GenericRpcHandler):
+    """A gRPC handler that routes the two watch calls to a simulated cluster."""
+
     def __init__(self, cluster: SimulatedCluster) -> None:
         self._calls = {
             "/hasys.v1.Status/Watch": grpc.unary_stream_rpc_method_handler(cluster.watch_status),
@@ -122,7 +127,7 @@ class RpcHandler(grpc.GenericRpcHandler):
 
 
 def serve_clusters(directory: Path) -> None:
-    """Every cluster, until this process is ended."""
+    """Serve all simulated clusters until this process is terminated."""
 
     async def run() -> None:
         clusters = [SimulatedCluster(f"c{number}") for number in range(CLUSTERS)]
@@ -144,7 +149,10 @@ def serve_clusters(directory: Path) -> None:
 
 
 async def prepare(directory: Path) -> str:
-    """Keys, the manager's folder with all clusters, and a session of somebody; returns its secret."""
+    """Create the keys, the manager's data directory with all clusters, and a user session.
+
+    Return the session's secret.
+    """
     ca = CertificateAuthority.create("bench", "bench")
     node, admin = ca.issue_node("n1", ["127.0.0.1"]), ca.issue_admin("admin")
     write_new(directory / "ca.crt", ca.issued.certificate_pem)
@@ -164,7 +172,7 @@ async def prepare(directory: Path) -> str:
 
 
 async def read_stream(secret: str, deadline: float, latencies: list[float]) -> None:
-    """One browser's stream; notes how old each change is when it comes."""
+    """Read one browser's live stream and record the age of each change on arrival, in milliseconds."""
     context = ssl._create_unverified_context()
     cookie = {"Cookie": f"hasys-session={secret}"}
     async with websockets.connect(
@@ -183,7 +191,7 @@ async def read_stream(secret: str, deadline: float, latencies: list[float]) -> N
 
 
 def read_streams(secret: str, seconds: float, results: Any) -> None:
-    """The streams of all browsers but one."""
+    """Read the live streams of all browsers but one, and put the latencies on the ``results`` queue."""
 
     async def run() -> list[float]:
         latencies: list[float] = []
@@ -209,7 +217,7 @@ OBSERVE_CHANGES_JS = """() => {
 
 @contextmanager
 def chromium_page(secret: str) -> Iterator[Page]:
-    """A real browser of somebody who has logged in, with nothing in its cache."""
+    """Yield a page of a real browser that is logged in and has an empty cache."""
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path="/usr/bin/chromium")
         context = browser.new_context(ignore_https_errors=True, viewport={"width": 1440, "height": 900})
@@ -230,11 +238,14 @@ WAIT_FIRST_GROUP_JS = """() => new Promise((done) => {
 
 
 def measure_page_load(secret: str) -> dict[str, float]:
-    """From the address typed until the first groups are there, nothing cached: the best of several times."""
+    """Measure the time from navigation until the first groups appear, with an empty cache.
+
+    Return the best of several attempts.
+    """
     load_times, cpu_times, thread_times = [], [], []
     for _ in range(PAGE_LOADS):
         with chromium_page(secret) as page:
-            page.goto("about:blank")  # a browser that has just started is not counted
+            page.goto("about:blank")  # exclude the browser's startup
             session = page.context.new_cdp_session(page)
             session.send("Performance.enable", {"timeDomain": "threadTicks"})
             before = _browser_cpu_seconds()
@@ -250,7 +261,7 @@ def measure_page_load(secret: str) -> dict[str, float]:
 
 
 def _browser_cpu_seconds() -> float:
-    """Seconds that the browser has used, all its processes together."""
+    """Return the CPU seconds that all of the browser's processes have used."""
     times = [item.cpu_times() for item in psutil.Process().children(recursive=True) if item.name().startswith("chrom")]
     return sum(item.user + item.system for item in times)
 
@@ -268,17 +279,20 @@ SCROLL_JS = """(pixels) => new Promise((done) => {
   requestAnimationFrame(step)
 })"""
 PIXELS_PER_FRAME = 100
-"""Pixels: at 60 frames a second somebody sees all 500 groups pass in three seconds."""
+"""The scroll speed. At 60 frames per second, all 500 groups pass in three seconds."""
 
 
 def measure_scrolling(secret: str) -> dict[str, float]:
-    """To the last group and back. 60 frames a second leave the page 16.7 ms of work for each, beside the live news."""
+    """Scroll to the last group and back, and return the frame rate and the CPU time per frame.
+
+    At 60 frames per second, the page has 16.7 ms for each frame. The work for live updates is subtracted.
+    """
     with chromium_page(secret) as page:
         page.goto(MANAGER_URL)
         page.get_by_role("row").filter(has_text="-g").first.wait_for()
         page.wait_for_timeout(1000)
         session = page.context.new_cdp_session(page)
-        session.send("Performance.enable", {"timeDomain": "threadTicks"})  # not the wall clock: others work here
+        session.send("Performance.enable", {"timeDomain": "threadTicks"})  # thread time, as the machine is shared
         idle_before, start = _page_thread_seconds(session), time.monotonic()
         page.wait_for_timeout(3000)
         update_load = (_page_thread_seconds(session) - idle_before) / (time.monotonic() - start)
@@ -293,17 +307,15 @@ def measure_scrolling(secret: str) -> dict[str, float]:
 
 
 def _page_thread_seconds(session: CDPSession) -> float:
-    """Seconds that the page's thread has worked."""
+    """Return the seconds that the page's main thread has spent on tasks."""
     metrics = {metric["name"]: metric["value"] for metric in session.send("Performance.getMetrics")["metrics"]}
     return metrics["TaskDuration"]
 
 
 def measure_render_latency(secret: str, seconds: float) -> dict[str, float]:
-    """How long until a change is text."""
+    """Measure the time from a change until it appears as text on the page."""
     with chromium_page(secret) as page:
-        page.goto(
-            f"{MANAGER_URL}/?find=c0-g"
-        )  # all groups of one cluster are in view, and half of the changes are there
+        page.goto(f"{MANAGER_URL}/?find=c0-g")  # shows all groups of c0, which gets half of the changes
         page.get_by_role("row").filter(has_text="c0-g0").first.wait_for()
         page.evaluate(OBSERVE_CHANGES_JS)
         page.wait_for_timeout(seconds * 1000)
@@ -316,6 +328,7 @@ def measure_render_latency(secret: str, seconds: float) -> dict[str, float]:
 
 @contextmanager
 def run_manager(directory: Path) -> Iterator[psutil.Process]:
+    """Run the web manager on the data directory ``directory`` and yield its process."""
     command = [
         sys.executable,
         "-m",
@@ -349,12 +362,12 @@ def main() -> None:
         clusters.start()
         try:
             with run_manager(directory / "manager") as process:
-                time.sleep(10)  # every cluster is heard
+                time.sleep(10)  # wait until every cluster is connected
                 report = measure_page_load(secret) | measure_scrolling(secret)
                 results = spawn.Queue()
                 browsers = spawn.Process(target=read_streams, args=(secret, options.seconds + 15, results), daemon=True)
                 browsers.start()
-                time.sleep(5)  # every stream is open
+                time.sleep(5)  # wait until every stream is open
                 before, start = process.cpu_times(), time.monotonic()
                 report |= measure_render_latency(secret, options.seconds)
                 after, elapsed = process.cpu_times(), time.monotonic() - start

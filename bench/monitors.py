@@ -1,7 +1,8 @@
-"""What monitors cost: fifty of every kind, at their default interval, on a machine with a thousand more processes.
+"""Measure the CPU cost of fifty monitors of all kinds on a machine with a thousand extra processes.
 
-Runs the watchers as the agent does, on the real kernel, and tells the processor time of this process and of the
-commands that it runs, in percent of one core. Fails when it is 3 % or more. Needs root (cgroups, ping).
+The monitors run at their default interval against the real kernel, in the same way as in the agent. The benchmark
+prints the CPU use of this process and of the commands that it runs, as a percentage of one core. It fails if the total
+is 3 % or more. Requires root, for cgroups and ping.
 """
 
 from __future__ import annotations
@@ -28,12 +29,12 @@ from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 MAX_CPU_PERCENT = 3.0
-"""Percent of one core."""
+"""The limit on CPU use, as a percentage of one core."""
 IDLE_PROCESSES = 1000
 
 
 class FakeAgentState:
-    """Everything is well."""
+    """An agent state in which everything is healthy."""
 
     def link(self, name: str) -> Link | None:
         return Link(name, 2, b"", up=True, carrier=True)
@@ -55,7 +56,7 @@ class FakeAgentState:
 
 
 def monitor_specs(web_port: int) -> Iterator[mpb.MonitorSpec]:
-    """A mix as a busy server has it: half of them about processes."""
+    """Yield fifty monitors in a mix that is typical of a busy server. More than half check processes."""
     for number in range(15):
         yield mpb.MonitorSpec(process=mpb.ProcessMonitor(names=["sleep", f"none-{number}"], need=mpb.Any))
         yield mpb.MonitorSpec(process=mpb.ProcessMonitor(patterns=["*sleep 86400*"]))
@@ -76,7 +77,7 @@ def monitor_specs(web_port: int) -> Iterator[mpb.MonitorSpec]:
 
 @contextmanager
 def background_processes() -> Iterator[int]:
-    """Processes that only exist, and a web server; its port."""
+    """Run the idle processes and a web server, and yield the server's port."""
     children = [subprocess.Popen(["sleep", "86400"]) for _ in range(IDLE_PROCESSES)]
     port = 20_000 + os.getpid() % 10_000
     devnull = subprocess.DEVNULL
@@ -92,13 +93,17 @@ def background_processes() -> Iterator[int]:
 
 
 def cpu_seconds() -> tuple[float, float]:
-    """Seconds of processor time: of this process, and of the commands that it ran."""
+    """Return the CPU seconds used by this process and by the commands that it has run."""
     own, children = resource.getrusage(resource.RUSAGE_SELF), resource.getrusage(resource.RUSAGE_CHILDREN)
     return own.ru_utime + own.ru_stime, children.ru_utime + children.ru_stime
 
 
 async def measure(seconds: float, web_port: int, base: Cgroup) -> tuple[float, float, int, int]:
-    """Percent of one core for ourselves and for commands; monitors, and how many are well."""
+    """Run the monitors for ``seconds``.
+
+    Return the percentage of one core used by this process and by its commands, the number of monitors, and the number
+    of healthy monitors.
+    """
     factory = CheckFactory()
     monitors = []
     for number, spec in enumerate(monitor_specs(web_port)):
@@ -112,7 +117,7 @@ async def measure(seconds: float, web_port: int, base: Cgroup) -> tuple[float, f
     async with anyio.create_task_group() as tasks:
         for monitor in monitors:
             tasks.start_soon(monitor.run)
-        await anyio.sleep(11)  # two rounds: what is read once is read
+        await anyio.sleep(11)  # two rounds, so that one-time reads are done
         before = cpu_seconds()
         await anyio.sleep(seconds)
         after = cpu_seconds()
@@ -130,7 +135,7 @@ async def _return_empty() -> str:
 
 
 def main() -> int:
-    """Exit status 1 when the limit is reached or a monitor is not well."""
+    """Run the benchmark. Return 1 if the CPU limit is reached or a monitor is unhealthy."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=float, default=60.0)
     seconds = parser.parse_args().seconds

@@ -1,8 +1,8 @@
-"""Pacemaker and Corosync in a lab, as Debian ships them: two nodes that may run the address, a third that only votes.
+"""Run Debian's Pacemaker and Corosync in a lab, with two nodes for the address and a third that only votes.
 
-Corosync uses both networks (two knet links). No fence device, as hasys has none here: a node that lost the majority
-stops its resources (``no-quorum-policy=stop``), nothing makes sure of it. Everything else at its default, but for
-``token``.
+Corosync uses both networks as two knet links. There is no fence device, because hasys has none in this benchmark
+either. A node that loses quorum stops its resources (``no-quorum-policy=stop``), but nothing enforces that. All other
+settings are the defaults, except ``token``.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
 
 ROLE = "pacemakerd"
-"""Name of its first process."""
+"""The name of Pacemaker's main process."""
 
 _CONFIG = """\
 totem {{
@@ -73,7 +73,7 @@ _RESOURCE_XML = """\
 
 
 def missing_requirement() -> str | None:
-    """What this machine lacks; None: nothing."""
+    """Return a message that names a program missing from this machine, or None if all are installed."""
     for program in ("corosync", "pacemakerd", "crm_resource", "cibadmin"):
         if shutil.which(program) is None:
             return f"needs {program}: apt install pacemaker corosync pacemaker-cli-utils resource-agents"
@@ -81,10 +81,14 @@ def missing_requirement() -> str | None:
 
 
 class PacemakerCluster:
-    """A running cluster in a lab."""
+    """A Pacemaker cluster that runs in a lab."""
 
     def __init__(self, lab: Lab, nodes: Mapping[str, int], voter: str, address: str, token: int | None) -> None:
-        """``nodes`` may run the address (with prefix), ``voter`` only votes; ``token`` in ms, None: default."""
+        """Boot the machines and configure the address resource.
+
+        ``nodes`` may run ``address``, which includes the prefix length. ``voter`` only votes. ``token`` is Corosync's
+        token timeout in milliseconds, or None for the default.
+        """
         self._lab = lab
         self._nodes = tuple(nodes)
         self._members = {**nodes, voter: len(nodes) + 1}
@@ -103,7 +107,7 @@ class PacemakerCluster:
         first.run("cibadmin", "-o", "constraints", "-C", "-X", _ban_constraint(voter))
 
     def stabilize(self) -> None:
-        """Every node on and online, the address started, no order to move left."""
+        """Power on every node, clear any move constraint, and wait until all are online and the address is started."""
         for name in self._members:
             if not self._lab.machines[name].on:
                 self._lab.power_on(name)
@@ -112,7 +116,7 @@ class PacemakerCluster:
         until(partial(self._is_stable), 60, "Pacemaker to come to rest")
 
     def move(self, away_from: str) -> None:
-        """The orderly move."""
+        """Request a planned move of the address to the other node."""
         target = next(n for n in self._nodes if n != away_from)
         self._lab.machines[target].run("crm_resource", "--move", "-r", "vip", "-N", target)
 
@@ -147,4 +151,5 @@ class PacemakerCluster:
 
 
 def _ban_constraint(voter: str) -> str:
+    """Return the XML constraint that keeps the address off ``voter``."""
     return f'<rsc_location id="vote-only" rsc="vip" node="{voter}" score="-INFINITY" resource-discovery="never"/>'

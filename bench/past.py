@@ -1,7 +1,9 @@
-"""How long a search of the manager's events takes: ``python -m bench.past [--events 1000000] [--database URL]``.
+"""Measure how long a search of the web manager's events takes.
 
-Milliseconds of the processor, the best of several tries: what else the machine does counts little. Events of 50
-clusters with 10 groups each, over a year.
+    python -m bench.past [--events 1000000] [--database URL]
+
+The results are milliseconds of CPU time, the best of several attempts, so other load on the machine has little effect.
+The events come from 50 clusters with 10 groups each and span one year.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ QUERIES = (
 
 
 def generate_events(count: int, seed: int) -> Iterator[tuple[str, list[pb.Event]]]:
-    """In portions of one cluster."""
+    """Yield random events in batches, each with the name of the cluster that the batch belongs to."""
     rng = random.Random(seed)
     reasons = list(CATALOG.values())
     per_cluster = count // CLUSTERS
@@ -65,6 +67,7 @@ def _make_event(rng: random.Random, reason: str, number: int, timestamp: int) ->
 
 
 async def measure(url: str, count: int) -> None:
+    """Fill the database with ``count`` events if it is empty, and print the time of each query."""
     database = Database(url)
     store = EventStore(database)
     if not (await store.statistics())[0]:

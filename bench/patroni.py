@@ -1,7 +1,7 @@
-"""Patroni in a lab, as Debian ships it: two databases, etcd on them and on a third machine, vip-manager.
+"""Run Debian's Patroni in a lab: two database nodes, vip-manager, and etcd on both nodes and a third machine.
 
-Set up as README.Debian of the package says, with ``synchronous_mode`` and ``pg_rewind``. Debian's vip-manager speaks
-version 2 of etcd's interface alone, so Patroni does too.
+The setup follows the package's README.Debian, with ``synchronous_mode`` and ``pg_rewind``. Debian's vip-manager
+supports only version 2 of the etcd API, so Patroni uses that version too.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
 
 FASTEST_TIMING = {"ttl": 20, "loop_wait": 1, "retry_timeout": 3}
-"""The least that Patroni's documentation permits, in seconds."""
+"""The lowest values that Patroni's documentation permits, in seconds."""
 
 _BOOT_SCRIPT = """
 set -e
@@ -49,7 +49,7 @@ cd /var/lib/postgresql
 export HOME=/var/lib/postgresql
 service postgres patroni /etc/patroni/$version-main.yml
 """
-"""What systemd would start."""
+"""Starts the services that systemd would start."""
 
 _SETUP_SCRIPT = r"""
 set -e
@@ -66,12 +66,15 @@ touch enabled
 
 
 class PatroniCluster:
-    """A running cluster in a lab."""
+    """A Patroni cluster that runs in a lab."""
 
     def __init__(
         self, lab: Lab, nodes: Mapping[str, int], voter: str, address: str, version: int, timing: Mapping[str, int]
     ) -> None:
-        """``nodes`` have the database, ``voter`` only etcd; ``timing``: other seconds than the defaults."""
+        """Boot the machines and set up Patroni.
+
+        ``nodes`` run the database, and ``voter`` runs only etcd. ``timing`` overrides Patroni's defaults, in seconds.
+        """
         self._lab = lab
         self._nodes = tuple(nodes)
         self._members = {**nodes, voter: len(nodes) + 1}
@@ -94,7 +97,7 @@ class PatroniCluster:
         self.stabilize()
 
     def stabilize(self) -> str:
-        """Every machine on, one database leads and the other is its synchronous standby; returns who leads."""
+        """Power on every machine, wait for a leader and a synchronous standby, and return the leader's name."""
         for name in self._members:
             if not self._lab.machines[name].on:
                 self._lab.power_on(name)
@@ -102,7 +105,7 @@ class PatroniCluster:
         return next(m["Member"] for m in self._list_members() if m["Role"] == "Leader")
 
     def switchover(self) -> None:
-        """The orderly move."""
+        """Perform a planned switchover."""
         self._patronictl("switchover", "--force")
 
     def _has_sync_standby(self) -> bool:

@@ -1,4 +1,4 @@
-"""A PostgreSQL whose data lies in a directory, under pgbench's own load."""
+"""Run pgbench's built-in workload against a PostgreSQL server whose data is in a given directory."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ _USER = "postgres"
 
 
 def transaction_rate(directory: str, clients: int, seconds: int) -> float:
-    """A second. What is committed is on the disk; the database is made at the first call."""
+    """Run pgbench and return the transactions per second.
+
+    Commits are durable. The first call creates the database.
+    """
     data = Path(directory, "pg")
     if not data.exists():
         data.mkdir()

@@ -1,7 +1,7 @@
-"""The products of the failover benchmark behind one face: hasys, keepalived, Pacemaker.
+"""Provide a common interface to the products of the failover benchmark: hasys, keepalived and Pacemaker.
 
-Every product runs on machines n1 and n2 of a lab of its own (hasys and Pacemaker with a third voter w beside them) and
-keeps one address.
+Each product manages one address on the machines n1 and n2 of its own lab. hasys and Pacemaker also have a third voter,
+w.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class FailoverProduct(ABC):
 
     name: str
     faults: tuple[str, ...]
-    """What this product is put through, in this order."""
+    """The faults to inject into this product, in order."""
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
@@ -40,18 +40,21 @@ class FailoverProduct(ABC):
 
     @abstractmethod
     def start(self) -> None:
-        """Boot the machines and set the product up."""
+        """Boot the machines and set up the product."""
 
     @abstractmethod
     def stabilize(self) -> str:
-        """Undo the last fault and wait until the product could survive the next; returns the Active."""
+        """Undo the last fault, wait until the product can survive another, and return the name of the Active."""
 
     @abstractmethod
     def switchover(self, active: str) -> None:
-        """Move the address away from the Active in the product's orderly way; returns when it is asked for or done."""
+        """Move the address away from the Active with the product's planned procedure.
+
+        Depending on the product, this returns when the move has been requested or when it is complete.
+        """
 
     def inject_fault(self, fault: str, active: str) -> None:
-        """Do a fault to the Active. Raises :class:`KeyError` for a fault unknown to this product."""
+        """Inject a fault into the Active. Raise :class:`KeyError` if the fault is unknown."""
         machine = self.lab.machines[active]
         actions: dict[str, Callable[[], object]] = {
             "power loss": partial(self.lab.power_off, active),
@@ -70,7 +73,7 @@ _ROLES = ("agent", "store", "node", "guard")
 
 
 class Hasys(FailoverProduct):
-    """hasys with a witness, both networks, default profile unless told otherwise."""
+    """hasys with a witness and both networks. It uses the default profile unless another is given."""
 
     faults: tuple[str, ...] = (
         "power loss", "silent drop", "switchover", "kill agent", "kill store", "kill guard", "kill node",
@@ -79,8 +82,11 @@ class Hasys(FailoverProduct):
     def __init__(
         self, lab: Lab, profile: str = "default", timing: Sequence[str] = (), *, systemd: bool = False
     ) -> None:
-        """``timing``: figures laid over the profile, as ``ttl=400ms``; ``systemd``: as ``hasys install`` does it, each
-        process a service of the machine's systemd."""
+        """Start the cluster.
+
+        ``timing`` holds overrides of the profile, such as ``ttl=400ms``. With ``systemd``, each process is a service of
+        the machine's systemd, as after ``hasys install``.
+        """
         self._systemd = systemd
         if systemd:
             self.faults = tuple(fault for fault in self.faults if fault != "kill node")
@@ -115,7 +121,7 @@ class Hasys(FailoverProduct):
 
 
 class HasysOnEtcd(Hasys):
-    """The same with its state in an etcd, a server of which runs on each machine with etcd's own timings."""
+    """hasys with its state in etcd. Each machine runs an etcd server with etcd's default timings."""
 
     faults = ("power loss", "silent drop", "switchover")
 
@@ -129,7 +135,7 @@ class HasysOnEtcd(Hasys):
 
 
 class Keepalived(FailoverProduct):
-    """keepalived with its defaults; stopping it is its planned move."""
+    """keepalived with its default settings. A switchover consists of stopping it on the Active."""
 
     faults = ("power loss", "silent drop", "switchover")
 
@@ -147,11 +153,11 @@ class Keepalived(FailoverProduct):
             if not self.lab.machines[name].on:
                 self.lab.power_on(name)
                 until(partial(self._is_backup, name), 10, f"keepalived on {name}")
-                time.sleep(3 * self._interval)  # until it has heard adverts, a farewell does not hurry it
+                time.sleep(3 * self._interval)  # it reacts to a resignation only after it has seen adverts
         return self._wait_single_holder()
 
     def _is_backup(self, name: str) -> bool:
-        """It has come so far since its last start that it would take over."""
+        """Return whether keepalived has entered the BACKUP state since its last start, and so can take over."""
         since_start = self.lab.machines[name].tail(100).rpartition("Starting Keepalived")[2]
         return "Entering BACKUP STATE" in since_start
 
@@ -160,7 +166,7 @@ class Keepalived(FailoverProduct):
 
 
 class Pacemaker(FailoverProduct):
-    """Pacemaker with a third node that only votes, both networks."""
+    """Pacemaker with both networks and a third node that only votes."""
 
     faults = ("power loss", "silent drop", "switchover")
 

@@ -1,14 +1,15 @@
-"""Many groups at once: how long until all run, and how long until half of them run elsewhere (root).
+"""Measure how long many groups take to start, and how long half of them take to fail over.
 
     python -m bench.scale [--groups 32] [--json FILE]
     python -m bench.scale --failover [--groups 256] [--runs 3]
 
-Without ``--failover`` each group has a virtual IP, an application (a process of its own) that starts after it, and a
-delay of nothing after that. The time counts from the start of the command, the command's own start included.
+Requires root. Without ``--failover``, each group has a virtual IP, then an application with its own process, and then a
+negligible delay. The time counts from the start of the apply command and includes the command's own startup.
 
-With it: three nodes that vote; the groups, of one virtual IP each, are Active half on n1 and half on n2, n3 is every
-group's second node. n1 loses its power. The time counts until ``hasys status`` shows every group Running on a living
-node, and beside it until the first did; the bound is the one that status computes for a single group.
+With ``--failover``, there are three voting nodes and each group has one virtual IP. Half of the groups are Active on n1
+and half on n2, and n3 is the second node of every group. n1 then loses power. The benchmark reports the time until
+``hasys status`` shows the first group, and then every group, Running on a live node. The bound is the failover bound
+that the status reports for a single group.
 """
 
 from __future__ import annotations
@@ -26,11 +27,11 @@ from hasys.lab.feed import Status
 from hasys.lab.lab import Lab, missing
 
 TIMEOUT_SECONDS = 120.0
-"""Seconds after which the measurement is given up."""
+"""The time after which a measurement is abandoned."""
 
 
 def startup_manifest(groups: int) -> str:
-    """Groups on alternating nodes, three resources each."""
+    """Return a manifest of groups with three resources each that alternate between n1 and n2."""
     parts = []
     for i in range(groups):
         name = f"g{i}"
@@ -46,7 +47,7 @@ def startup_manifest(groups: int) -> str:
 
 
 def failover_manifest(groups: int) -> str:
-    """Groups of one address each: half prefer n1, half n2, all go to n3."""
+    """Return a manifest of groups with one address each. Half prefer n1, half n2, and all fail over to n3."""
     parts = []
     for i in range(groups):
         name, first = f"g{i}", "n1" if i % 2 == 0 else "n2"
@@ -58,7 +59,7 @@ def failover_manifest(groups: int) -> str:
 
 
 def measure_failover(cluster: Cluster, groups: int) -> dict[str, float]:
-    """Seconds from the power loss of n1 until the first and until every group of it runs on n3."""
+    """Power off n1 and return the seconds until the first of its groups, and all of them, run on n3."""
     affected = {f"g{i}" for i in range(0, groups, 2)}
 
     def count_moved(status: Status) -> int:
@@ -74,7 +75,10 @@ def measure_failover(cluster: Cluster, groups: int) -> dict[str, float]:
 
 
 def format_event_timeline(cluster: Cluster) -> str:
-    """When each kind of event of the last failover was first and last recorded, from the first of them on."""
+    """Describe when each event reason of the last failover was first and last recorded.
+
+    Times are relative to the ``NodeLost`` event.
+    """
     response = json.loads(cluster.hasys("events", "--limit", "2000", "-o", "json"))
     events = response["events"] if isinstance(response, dict) else response
     lost_index = max(i for i, event in enumerate(events) if event["reason"] == "NodeLost")
@@ -90,7 +94,7 @@ def format_event_timeline(cluster: Cluster) -> str:
 
 
 def measure_failovers(options: argparse.Namespace) -> list[dict[str, float]]:
-    """Several in a row: afterwards the node comes back and gets its groups again."""
+    """Measure several failovers in a row. Between runs, n1 returns and gets its groups back."""
     results = []
     with Lab() as lab:
         cluster = Cluster(lab, nodes=("n1", "n2", "n3"), witness=None)
@@ -114,7 +118,7 @@ def measure_failovers(options: argparse.Namespace) -> list[dict[str, float]]:
 
 
 def count_running(status: Status) -> int:
-    """Groups that run, with all their resources."""
+    """Return the number of groups that are running with all of their resources."""
     return sum(
         group["phase"] == "Running" and all(r["state"] == "Running" for r in group["resources"])
         for group in status["groups"]
@@ -122,7 +126,7 @@ def count_running(status: Status) -> int:
 
 
 def measure_startup(cluster: Cluster, groups: int) -> dict[str, float]:
-    """Seconds until applied, and until everything runs."""
+    """Apply the groups and return the seconds until the apply returns and until everything runs."""
     cluster.wait_ready()
     text = startup_manifest(groups)
     start = time.monotonic()
@@ -133,7 +137,7 @@ def measure_startup(cluster: Cluster, groups: int) -> dict[str, float]:
 
 
 def main() -> int:
-    """Command line."""
+    """Parse the command line, run the benchmark and print the results."""
     parser = argparse.ArgumentParser(description="How long until many groups run.")
     parser.add_argument("--groups", type=int)
     parser.add_argument("--failover", action="store_true", help="instead: a node that has half of the groups is lost")

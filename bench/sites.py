@@ -1,9 +1,13 @@
-"""What a copy at another site costs the writes at home (root): ``python -m bench.sites [--rounds 5] [--seconds 35]``.
+"""Measure how an asynchronous replica at a remote site affects writes at the primary site.
 
-Two replicated directories on the same pair of machines; of one there is a copy at another site too, behind a line with
-a round trip of 100 ms that loses one frame of a hundred. A program overwrites 4 KiB at random places of a file and
-syncs each time, in one directory and then in the other: the ratio is the median of the rounds. A turn is longer than
-the time between two rounds of the far copy. All machines share one computer, also the one far away.
+    python -m bench.sites [--rounds 5] [--seconds 35]
+
+Requires root. Two replicated directories share the same pair of machines. One of them also has a replica at a remote
+site, behind a WAN link with a round-trip time of 100 ms and 1 % frame loss.
+
+A program overwrites random 4 KiB blocks of a file and syncs after each write, first in one directory and then in the
+other. The ratio is the median over all rounds. Each measurement lasts longer than the interval between two batches to
+the remote replica. All machines, including the remote one, share one computer.
 """
 
 from __future__ import annotations
@@ -21,7 +25,7 @@ from tests.lab.faraway import SHOP_PRIORITIES, SLOW_WAN, start_two_sites
 from tests.lab.watched import Cluster, Lab
 
 LOCAL_ONLY_PATH = "/media"
-"""There on every Debian, as the other path."""
+"""The path of the directory without a remote replica. Like the other path, it exists on every Debian system."""
 WRITE_SCRIPT = """
 import os, random, sys, time
 file, seconds, count = os.open(sys.argv[1] + "/table", os.O_RDWR | os.O_CREAT, 0o600), float(sys.argv[2]), 0
@@ -36,14 +40,14 @@ print(count / seconds)
 
 
 def directory_manifest(name: str, path: str, nodes: dict[str, int], address: str) -> str:
-    """A group with nothing but that and an address."""
+    """Return the manifest of a group that has only a replicated directory and an address."""
     kind = "---\napiVersion: hasys/v1\nkind: ReplicatedDirectory\n"
     data = f"{kind}metadata: {{name: {name}-data, group: {name}}}\nspec: {{path: {path}}}\n"
     return group_manifest(name, nodes) + data + address_manifest(f"{address}/24", f"{name}-ip", name)
 
 
 def replica_states(cluster: Cluster, name: str) -> dict[str, str]:
-    """Node -> state of its copy."""
+    """Return the state of each replica of a group's directory, by node name."""
     return {replica["node"]: replica["state"] for replica in cluster.group(name)["resources"][0].get("copies", ())}
 
 

@@ -1,10 +1,10 @@
-"""The store beside etcd and stock PySyncObj, in one run: writes, watches, a killed leader, a restart, what it costs.
+"""Compare the store with etcd and stock PySyncObj: writes, watches, leader failure, restart and resource use.
 
     python -m bench.store [--quick] [--only writes --only kills ...] [--product hasys ...] [--rounds 7] [--json FILE]
 
-``make bench-store`` installs Debian's etcd-server and etcd-client first; without them etcd is left out. Products take
-their turn for each measurement, so that other work on the computer falls on all of them. ``bench/stores.py`` says how
-each is asked.
+``make bench-store`` first installs Debian's etcd-server and etcd-client. Without them, etcd is skipped. The products
+take turns in each measurement of one run, so that other load on the machine affects all of them. ``bench/stores.py``
+describes how each product is called.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ from bench.stores import PRODUCTS, Hasys, StockPySyncObj, StoreProduct
 
 Row = dict[str, Any]
 BATCH_SIZE = 16
-"""Objects of one call in the batched row."""
+"""The number of objects per call in the batched measurement."""
 
 
 @dataclass(frozen=True, slots=True)
 class RunSize:
-    """How much is measured."""
+    """The parameters that determine the size of a benchmark run."""
 
     seconds: float
     clients: Sequence[int]
@@ -50,7 +50,7 @@ QUICK = RunSize(1.5, (1, 64), (256,), (1, 100), 10, 3, 10_000)
 
 
 def summarize(times: Sequence[float], seconds: float) -> Row:
-    """Rate and latencies in milliseconds."""
+    """Return the rate per second and the latencies in milliseconds."""
     ordered = sorted(times)
     if not ordered:
         return {"per second": 0.0}
@@ -62,7 +62,7 @@ def summarize(times: Sequence[float], seconds: float) -> Row:
 
 
 def total_usage(product: StoreProduct) -> tuple[float, float]:
-    """Processor seconds of all members so far, and their resident megabytes."""
+    """Return the CPU seconds used so far and the resident megabytes, summed over all of a product's processes."""
     usages = [process_usage(pid) for pid in (*product.pids().values(), *product.auxiliary_pids())]
     return sum(seconds for seconds, _ in usages), sum(memory for _, memory in usages)
 
@@ -70,7 +70,10 @@ def total_usage(product: StoreProduct) -> tuple[float, float]:
 async def measure_writes(
     product: StoreProduct, clients: int, size: int, seconds: float, *, own: bool = False
 ) -> Row | None:
-    """Every client: write after write, each of another value. ``own``: by hasys's own client."""
+    """Measure concurrent clients that each write a new value in a loop.
+
+    With ``own``, the writes go through the hasys client library, and the result is None for other products.
+    """
     if own and not isinstance(product, Hasys):
         return None
     write = product.put if own else product.put_direct
@@ -95,7 +98,7 @@ async def measure_writes(
 
 
 async def measure_batches(product: StoreProduct, clients: int, seconds: float) -> Row | None:
-    """hasys alone: several objects in one call; the rate is of objects."""
+    """Measure writes of several objects per call, as objects per second. Return None except for hasys."""
     if not isinstance(product, Hasys):
         return None
     deadline = time.perf_counter() + seconds
@@ -113,7 +116,7 @@ async def measure_batches(product: StoreProduct, clients: int, seconds: float) -
 
 
 async def measure_fan_out(product: StoreProduct, watchers: int, changes: int) -> Row | None:
-    """From the beginning of a write to the last watcher that has it."""
+    """Measure the time from the start of a write until the last watcher has received the change."""
     if not product.supports_watches:
         return None
     title = f"a change to {watchers} watchers"
@@ -151,8 +154,11 @@ async def measure_fan_out(product: StoreProduct, watchers: int, changes: int) ->
 
 
 async def measure_leader_loss(product: StoreProduct, count: int, *, frozen: bool) -> Row:
-    """SIGKILL to the leader, which closes its connections, or SIGSTOP: then it is just silent, as after a power loss.
-    Until the first write that succeeds, tried again and again."""
+    """Measure the time from the loss of the leader until the first successful write, retrying continuously.
+
+    The leader gets SIGKILL, which closes its connections. With ``frozen`` it gets SIGSTOP instead, which leaves it
+    unresponsive, as after a power loss.
+    """
     times = []
     for _ in range(count):
         leader = await product.leader()
@@ -166,7 +172,7 @@ async def measure_leader_loss(product: StoreProduct, count: int, *, frozen: bool
         if frozen:
             product.kill(leader)
         product.start_member(leader)
-        await asyncio.sleep(2.0)  # not measured: the member rejoins
+        await asyncio.sleep(2.0)  # not measured; the member rejoins
         await product.wait_writable()
     times.sort()
     return {
@@ -178,7 +184,7 @@ async def measure_leader_loss(product: StoreProduct, count: int, *, frozen: bool
 
 
 async def measure_restart(product: StoreProduct, objects: int) -> Row:
-    """Every member killed and started; until the first write."""
+    """Store ``objects`` objects, kill and restart every member, and measure the time until the first write."""
     start = time.perf_counter()
     await product.fill(objects)
     fill_seconds = time.perf_counter() - start
@@ -200,7 +206,7 @@ Measurement = Callable[[StoreProduct], Awaitable[Row | None]]
 
 
 def plan_measurements(scale: RunSize) -> dict[str, list[Measurement]]:
-    """What is measured, by part, in order."""
+    """Return the measurements of each part of the benchmark, in the order in which they run."""
     rates: list[Measurement] = [
         partial(measure_writes, clients=clients, size=size, seconds=scale.seconds)
         for size in scale.sizes
@@ -220,7 +226,7 @@ def plan_measurements(scale: RunSize) -> dict[str, list[Measurement]]:
 
 
 async def run(names: Sequence[str], measurements: Sequence[Measurement]) -> list[Row]:
-    """Every measurement, product by product."""
+    """Run each measurement on every product in turn, and return the result rows."""
     rows: list[Row] = []
     products = [PRODUCTS[name]() for name in names]
     try:
@@ -230,7 +236,7 @@ async def run(names: Sequence[str], measurements: Sequence[Measurement]) -> list
             for product in products:
                 try:
                     row = await measurement(product)
-                except Exception as e:  # a product that fails is a result, not the end
+                except Exception as e:  # record the failure as a result and continue
                     title = rows[-1]["measurement"] if rows else "failed"
                     row = {"measurement": title, "note": f"failed: {type(e).__name__}: {e}"[:120]}
                 if row is not None:
@@ -243,7 +249,7 @@ async def run(names: Sequence[str], measurements: Sequence[Measurement]) -> list
 
 
 def format_row(row: Row, rows: Sequence[Row]) -> str:
-    """One line of the table, with the ratio to hasys in the same measurement."""
+    """Format one table row, with the ratio to the first product (normally hasys) in the same measurement."""
     related = [r for r in rows if r["measurement"] == row["measurement"]]
     baseline = next(r for r in reversed(related) if r["product"] == related[0]["product"])
     cells = [f"{row['measurement']:44}", f"{row['product']:12}"]
@@ -254,7 +260,10 @@ def format_row(row: Row, rows: Sequence[Row]) -> str:
 
 
 def compare_with_etcd(rows: Sequence[Row]) -> Iterator[str]:
-    """Of several rounds the medians, and how each round compares with etcd's: the load of a computer changes."""
+    """Yield lines with the median over all rounds and the range of the ratios to etcd.
+
+    Each round is compared with the same round of etcd, because the load on the machine varies.
+    """
     rounds: dict[tuple[str, str], list[Row]] = {}
     for row in rows:
         rounds.setdefault((row["measurement"], row["product"]), []).append(row)
@@ -270,7 +279,7 @@ def compare_with_etcd(rows: Sequence[Row]) -> Iterator[str]:
 
 
 def main() -> None:
-    """Command line."""
+    """Parse the command line, run the benchmark and print the results."""
     parser = argparse.ArgumentParser(description="The store beside etcd and stock PySyncObj.")
     parser.add_argument("--quick", action="store_true", help="a few minutes: fewer clients, watchers, kills, objects")
     parser.add_argument(

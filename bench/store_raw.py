@@ -1,7 +1,10 @@
-"""Raw rate of the consensus engine: three members in processes of their own on loopback, real TLS, real disk.
+"""Measure the raw throughput of the consensus engine, without the API.
 
-``python -m bench.store_raw [--seconds 5]`` prints sequential latency, the rate with 64 writers on the leader, the rate
-with 16 writers on a follower, and the CPU of an idle member.
+    python -m bench.store_raw [--seconds 5]
+
+Three members run in separate processes on loopback, with real TLS and a real disk. The benchmark prints the latency of
+sequential writes, the rate with 64 writers on the leader, the rate with 16 writers on a follower, and the CPU use of an
+idle member.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ NAMES = ("n1", "n2", "n3")
 
 
 class CountingStateMachine:
-    """The smallest state machine: it counts."""
+    """A minimal state machine that counts the commands applied to it."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -46,7 +49,7 @@ class CountingStateMachine:
 
 
 def make_configs(directory: Path) -> list[NodeConfig]:
-    """Three voters on loopback with certificates of one authority."""
+    """Return the configurations of three voters on loopback, with certificates from the same CA."""
     ca = make_ca("bench")
     members = tuple(
         Member(name, "Voter", ("127.0.0.1",), raft_port=port)
@@ -67,7 +70,7 @@ def make_configs(directory: Path) -> list[NodeConfig]:
 
 
 async def serve(config: NodeConfig, pipe: Connection) -> None:
-    """One member: run the engine, do what comes through the pipe."""
+    """Run one member's engine and serve the requests that arrive on ``pipe``."""
     engine = RaftEngine(config, PROFILES["default"], CountingStateMachine(), data_dir=config.data_dir)
     running = asyncio.create_task(engine.run())
     loop = asyncio.get_running_loop()
@@ -81,6 +84,10 @@ async def serve(config: NodeConfig, pipe: Connection) -> None:
 
 
 async def handle_request(engine: RaftEngine, request: Any) -> Any:
+    """Return the leader's name, the CPU seconds used, or the rate and latencies of a write load.
+
+    ``request`` is ``"leader"``, ``"cpu"`` or a tuple of the number of writers, the seconds and the write size.
+    """
     loop = asyncio.get_running_loop()
     if request == "leader":
         return engine.status().leader

@@ -1,4 +1,4 @@
-"""One member of stock PySyncObj in a process of its own, for the store benchmark."""
+"""Run one member of an unmodified PySyncObj cluster in its own process, for the store benchmark."""
 
 from __future__ import annotations
 
@@ -12,11 +12,14 @@ from typing import Any
 from pysyncobj import SyncObj, SyncObjConf, replicated
 
 WRITE_TIMEOUT_SECONDS = 0.25
-"""Seconds that one write may take before it counts as failed."""
+"""A write that takes longer than this counts as failed."""
 
 
 class ReplicatedTable(SyncObj):  # type: ignore[misc]  # PySyncObj has no types
-    """A dictionary on all members. As it comes: its thread, tick and timeouts; journal and dump without fsync."""
+    """A dictionary that is replicated to all members.
+
+    It uses PySyncObj's default thread, tick and timeouts. The journal and the dump are written without fsync.
+    """
 
     def __init__(self, own_address: str, peers: Sequence[str], journal: str) -> None:
         super().__init__(own_address, list(peers), SyncObjConf(journalFile=journal, fullDumpFile=f"{journal}.dump"))
@@ -24,14 +27,15 @@ class ReplicatedTable(SyncObj):  # type: ignore[misc]  # PySyncObj has no types
 
     @replicated  # type: ignore[untyped-decorator]
     def put(self, key: int, value: bytes) -> None:
-        """One write."""
+        """Store ``value`` under ``key`` on all members."""
         self.data[key] = value
 
 
 def main() -> None:
-    """Run a member and answer orders, JSON line by JSON line, until standard input ends.
+    """Run a member and answer requests, one line of JSON each, until standard input ends.
 
-    A process of its own that imports nothing of hasys: there pickle, which PySyncObj needs, is out of reach.
+    This must be a separate process that imports nothing from hasys, because hasys disables the use of pickle that
+    PySyncObj needs.
     """
     journal, own_address, *peers = sys.argv[1:]
     table = ReplicatedTable(own_address, peers, journal)
@@ -72,7 +76,7 @@ def _put_many(table: ReplicatedTable, keys: range, value: bytes) -> None:
 
 
 def _run_writers(table: ReplicatedTable, writers: int, seconds: float, size: int) -> list[float]:
-    """That many writers, each with one write outstanding; the time of every write, in seconds."""
+    """Run ``writers`` writers with one outstanding write each, and return every write's latency in seconds."""
     deadline = time.perf_counter() + seconds
     times: list[float] = []
     finished = threading.Semaphore(0)

@@ -1,9 +1,12 @@
-"""The products of the store benchmark behind one face: hasys, etcd, and PySyncObj as it comes. Three members each.
+"""Provide a common interface to the products of the store benchmark: hasys, etcd and stock PySyncObj.
 
-hasys and etcd are asked over mutual TLS by the same Python gRPC library, for the rates by bare calls to the leader, so
-that the client costs the same; hasys's own client measures what its users have, and comes over a lost leader. etcd's
-messages are encoded here by hand: four fields of four messages. PySyncObj has no clients: its figures are those of
-callers inside the leader's process, without TLS and, as it comes, without fsync.
+Each product has three members. hasys and etcd are called over mutual TLS through the same Python gRPC library. Rates
+are measured with bare calls to the leader, so that the client overhead is equal. The hasys client library is used to
+measure what users see, and to recover from the loss of the leader. The etcd messages are encoded by hand, because only
+four fields of four messages are needed.
+
+PySyncObj has no network clients. Its results are for callers inside the leader's process, without TLS and, as is its
+default, without fsync.
 """
 
 from __future__ import annotations
@@ -35,107 +38,107 @@ from hasys.v1 import objects_pb2 as pb
 from tests.certs import issue, make_ca
 
 CONNECTIONS = 4
-"""Connections that all clients share."""
+"""The number of connections that all clients share."""
 MEMBER_NAMES = ("m1", "m2", "m3")
 GROUP = "bench-store"
 WATCHED_GROUP = "bench-watched"
-"""A group of its own: a watch of hasys begins with what there is, one of etcd does not."""
+"""A separate group for watches, because a hasys watch starts with the existing objects and an etcd watch does not."""
 BATCH_GROUPS = tuple(f"bench-batch{i}" for i in range(CONNECTIONS))
-"""Batches are of many objects: more than a group may have."""
+"""The groups for batched writes, which use more objects than a single group may have."""
 ATTEMPT_TIMEOUT_SECONDS = 0.15
-"""Seconds that one attempt may take while a cluster settles."""
+"""The timeout of one write attempt while a cluster recovers."""
 READY_TIMEOUT_SECONDS = 30.0
-"""Seconds that a cluster may take to serve."""
+"""The time within which a cluster must accept writes."""
 
 
 def with_store_priority(argv: Sequence[str]) -> list[str]:
-    """The command with the priority that a store of hasys gives itself, where that is allowed."""
+    """Wrap a command so that it runs at the priority that a hasys store gives itself, where that is permitted."""
     return ["nice", "-n", str(NICE - os.getpriority(os.PRIO_PROCESS, 0)), *argv]
 
 
 class StoreProduct(ABC):
-    """Three members on loopback. Members are named by the product; a killed one can be started anew."""
+    """A store with three members on loopback. The product names its members, and a killed member can be restarted."""
 
     name: str
     supports_watches = True
-    """Has watches, and clients over a network."""
+    """Whether the product has watches and network clients."""
 
     @abstractmethod
     async def start(self) -> None:
-        """Boot, wait until a write succeeds."""
+        """Start all members and wait until a write succeeds."""
 
     @abstractmethod
     async def stop(self) -> None:
-        """End every process and remove the files."""
+        """Stop every process and remove the files."""
 
     @abstractmethod
     async def put(self, client: int, value: bytes, *, timeout: float = 10.0) -> None:
-        """One durable write of this client's own key. Raises any exception when it failed."""
+        """Write durably to the key that belongs to ``client``. A failure can raise any exception."""
 
     async def put_direct(self, client: int, value: bytes) -> None:
-        """The same for measured rates: the cheapest call to the leader."""
+        """Write like :meth:`put`, but with the cheapest call to the leader. This is used to measure rates."""
         await self.put(client, value)
 
     async def put_watched(self, value: bytes) -> None:
-        """One durable write that watchers see."""
+        """Make one durable write that the watchers receive."""
         await self.put(0, value)
 
     @abstractmethod
     async def fill(self, count: int) -> None:
-        """Store this many small objects."""
+        """Store ``count`` small objects."""
 
     @abstractmethod
     async def leader(self) -> str:
-        """The name of the member that leads."""
+        """Return the name of the current leader."""
 
     @abstractmethod
     def pids(self) -> dict[str, int]:
-        """Process of each member."""
+        """Return the process ID of each member."""
 
     @abstractmethod
     def start_member(self, name: str) -> None:
-        """Start a member that is dead."""
+        """Start a member that is not running."""
 
     def auxiliary_pids(self) -> list[int]:
-        """Processes that the members need, and that no measurement kills."""
+        """Return the IDs of the processes that the members depend on. No measurement kills these."""
         return []
 
     def watch(self, watcher: int) -> AsyncIterator[int]:
-        """First 0 once the watch is established; then how many changes arrived, message by message."""
+        """Yield once when the watch is established, and then the number of changes in each message."""
         raise NotImplementedError
 
     def freeze(self, name: str) -> None:
-        """SIGSTOP to that member; it is killed later."""
+        """Send SIGSTOP to a member. The caller kills the member later."""
         os.kill(self.pids()[name], signal.SIGSTOP)
 
     def kill(self, name: str) -> None:
-        """SIGKILL to that member; returns when it is dead."""
+        """Send SIGKILL to a member and wait until it has exited."""
         pid = self.pids()[name]
         os.kill(pid, signal.SIGKILL)
         self.reap(name)
 
     @abstractmethod
     def reap(self, name: str) -> None:
-        """Wait for the end of a killed process."""
+        """Wait until a killed member has exited."""
 
     async def wait_writable(self) -> None:
         """Wait until a write succeeds.
 
-        Each attempt writes another value: one that changes nothing is no write. Attempts are short, so that a request
-        that hangs at a member without a leader does not round the figure up.
+        Each attempt writes a new value, because a request that changes nothing is not a write. Attempts have a short
+        timeout, so that a request that hangs at a member without a leader does not inflate the result.
         """
         async with asyncio.timeout(READY_TIMEOUT_SECONDS):
             while True:
                 try:
                     await self.put(0, b"settled %d" % time.monotonic_ns(), timeout=ATTEMPT_TIMEOUT_SECONDS)
-                except Exception:  # whatever a product raises while it cannot serve
+                except Exception:  # each product raises its own errors while unavailable
                     await asyncio.sleep(0.01)
                 else:
                     return
 
 
 class Hasys(StoreProduct):
-    """Three store processes, the API over mutual TLS."""
+    """Three hasys store processes, called through the API over mutual TLS."""
 
     name = "hasys"
 
@@ -171,7 +174,7 @@ class Hasys(StoreProduct):
         await self._clients[0].apply([make_application(0, value, WATCHED_GROUP)])
 
     async def put_batch(self, client: int, count: int, value: bytes) -> None:
-        """One call that writes several objects."""
+        """Write ``count`` objects in one call."""
         connection = client % CONNECTIONS
         await self._stubs[connection](
             [make_application(client * count + i, value, BATCH_GROUPS[connection]) for i in range(count)]
@@ -205,7 +208,7 @@ class Hasys(StoreProduct):
 
 
 def make_manual_group(name: str) -> pb.Object:
-    """A group that nothing starts: no guard runs."""
+    """Return a Group in Manual failover mode. Nothing starts it, because no guard runs."""
     obj = pb.Object()
     obj.group.metadata.name = name
     obj.group.spec.failover.mode = pb.Failover.Manual
@@ -214,7 +217,7 @@ def make_manual_group(name: str) -> pb.Object:
 
 
 def make_application(number: int, value: bytes, group: str = GROUP) -> pb.Object:
-    """An object that carries a value of any size."""
+    """Return an Application that carries a value of any size."""
     obj = pb.Object()
     obj.application.metadata.name, obj.application.metadata.group = f"a{number}", group
     obj.application.spec.run.command.append("/bin/true")
@@ -224,12 +227,12 @@ def make_application(number: int, value: bytes, group: str = GROUP) -> pb.Object
 
 # ---------------------------------------------------------------- etcd
 def encode_field(number: int, data: bytes) -> bytes:
-    """A length-delimited field of a protobuf message."""
+    """Encode a length-delimited protobuf field."""
     return encode_varint(number << 3 | 2) + encode_varint(len(data)) + data
 
 
 def encode_varint(number: int) -> bytes:
-    """A number as protobuf writes it."""
+    """Encode a number as a protobuf varint."""
     out = bytearray()
     while number > 127:
         out.append(number & 127 | 128)
@@ -238,7 +241,7 @@ def encode_varint(number: int) -> bytes:
 
 
 def count_events(message: bytes) -> int:
-    """How many events a watch response carries: its fields 11."""
+    """Return the number of events in an etcd watch response, which are the occurrences of field 11."""
     offset = count = 0
     while offset < len(message):
         tag, offset = _decode_varint(message, offset)
@@ -252,6 +255,7 @@ def count_events(message: bytes) -> int:
 
 
 def _decode_varint(data: bytes, offset: int) -> tuple[int, int]:
+    """Return the varint at ``offset`` and the offset of the byte after it."""
     value = shift = 0
     while True:
         byte = data[offset]
@@ -263,7 +267,7 @@ def _decode_varint(data: bytes, offset: int) -> tuple[int, int]:
 
 
 class Etcd(StoreProduct):
-    """Three etcd processes with the settings of a local cluster: heartbeat 100 ms, election 1 s (its defaults)."""
+    """Three etcd processes with the defaults for a local cluster: a 100 ms heartbeat and a 1 s election timeout."""
 
     name = "etcd"
     options: Sequence[str] = ()
@@ -299,14 +303,14 @@ class Etcd(StoreProduct):
         }
 
     def hasys_init_options(self) -> list[str]:
-        """The options of ``hasys init`` for a cluster that keeps its state here."""
+        """Return the ``hasys init`` options for a cluster that keeps its state in this etcd."""
         endpoints = ",".join(f"127.0.0.1:{port}" for port in self._client_ports.values())
         files = (self._tls_files.ca, self._tls_files.certificate, self._tls_files.key)
         tls_options = [f"--etcd-{option}={file}" for option, file in zip(("ca", "cert", "key"), files, strict=True)]
         return ["--store=etcd", f"--etcd={endpoints}", *tls_options]
 
     def database_bytes(self) -> int:
-        """Bytes of one server's database."""
+        """Return the size of one server's database file."""
         return (self._directory / MEMBER_NAMES[0] / "member" / "snap" / "db").stat().st_size
 
     async def start(self) -> None:
@@ -335,7 +339,7 @@ class Etcd(StoreProduct):
         shutil.rmtree(self._directory, ignore_errors=True)
 
     async def put(self, client: int, value: bytes, *, timeout: float = 10.0) -> None:
-        """To the leader as last known; to another member after a failure."""
+        """Write to the last known leader. After a failure, the next write goes to another member."""
         call = self._channels[self._target][client % CONNECTIONS].unary_unary("/etcdserverpb.KV/Put")
         try:
             await call(encode_field(1, b"k%d" % client) + encode_field(2, value), timeout=timeout)
@@ -377,14 +381,14 @@ class Etcd(StoreProduct):
 
 
 class EtcdTuned(Etcd):
-    """etcd with heartbeats and elections as quick as hasys's default profile."""
+    """etcd with the heartbeat and election timings of the default hasys profile."""
 
     name = "etcd, tuned"
     options = ("--heartbeat-interval=50", "--election-timeout=500")
 
 
 class HasysOnEtcd(Hasys):
-    """The same three store processes, with their state in three servers of etcd, whose costs count too."""
+    """Three hasys store processes that keep their state in three etcd servers, whose resource use is included."""
 
     name = "hasys, etcd"
 
@@ -404,9 +408,9 @@ class HasysOnEtcd(Hasys):
         return list(self._etcd.pids().values())
 
 
-# ---------------------------------------------------------------- PySyncObj as it comes
+# ---------------------------------------------------------------- stock PySyncObj
 class StockPySyncObj(StoreProduct):
-    """Three PySyncObj members with its default settings and a journal file; callers sit in the leader's process."""
+    """Three PySyncObj members with default settings and a journal file. The callers run in the leader's process."""
 
     name = "PySyncObj"
     supports_watches = False
@@ -439,7 +443,7 @@ class StockPySyncObj(StoreProduct):
         await self.wait_writable()
 
     async def send_request(self, name: str, *request: Any) -> Any:
-        """Give an order to a member and wait for its answer. Raises EOFError when it is dead."""
+        """Send a request to a member and return its response. Raise :class:`EOFError` if the member has exited."""
         process = self._processes[name]
         assert process.stdin is not None
         assert process.stdout is not None

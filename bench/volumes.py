@@ -1,11 +1,14 @@
-"""A replicated directory beside a volume of DRBD: two guests, one run (root, QEMU, the packages of ``make vm-test``).
+"""Compare a replicated directory with a DRBD volume, in two guests and in the same run.
 
     python -m bench.volumes [--rounds 5] [--only fdatasync] [--json FILE]
 
-Both guests have two disks of the same kind. On one DRBD 8.4 keeps an ext4 the same, by protocol C; on the other one
-lies the directory that hasys keeps the same. Both go over the guests' one network. One guest writes to them in turn:
-the ratio is the median of the rounds, the figures are the best of them. Without KVM the guests are emulated, which
-makes each instruction about ten times slower, but not the disks.
+Requires root, QEMU and the packages of ``make vm-test``. Each guest has two disks of the same kind. On the first, DRBD
+8.4 replicates an ext4 file system with protocol C. The second holds the directory that hasys replicates. Both use the
+guests' only network.
+
+One guest writes to the two in turn. The ratio is the median over all rounds, and the absolute values are the best of
+any round. Without KVM the guests are emulated, which makes instructions about ten times slower but does not slow the
+disks.
 """
 
 from __future__ import annotations
@@ -34,11 +37,11 @@ from tests.vm.guests import NET, NODES, READY_TIMEOUT, ROOT, SLOW_TIMEOUT, VmEnv
 from tests.vm.test_drbd import DrbdEnv
 
 DISK_MIB = 512
-"""MiB of each disk."""
+"""The size of each disk."""
 DRBD_PATH, HASYS_PATH = "/srv/drbd", "/srv/hasys/data"
 RUN_DIR = Path("/run/copies")
 REPLICATION_PORT, AGENT_PORT = 7500, 7501
-"""Ports of a guest: where other copies connect to, and who speaks to its worker as an agent does."""
+"""The ports of a guest. Other replicas connect to the first, and the simulated agent to the second."""
 LISTENER_SCRIPT = """
 import sys, anyio
 from pathlib import Path
@@ -53,7 +56,7 @@ WORKLOADS: dict[str, tuple[str, Callable[[str], float]]] = {
 
 
 class VolumeGuests(DrbdEnv):
-    """Each with a disk below DRBD, and one for a replicated directory."""
+    """Two guests, each with a backing disk for DRBD and a disk for a replicated directory."""
 
     def _create_disks(self, name: str) -> list[str]:
         disks = VmEnv._create_disks(self, name)
@@ -66,7 +69,7 @@ class VolumeGuests(DrbdEnv):
         return disks
 
     def set_up_volume(self) -> None:
-        """On both nodes, equal without a first copy; mounted on n1."""
+        """Create the DRBD volume on both nodes, skipping the initial sync, and mount it on n1."""
         for name in NODES:
             self.create_resource(name)
         self.wait_disks("n1", "Inconsistent/Inconsistent")
@@ -76,7 +79,7 @@ class VolumeGuests(DrbdEnv):
         self.sh("n1", f"drbdadm primary r0 && {mkfs} && mkdir -p {DRBD_PATH} && mount /dev/drbd0 {DRBD_PATH}")
 
     def set_up_directory(self) -> None:
-        """On both nodes, in step; n1 writes."""
+        """Start the replicated directory on both nodes with n1 as the primary, and wait until both are in sync."""
         store, ca = FakeStore(), make_ca()
         nodes = [GuestNode(self, name, self.directory / "cluster" / name, store, ca) for name in NODES]
         store.replica_set = initial_set(dict.fromkeys(NODES), NODES[0])
@@ -89,7 +92,7 @@ class VolumeGuests(DrbdEnv):
 
 
 class GuestNode(Node):
-    """A copy in a guest: its worker runs there, its agent here."""
+    """A replica whose worker runs in a guest, while its simulated agent runs in this process."""
 
     def __init__(self, guests: VolumeGuests, name: str, directory: Path, store: FakeStore, issuer: object) -> None:
         super().__init__(name, directory, store, issuer, REPLICATION_PORT)  # type: ignore[arg-type]
@@ -140,7 +143,7 @@ class GuestNode(Node):
 
 
 def run_workloads(rounds: int, only: str) -> dict[str, list[dict[str, float]]]:
-    """In a guest: what each load comes to, round by round."""
+    """Run the workloads inside a guest and return the results of each round."""
     targets = {"hasys": HASYS_PATH, "DRBD": DRBD_PATH}
     return {
         workload: [{name: measure(path) for name, path in targets.items()} for _ in range(rounds)]

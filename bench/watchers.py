@@ -1,10 +1,12 @@
-"""Many groups and some who watch their status: what that costs the process that leads (no root).
+"""Measure the CPU cost to the leader of clients that watch the status of many groups.
 
     python -m bench.watchers [--groups 500] [--watchers 5] [--seconds 10] [--changes] [--busy]
 
-Everything is in this process, with an engine in memory: state machine, controllers, the status service. Each group has
-an address and a delay. Each answer is encoded, as gRPC does. ``--changes``: watchers ask for what changed alone.
-``--busy``: a monitor report comes ten times a second. Told is the processor time, as a share of a core.
+Does not require root. The state machine, the controllers and the status service run in this process, on an in-memory
+engine. Each group has an address and a delay. Each response is serialized, as gRPC would do.
+
+With ``--changes``, the watchers request only changes. With ``--busy``, an object changes ten times per second. The
+result is CPU time as a percentage of one core.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from tests.unit.store.test_controllers import ControllerHarness, config, running
 
 
 async def create_groups(harness: ControllerHarness, groups: int) -> None:
-    """Groups that n1 has, in one command."""
+    """Create ``groups`` groups that are assigned to n1, in a single command."""
     objects = []
     for number in range(groups):
         name = f"g{number}"
@@ -39,14 +41,14 @@ async def create_groups(harness: ControllerHarness, groups: int) -> None:
 
 
 async def watch(service: StatusService, request: api.StatusRequest, sizes: list[int]) -> None:
-    """One watcher that takes every answer at once."""
+    """Consume every status response immediately, and record its serialized size."""
     async with aclosing(service.watch(request, CallContext(Caller(ADMIN, "bob"), None))) as responses:  # type: ignore[type-var]
         async for response in responses:
-            sizes.append(len(response.SerializeToString()))  # noqa: PERF401  (others read it meanwhile)
+            sizes.append(len(response.SerializeToString()))  # noqa: PERF401  # the caller reads the list meanwhile
 
 
 async def write_changes(harness: ControllerHarness) -> None:
-    """Something changes in one group after the other."""
+    """Change a Delay of group g1 ten times per second, forever."""
     number = 0
     while True:
         await asyncio.sleep(0.1)
@@ -55,7 +57,7 @@ async def write_changes(harness: ControllerHarness) -> None:
 
 
 async def run(options: argparse.Namespace) -> dict[str, object]:
-    """Processor time without and with watchers."""
+    """Measure the CPU use without watchers and then with them."""
     async with running_controllers() as harness:
         await create_groups(harness, options.groups)
         clock = asyncio.get_running_loop().time
@@ -95,7 +97,7 @@ async def run(options: argparse.Namespace) -> dict[str, object]:
 
 
 def main() -> int:
-    """Command line."""
+    """Parse the command line, run the benchmark and print the results."""
     parser = argparse.ArgumentParser(description="What watchers of the status cost the leader.")
     parser.add_argument("--groups", type=int, default=500)
     parser.add_argument("--watchers", type=int, default=5)

@@ -1,1 +1,1 @@
-"""Scripts that generate what the repository keeps."""
+"""Scripts that produce the repository's generated files and its packages."""

@@ -1,4 +1,4 @@
-"""What ``decide`` makes of each state and input, worked out by ``decide`` itself: docs/reference/decisions.md."""
+"""Generate docs/reference/decisions.md by running ``decide`` on each combination of state and input."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def _make_node(name: str) -> Node:
 
 
 def _with_observation(**changes: object) -> Change:
-    """What n1 tells."""
+    """Return a change that replaces fields of the observation of n1."""
 
     def change(group: Group, nodes: dict[str, Node]) -> Group:
         nodes["n1"] = replace(nodes["n1"], seen=replace(nodes["n1"].seen, **changes))  # type: ignore[arg-type]
@@ -64,6 +64,7 @@ def _drain_n1(group: Group, nodes: dict[str, Node]) -> Group:
 
 
 def _stall_start(group: Group, nodes: dict[str, Node]) -> Group:
+    """Leave the group in Starting, with no resource started, while n1 loses large packets."""
     nodes["n1"] = replace(nodes["n1"], seen=replace(nodes["n1"].seen, cut=(LARGE_PACKETS_LOST,)))
     record = replace(group.record, phase=Phase.STARTING)
     return replace(group, record=record, resources=(Resource("Application", "app"),))
@@ -109,7 +110,7 @@ SITUATIONS: dict[Situation, Change] = {
     Situation.UNFIT: _with_group_fields(findings=_make_findings(MonitorAction.FAILOVER)),
     Situation.SERVING: _with_group_fields(),
 }
-"""How each situation of the role table comes about on n1."""
+"""The change that produces each situation of the role table on n1. These are the rows of the first table."""
 
 CONDITIONS: dict[str, Change] = {
     "Auto": _with_group_fields(),
@@ -125,7 +126,7 @@ CONDITIONS: dict[str, Change] = {
     "Manual": _with_group_fields(manual=True),
     "paused": _with_record_fields(paused=True),
 }
-"""What else counts."""
+"""The additional conditions that affect the decision. These are the columns of the first table."""
 
 
 def _lose_n2(group: Group, nodes: dict[str, Node]) -> Group:
@@ -134,7 +135,7 @@ def _lose_n2(group: Group, nodes: dict[str, Node]) -> Group:
 
 
 def build_view(*changes: Change, operation: Operation | None = None) -> ClusterView:
-    """Group web runs on n1, n2 is its Standby; then these changes."""
+    """Return a view in which group web runs on n1 with n2 as its Standby, after applying ``changes``."""
     group, nodes = WEB_GROUP, {name: _make_node(name) for name in ("n1", "n2")}
     for change in changes:
         group = change(group, nodes)
@@ -150,7 +151,7 @@ def build_view(*changes: Change, operation: Operation | None = None) -> ClusterV
 
 
 def describe_decision(view: ClusterView) -> str:
-    """What is decided about this picture, in one cell."""
+    """Run ``decide`` on ``view`` and describe the decision in one table cell."""
     parts, group = [], view.groups["web"].record
     for step in decide(view).steps:
         match step:
@@ -221,7 +222,7 @@ INITIAL_STATES: dict[str, Change] = {
 
 
 def render_page(notice: str) -> str:
-    """The whole page; ``notice`` says who wrote it."""
+    """Return the Markdown page. ``notice`` is the comment that marks the page as generated."""
     lines = [
         "# What is decided, state by state",
         "",
@@ -254,5 +255,5 @@ def render_page(notice: str) -> str:
 
 
 def classify_situations() -> dict[Situation, Situation]:
-    """Situation that a row names -> the one that the role table sees in it."""
+    """Map the situation that each row names to the situation that the role table finds in the row's view."""
     return {s: situation_of(v.groups["web"], v)[0] for s, change in SITUATIONS.items() for v in [build_view(change)]}

@@ -1,4 +1,4 @@
-"""The page of times and limits that are no settings: each row is a constant of the code."""
+"""Generate the reference page of fixed timeouts and limits. Each row shows a constant from the code."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from hasys.resources import announce, fence_agent, output, shared_disk, supervis
 
 
 def format_seconds(*seconds: float) -> str:
-    """As people write them."""
+    """Format durations for the page: in minutes from 120 s upward, and otherwise as a list of seconds."""
     if seconds[0] >= 120:
         return f"{seconds[0] / 60:g} min"
     return ", ".join(f"{value:g}" for value in seconds) + " s"
 
 
 def format_bytes(count: int) -> str:
-    """Of so many bytes."""
+    """Format a byte count in KiB or MiB."""
     return f"{count / (1 << 20):g} MiB" if count >= 1 << 20 else f"{count / 1024:g} KiB"
 
 
@@ -105,7 +105,7 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
 
 
 def render_page(notice: str) -> str:
-    """The whole page."""
+    """Return the Markdown page. ``notice`` is the comment that marks the page as generated."""
     lines = ["# Times and limits that are no settings", "", notice]
     lines += ["What can be set is in [manifests](manifests.md) and [settings](settings.md); the limits of the store are in",
               "[architecture](../architecture/README.md#limits-of-the-store)."]  # fmt: skip

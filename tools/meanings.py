@@ -1,4 +1,4 @@
-"""What the comments of the schema say: of a field behind it, of a message above it."""
+"""Extract the comments from the protobuf schema: the one above each message and the one after each field."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ _FIELD_PATTERN = re.compile(r"^  (?:[\w.]+ )?(?:map<[^>]+>|[\w.]+) (\w+) = \d+(?
 
 
 class MessageComments(NamedTuple):
-    """Of one message."""
+    """The comment of one message, and the comments of its fields by field name."""
 
     text: str
     fields: dict[str, str]
 
 
 def read_comments() -> dict[str, MessageComments]:
-    """By the name of the message; fields without a comment are left out."""
+    """Return the comments by message name. Fields without a comment are omitted."""
     comments = {}
     for path in sorted(PROTO_DIR.glob("*.proto")):
         for header, name, body in _MESSAGE_PATTERN.findall(path.read_text("utf-8")):

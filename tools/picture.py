@@ -1,4 +1,7 @@
-"""Turns text on standard input into an SVG picture of a terminal: ``hasys demo | python tools/picture.py docs/demo.svg``."""
+"""Render the text on standard input as an SVG image of a terminal.
+
+hasys demo | python tools/picture.py docs/demo.svg
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from rich.console import Console
 from rich.text import Text
 
 COLUMNS = 136
-"""Columns of the picture; longer lines are folded."""
+"""The width of the terminal. Longer lines are wrapped."""
 HIGHLIGHTS = (
     (re.compile(r"pulling the plug.*"), "bold red"),
     (re.compile(r"took over;.*|switchover:.*|never did two.*"), "bold green"),
@@ -19,7 +22,7 @@ HIGHLIGHTS = (
 
 
 def main() -> None:
-    """Read, colour what matters, write."""
+    """Read standard input, highlight the important parts, and write the SVG to the file named by the argument."""
     target = Path(sys.argv[1])
     console = Console(record=True, width=COLUMNS, file=sys.stderr, force_terminal=False)
     console.print(Text("$ sudo make demo", style="bold"))
@@ -30,7 +33,7 @@ def main() -> None:
                 text.stylize(style, *match.span())
         console.print(text)
     svg = console.export_svg(title="hasys demo")
-    svg = re.sub(r"@font-face \{.*?\}\s*", "", svg, flags=re.S)  # a picture fetches nothing from the network
+    svg = re.sub(r"@font-face \{.*?\}\s*", "", svg, flags=re.S)  # the image must not load remote fonts
     target.write_text(re.sub(r"[ \t]+$", "", svg, flags=re.M), "utf-8")
 
 

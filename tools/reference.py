@@ -1,4 +1,4 @@
-"""Writes the reference pages that come from tables in the code; ``--check`` fails when one is stale."""
+"""Generate the reference pages that derive from tables in the code. ``--check`` fails if a page is stale."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from hasys.placement.policy import ROLE_TABLE, Policy, Situation
 from hasys.telemetry.metrics import ALL_METRICS as METRICS
 
 ROOT = Path(__file__).resolve().parent.parent
-sys.path.insert(0, str(ROOT))  # run as a script, it finds its neighbours too
+sys.path.insert(0, str(ROOT))  # makes the tools package importable in a script
 from tools import decisions, limits  # noqa: E402
 from tools.meanings import read_comments  # noqa: E402
 
@@ -29,7 +29,7 @@ GENERATED_NOTICE = "<!-- made by tools/reference.py: change the table in the cod
 
 
 def render_placement() -> str:
-    """The role table."""
+    """Return the page with the role table."""
     lines = [
         "# What moves a group by itself",
         "",
@@ -48,8 +48,10 @@ def render_placement() -> str:
 
 
 def render_events() -> str:
-    """The catalogue of event reasons. What a reason means, what to do and what its duration measures stands in the page
-    alone, and stays."""
+    """Return the page with the catalog of event reasons.
+
+    The columns for the meaning, the remedy and the duration exist only in the page, and are preserved.
+    """
     page = (PAGES_DIR / "events.md").read_text()
     manual_columns = {row.split(" | ")[0]: row.split("` | ", 1)[1] for row in page.splitlines() if "` | " in row}
     lines = [
@@ -72,7 +74,7 @@ def render_events() -> str:
 
 
 def render_rights() -> str:
-    """The table of rights."""
+    """Return the page with the table of lease rights."""
     lines = [
         "# By what right a node acts for a group",
         "",
@@ -92,7 +94,10 @@ def render_rights() -> str:
 
 
 def render_access() -> str:
-    """Who may make which call. What stands above the table is written in the page alone, and stays."""
+    """Return the page that lists which roles may make each API call.
+
+    The text above the table exists only in the page, and is preserved.
+    """
     roles = [role for role in Role if role > Role.NOBODY]
     lines = [
         (PAGES_DIR / "access.md").read_text().partition(GENERATED_NOTICE)[0] + GENERATED_NOTICE,
@@ -119,7 +124,7 @@ def render_access() -> str:
 
 
 def render_metrics() -> str:
-    """The table of metrics."""
+    """Return the page with the table of metrics."""
     lines = [
         "# Metrics",
         "",
@@ -136,7 +141,7 @@ def render_metrics() -> str:
 
 
 def render_manifests() -> str:
-    """Fields of everything that users write, from the schema."""
+    """Return the page that lists the fields of every user-writable kind, from the schema."""
     lines = [
         "# Manifests: every field",
         "",
@@ -226,7 +231,7 @@ def _describe_unions(message: Descriptor, path: str) -> list[str]:
 
 
 def main() -> int:
-    """Write or check every page."""
+    """Write every page or, with ``--check``, return 1 if any page is stale."""
     stale = []
     pages = {
         "placement.md": render_placement(),

@@ -1,7 +1,7 @@
-"""Tries hasys in environments of its own, each installed anew: with every Python that is here, with the lowest and the
-newest libraries, with every pip.
+"""Test hasys in freshly installed environments.
 
-Prints a row when an environment is through; what each step wrote is kept below out/trials.
+The environments cover every installed Python, the lowest and the newest library versions, or a range of pip versions.
+The script prints one row per environment and keeps the output of each step below out/trials.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 OUTPUT_DIR = ROOT / "out" / "trials"
 PIP_VERSIONS = ("22.0", "22.3", "23.0.1", "23.3", "24.0", "25.0", "")
-"""The last one is the newest."""
+"""The empty string stands for the newest version."""
 OLD_PIP_COUNT = 3
-"""So many of them do not start with a Python after 3.11."""
+"""The number of leading entries of ``PIP_VERSIONS`` that do not start on a Python newer than 3.11."""
 TEST_PATHS = ["tests/unit", "tests/scenarios", "tests/conformance", "tests/security"]
 PYTEST_OPTIONS = [
     "-q",
@@ -38,7 +38,7 @@ PYTEST_OPTIONS = [
 
 @dataclass(frozen=True)
 class Environment:
-    """One environment: how it is made, and what is done in it."""
+    """One test environment, with the steps that create it and the steps that run in it."""
 
     name: str
     steps: dict[str, list[str]]
@@ -50,13 +50,13 @@ class Environment:
 
 
 def check_steps(name: str) -> dict[str, list[str]]:
-    """The fast tests and the demo, with the programs of that environment."""
+    """Return the steps that run the fast tests and the demo with the programs of the environment ``name``."""
     bin_dir = Environment(name, {}).directory / "venv" / "bin"
     return {"tests": [f"{bin_dir}/pytest", *PYTEST_OPTIONS, *TEST_PATHS], "demo": [f"{bin_dir}/hasys", "demo"]}
 
 
 def python_environments() -> Iterator[Environment]:
-    """What is locked, with each Python."""
+    """Yield an environment with the locked dependencies for each installed Python."""
     result = subprocess.run(["sh", "tools/python.sh", "--all"], cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True)
     for python in result.stdout.split():
         version = subprocess.run([python, "--version"], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
@@ -64,12 +64,16 @@ def python_environments() -> Iterator[Environment]:
 
 
 def bound_environments(bound: str) -> Iterator[Environment]:
-    """The lowest or the newest libraries, with one Python."""
+    """Yield one environment with either the lowest or the newest library versions."""
     yield Environment(bound, {"install": ["sh", "tools/bounds.sh", bound], **check_steps(bound)})
 
 
 def pip_environments() -> Iterator[Environment]:
-    """What is locked, out of a folder and with no index: nothing is left to the day on which it is installed."""
+    """Yield an environment with the locked dependencies for each pip version.
+
+    The dependencies are installed from a local directory without an index, so the result does not depend on the date of
+    the installation.
+    """
     wheels = OUTPUT_DIR / "wheels"
     download = [sys.executable, "-m", "pip", "download", "-qq", "--no-deps", "--no-build-isolation", "--require-hashes"]
     subprocess.run([*download, "-r", "requirements.lock", "-d", str(wheels)], cwd=ROOT, check=True)
@@ -94,7 +98,10 @@ MATRICES = {
 
 
 def run(env: Environment) -> bool:
-    """All of its steps up to the first that fails; then its environment is left for a look."""
+    """Run the steps until one fails, and return whether all succeeded.
+
+    After a failure, the virtual environment is kept for inspection.
+    """
     shutil.rmtree(env.directory, ignore_errors=True)
     env.directory.mkdir(parents=True)
     process_env = {**os.environ, "APT": "", "VENV": str(env.directory / "venv"), **env.variables}

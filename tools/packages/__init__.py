@@ -1,4 +1,4 @@
-"""``make packages``: wheel, sdist, .deb and .rpm in ``dist/``, equal however often they are built."""
+"""Reproducible builds of the wheel, sdist, .deb and .rpm into ``dist/``, run by ``make packages``."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ PACKAGING_DIR = ROOT / "packaging"
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """What is built."""
+    """The version, architecture and timestamp of the release being built."""
 
     version: str
     machine: str
-    """Processor: ``x86_64``, ``aarch64``."""
+    """The CPU architecture: ``x86_64`` or ``aarch64``."""
     epoch: int
-    """Seconds: the date of everything in it."""
+    """The timestamp of every file in the packages, in seconds since the Unix epoch."""
 
     def render_template(self, source: str, values: Mapping[str, object] | None = None) -> str:
-        """A file of ``packaging/`` with its places filled in: ``@VERSION@``."""
+        """Return a file from ``packaging/`` with its placeholders, such as ``@VERSION@``, substituted."""
         text = (PACKAGING_DIR / source).read_text("utf-8")
         for step in ("may-install", "may-remove"):
             placeholder = f"@{step.upper().replace('-', '_')}@"

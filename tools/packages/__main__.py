@@ -1,4 +1,4 @@
-"""Build wheel, sdist, .deb and .rpm into dist/, and a wheel with the client alone."""
+"""Build the wheel, sdist, .deb, .rpm and a client-only wheel into dist/."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def main() -> None:
 
 
 def _source_date_epoch() -> int:
-    """Seconds: the date of the commit, so that two builds of it are equal; or what SOURCE_DATE_EPOCH says."""
+    """Return ``SOURCE_DATE_EPOCH`` if set, or else the commit time, so that builds of a commit are identical."""
     override = os.environ.get("SOURCE_DATE_EPOCH")
     return int(override or subprocess.check_output(["git", "-C", str(ROOT), "log", "-1", "--format=%ct"], text=True))
 

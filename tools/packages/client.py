@@ -1,4 +1,7 @@
-"""A wheel with the client alone, for programs on machines that are no nodes: the same modules under the same names."""
+"""Build a client-only wheel for programs on machines that are not cluster nodes.
+
+The wheel contains the same modules under the same names as the full package.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ hasys = ["py.typed"]
 
 
 def copy_modules(directory: Path) -> None:
-    """Every module that the client imports, and nothing else."""
+    """Copy exactly the hasys modules that the client imports into ``directory``."""
     module_files = subprocess.check_output([sys.executable, "-c", _LIST_MODULES_SCRIPT], cwd=ROOT, text=True).split()
     for path in [*map(Path, module_files), ROOT / "hasys/py.typed"]:
         target = directory / path.relative_to(ROOT)
@@ -45,7 +48,7 @@ def copy_modules(directory: Path) -> None:
 
 
 def build(release: Release, work: Path, dist: Path) -> Path:
-    """Returns its file."""
+    """Build the client wheel and return its path."""
     directory = work / "client"
     shutil.rmtree(directory, ignore_errors=True)
     copy_modules(directory)

@@ -1,4 +1,4 @@
-"""The .deb: the tree, and what dpkg wants to know of it."""
+"""Build the .deb from the installation tree and the dpkg control files."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tools.packages import PACKAGING_DIR, Release, tree
 
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 _MAINTAINER_SCRIPTS = ("preinst", "postinst", "prerm", "postrm")
-_SUPPRESSED_LINTIAN_TAGS = (  # what others compiled is taken as it is, each Python has its own; zstd is unknown to lintian of Debian 12
+_SUPPRESSED_LINTIAN_TAGS = (  # third-party binaries are shipped as is, one per Python; Debian 12's lintian lacks zstd
     "unstripped-binary-or-object", "embedded-library", "malformed-deb-archive", "unusual-interpreter",
     "non-standard-dir-perm", "bogus-mail-host", "bogus-mail-host-in-debian-changelog",
 )  # fmt: skip
@@ -21,7 +21,7 @@ _NEEDRESTART_CONF = Path("etc/needrestart/conf.d/hasys.conf")
 
 
 def build(tree_root: Path, work: Path, release: Release, dist: Path) -> Path:
-    """Make the package of a copy of the tree; returns its file."""
+    """Build the package from a copy of the tree at ``tree_root`` and return its path."""
     root, architecture = work / "debian", ARCHITECTURES[release.machine]
     shutil.rmtree(root, ignore_errors=True)
     shutil.copytree(tree_root, root, symlinks=True, copy_function=os.link)
@@ -44,7 +44,7 @@ def build(tree_root: Path, work: Path, release: Release, dist: Path) -> Path:
 
 
 def run_lintian(package: Path) -> None:
-    """What Debian's own checker says of it; an error ends the build."""
+    """Check the package with lintian, and abort the build if it reports an error."""
     options = ["--allow-root", "--fail-on", "error", "--suppress-tags", ",".join(_SUPPRESSED_LINTIAN_TAGS)]
     if subprocess.run(["lintian", *options, str(package)], check=False).returncode:
         raise SystemExit(f"packages: lintian refuses {package.name}")

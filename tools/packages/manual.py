@@ -1,4 +1,4 @@
-"""Man pages and completion scripts, made of the commands themselves: what ``--help`` says, in the form of man(7)."""
+"""Generate man pages and shell completion scripts from the commands and their ``--help`` text."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _COMPLETION_PATHS = {
 
 
 def write(share: Path, version: str, epoch: int) -> None:
-    """A page per command and a script per shell below ``share``, as ``/usr/share`` has them."""
+    """Write a man page per command and a completion script per shell below ``share``, laid out like ``/usr/share``."""
     shutil.rmtree(share, ignore_errors=True)
     for name, text in _render_pages().items():
         date = time.strftime("%Y-%m-%d", time.gmtime(epoch))
@@ -54,7 +54,7 @@ def _render_pages() -> dict[str, str]:
     witness = ".SH NAME\nhasys\\-witness \\- the witness of a cluster as one process\n"
     witness += f".SH SYNOPSIS\n{_escape(usage)}\n.SH DESCRIPTION\n"
     witness += "It votes and runs nothing. No root, no supervisor: systemd starts it again.\n"
-    subcommand_page = pages["hasys-witness"]  # of 'hasys witness run', the same with a supervisor
+    subcommand_page = pages["hasys-witness"]  # documents 'hasys witness run', the supervised form
     pages["hasys-witness"] = witness + subcommand_page[subcommand_page.index(".SH DESCRIPTION") :].replace(
         ".SH DESCRIPTION", ".SH THE SAME WITH A SUPERVISOR", 1
     )
@@ -99,7 +99,7 @@ def _render_footer(see_also: str) -> str:
 
 
 def _render_help(text: str) -> str:
-    """Paragraphs as click keeps them: after ``\\b`` the lines stay as they are."""
+    """Convert help text to roff. A paragraph that starts with click's no-rewrap marker keeps its line breaks."""
     paragraphs = []
     for paragraph in re.split(r"\n\s*\n", text.strip()):
         lines = [line.strip() for line in paragraph.splitlines()]
@@ -111,6 +111,6 @@ def _render_help(text: str) -> str:
 
 
 def _escape(text: str) -> str:
-    """As text, whatever it begins with or has in it."""
+    """Escape ``text`` so that roff prints it literally, whatever it starts with or contains."""
     escaped = text.replace("\\", "\\e").replace("-", "\\-").replace("\b", "").replace("\n", " ")
     return f"\\&{escaped}" if escaped[:1] in (".", "'") else escaped

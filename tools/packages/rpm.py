@@ -1,4 +1,4 @@
-"""The .rpm of the same tree."""
+"""Build the .rpm from the same installation tree as the .deb."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tools.packages import Release
 
 
 def build(tree_root: Path, work: Path, release: Release, dist: Path) -> Path:
-    """Returns its file."""
+    """Build the package from the tree at ``tree_root`` and return its path."""
     top = work / "rpm"
     shutil.rmtree(top, ignore_errors=True)
     top.mkdir()

@@ -1,4 +1,4 @@
-"""Takes from the tree what no program needs: symbols for debuggers, and copies of files that are there already."""
+"""Shrink the installation tree by removing debug symbols and hard-linking duplicate files."""
 
 from __future__ import annotations
 
@@ -9,14 +9,18 @@ from pathlib import Path
 
 
 def strip_debug_symbols(lib: Path) -> None:
-    """Some wheels have ten times as much for debuggers as for the processor; eu-strip knows every processor."""
+    """Strip the debug symbols from the extension modules below ``lib``.
+
+    Some wheels contain ten times as much debug information as code. eu-strip is used because it supports every
+    architecture.
+    """
     libraries = [str(path) for path in sorted(lib.rglob("*.so")) if not path.parent.name.endswith(".libs")]
     for library in libraries:
         subprocess.run(["eu-strip", "--strip-debug", library], check=True)
 
 
 def link_duplicates(lib: Path) -> None:
-    """What the wheels for several Pythons have alike is one file with several names."""
+    """Replace identical files, such as those shared by wheels for several Python versions, with hard links."""
     originals: dict[tuple[int, bytes], Path] = {}
     for path in sorted(lib.rglob("*")):
         if path.is_symlink() or not path.is_file():

@@ -1,4 +1,4 @@
-"""Wheel and sdist of hasys itself."""
+"""Build the wheel and the sdist of hasys itself."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ _RUN_HOOK_SCRIPT = (
     " getattr(importlib.import_module(module), step)(folder)"
 )
 _BUILD_HOOKS = {"build_sdist": "backend", "build_wheel": "setuptools.build_meta"}
-"""The first builds the page of the web manager too, and the second finds it there."""
+"""The module of each build hook. The first hook also builds the web manager's page, which the second reuses."""
 
 
 def build(release: Release, dist: Path) -> tuple[Path, Path]:
-    """Returns their files."""
-    for stale in (*ROOT.glob("build/lib*"), ROOT / "hasys.egg-info", *dist.glob("hasys-*.whl")):  # would come along
+    """Build the wheel and the sdist and return their paths."""
+    for stale in (*ROOT.glob("build/lib*"), ROOT / "hasys.egg-info", *dist.glob("hasys-*.whl")):  # would be packaged
         shutil.rmtree(stale) if stale.is_dir() else stale.unlink(missing_ok=True)
     environment = {**os.environ, "SOURCE_DATE_EPOCH": str(release.epoch)}
     if release.machine != platform.machine():
-        environment["CC"] = "false"  # the fast path would be for this machine; without it Python does the same
+        environment["CC"] = "false"  # skip the native fast path when cross-building; Python has a fallback
     for hook, module in _BUILD_HOOKS.items():
         command = [sys.executable, "-c", _RUN_HOOK_SCRIPT, module, hook, str(dist)]
         result = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
@@ -43,7 +43,7 @@ def build(release: Release, dist: Path) -> tuple[Path, Path]:
             "hasys",
             *_metadata_directories(release.version),
         }
-    if unexpected:  # it would stand beside everybody's packages
+    if unexpected:  # these would be installed at the top of site-packages
         raise SystemExit(f"packages: the wheel must have nothing but hasys at its top: {', '.join(sorted(unexpected))}")
     return wheel, sdist
 
@@ -53,7 +53,7 @@ def _metadata_directories(version: str) -> tuple[str, ...]:
 
 
 def _normalize_sdist(sdist: Path, epoch: int) -> None:
-    """Write it anew in a fixed order, without dates and owners of this machine."""
+    """Rewrite the sdist in a fixed order, without this machine's timestamps and owners."""
     buffer = io.BytesIO()
     with tarfile.open(sdist) as old, tarfile.open(fileobj=buffer, mode="w", format=tarfile.PAX_FORMAT) as new:
         for member in sorted(old.getmembers(), key=lambda entry: entry.name):

@@ -1,7 +1,8 @@
-"""What both packages for distributions put on a machine: a virtual environment as plain files, and what belongs to it.
+"""Build the installation tree of the .deb and the .rpm: a virtual environment and its supporting files.
 
-``/usr/lib/hasys`` is a virtual environment of the distribution's own Python. What is compiled for one version of Python
-is below ``lib/python3.X``, the rest once in ``lib/all``: so an upgrade of the distribution's Python changes nothing.
+``/usr/lib/hasys`` is a virtual environment, shipped as plain files, for the distribution's own Python. Files compiled
+for one Python version are below ``lib/python3.X``, and everything else is stored once in ``lib/all``. An upgrade of the
+distribution's Python therefore needs no change.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ These libraries are in the package too, below /usr/lib/hasys/lib, each with its 
 
 
 def build(root: Path, hasys_wheel: Path, wheels: Mapping[str, list[Path]], epoch: int) -> None:
-    """Write the tree to ``root``. ``hasys_wheel``: the wheel of hasys; ``wheels``: by version of Python what it needs."""
+    """Write the tree to ``root``. ``wheels`` holds the dependencies of hasys by Python version."""
     shutil.rmtree(root, ignore_errors=True)
     for python, dependencies in wheels.items():
         site = root / INSTALL_DIR / "lib" / (f"python{python}/site-packages" if python != ANY_PYTHON else "all")
@@ -61,10 +62,7 @@ def build(root: Path, hasys_wheel: Path, wheels: Mapping[str, list[Path]], epoch
         page.unlink()
     for directory in ("etc/hasys", "var/lib/hasys", _DOC_DIR):
         (root / directory).mkdir(parents=True)
-    for name, target in {
-        "manual": "pages",
-        "examples": "examples",
-    }.items():  # programs need them too, so they are there
+    for name, target in {"manual": "pages", "examples": "examples"}.items():  # symlinks, because hasys reads these too
         (root / _DOC_DIR / name).symlink_to(os.path.relpath(INSTALL_DIR / "lib/all/hasys" / target, _DOC_DIR))
     (root / _DOC_DIR / "copyright").write_text(
         _COPYRIGHT + "".join(sorted(_license_lines(root / INSTALL_DIR / "lib"))), "utf-8"
@@ -73,7 +71,10 @@ def build(root: Path, hasys_wheel: Path, wheels: Mapping[str, list[Path]], epoch
 
 
 def normalize(root: Path, epoch: int) -> None:
-    """The same modes and dates whenever and by whomever it was made; keys and data are root's alone."""
+    """Set modes and timestamps that do not depend on the time or the user of the build.
+
+    Only root can access the directories for keys and data.
+    """
     for path in [root, *root.rglob("*")]:
         if not path.is_symlink():
             path.chmod(0o755 if path.is_dir() or path.stat().st_mode & 0o100 else 0o644)
@@ -84,24 +85,25 @@ def normalize(root: Path, epoch: int) -> None:
 
 
 def size_kib(root: Path) -> int:
-    """KiB that the files take, each once however many names it has."""
+    """Return the size of the files in KiB, counting hard-linked files once."""
     files = {(status := path.lstat()).st_ino: status.st_size for path in root.rglob("*") if not path.is_dir()}
     return sum(-(-size // 1024) for size in files.values())
 
 
 def write_executable(path: Path, text: str) -> None:
-    """Write a program."""
+    """Write ``text`` to an executable file."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(text, "utf-8")
     path.chmod(0o755)
 
 
 def write_gzip(path: Path, text: str) -> None:
-    """Write it as gzip does with ``-9n``."""
+    """Write ``text`` compressed in the same way as by ``gzip -9n``."""
     path.write_bytes(gzip.compress(text.encode(), 9, mtime=0))
 
 
 def _license_lines(lib: Path) -> Iterator[str]:
+    """Yield one line per bundled library, with its name, version and license."""
     listed: set[str] = set()
     for file in lib.rglob("*.dist-info/METADATA"):
         metadata = email.message_from_string(file.read_text("utf-8"))
@@ -115,7 +117,10 @@ def _license_lines(lib: Path) -> Iterator[str]:
 
 
 def _unpack(wheel: Path, site: Path, share: Path) -> None:
-    """As an installer does it, but for programs: those of others are not wanted, ours are made anew."""
+    """Unpack a wheel as an installer would, but without its scripts and headers.
+
+    Third-party scripts are not needed, and the hasys launchers are generated separately.
+    """
     with zipfile.ZipFile(wheel) as archive:
         for member in archive.infolist():
             top, _, rest = member.filename.partition(".data/")

@@ -1,4 +1,7 @@
-"""The wheels that a package for a distribution carries: those of requirements.lock, by its hashes, for each Python."""
+"""Download the wheels that the .deb and the .rpm bundle, for each Python version.
+
+The versions and the hashes come from requirements.lock.
+"""
 
 from __future__ import annotations
 
@@ -15,20 +18,24 @@ from packaging.utils import canonicalize_name, parse_wheel_filename
 from tools.packages import ROOT
 
 PYTHON_VERSIONS = ("3.11", "3.12", "3.13", "3.14")
-"""Versions of Python that one package serves: those of Debian 12 and 13, Ubuntu 24.04 and later, RHEL 9 and 10."""
+"""The Python versions that one package supports: those of Debian 12 and 13, Ubuntu 24.04 and later, RHEL 9 and 10."""
 ANY_PYTHON = ""
-"""Key of the wheels that serve each of them."""
+"""The key for wheels that work with every Python version."""
 _MANYLINUX_SUFFIXES = ("2014", "_2_17", "_2_28")
-"""Wheels for these work wherever these Pythons are."""
+"""The manylinux tags whose wheels work on every distribution that has these Python versions."""
 _FROM_SOURCE = {"pysyncobj"}
-"""Has no wheel on PyPI. Pure Python, so one is made here, from the source whose hash the lock has."""
+"""Projects without a wheel on PyPI. They are pure Python, so a wheel is built from the sdist that the lock file
+pins.
+"""
 _LOCK_ENTRY_PATTERN = re.compile(r"^([a-z0-9._-]+)==.*?(?=^[a-z])", re.M | re.S)
 _MARKER_PATTERN = re.compile(r"^([^\s;]+) *;[^\\\n]*")
 
 
 def fetch(machine: str, directory: Path) -> Mapping[str, list[Path]]:
-    """The wheels of everything that hasys needs on a machine (``x86_64``, ``aarch64``): by version of Python, and under
-    ``ANY_PYTHON`` those that are the same for all."""
+    """Return the wheels of all dependencies of hasys for an architecture (``x86_64`` or ``aarch64``).
+
+    The result is keyed by Python version. Wheels that work with every version are under ``ANY_PYTHON``.
+    """
     by_python: dict[str, list[Path]] = {ANY_PYTHON: []}
     for python in PYTHON_VERSIONS:
         version_dir = directory / f"{machine}-{python}"
@@ -91,7 +98,10 @@ def _run_pip(command: str, *args: str, lines: list[str], destination: Path) -> N
 
 
 def _required_projects(python: str) -> set[str]:
-    """Names of what hasys needs with that Python, extras included, by the metadata of what is installed here."""
+    """Return the names of all dependencies of hasys on a Python version, including extras.
+
+    The dependencies are read from the metadata of the installed packages.
+    """
     environment = {"python_version": python, "python_full_version": f"{python}.0"}
     visited: set[tuple[str, str]] = set()
 
