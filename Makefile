@@ -17,7 +17,7 @@ unexport PYTHONDONTWRITEBYTECODE
 help:  ## this list
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-$(STAMP): requirements.lock pyproject.toml setup.py $(wildcard hasys/fastpath/*.[ch]) tools/setup.sh $(BIN)/python
+$(STAMP): requirements.lock pyproject.toml setup.py $(wildcard hasys/directories/native/*.[ch]) tools/setup.sh $(BIN)/python
 	@PYTHON="$(PYTHON)" VENV=$(VENV) APT="$(APT)" sh tools/setup.sh
 	@touch $@
 
@@ -76,7 +76,7 @@ lint: $(STAMP)  ## ruff, and the compiler's warnings
 	@$(BIN)/ruff check hasys witness tests bench tools web examples ansible
 	@$(BIN)/ruff format --check hasys witness tests bench tools web examples ansible
 	@$(CC) -fsyntax-only -Wall -Wextra -Werror \
-		-I$$($(BIN)/python -c 'import sysconfig; print(sysconfig.get_path("include"))') hasys/fastpath/*.c
+		-I$$($(BIN)/python -c 'import sysconfig; print(sysconfig.get_path("include"))') hasys/directories/native/*.c
 
 types: $(STAMP)  ## mypy, strict
 	@$(BIN)/mypy
@@ -187,7 +187,7 @@ long: $(STAMP)  ## the tests marked long, one at a time: etcd, upgrades, two nod
 	@$(BIN)/pytest -q --durations=25 -m long $(KERNELS) $(ARGS)
 
 two-nodes: $(STAMP)  ## every row of docs/two-nodes.md on real nodes (root, long); ARGS="-x"
-	@$(BIN)/pytest -q tests/lab/test_two_nodes.py tests/lab/test_two_arbiter.py tests/lab/test_two_alone.py $(ARGS)
+	@$(BIN)/pytest -q tests/lab/test_two_nodes.py tests/lab/test_two_nodes_arbiter.py tests/lab/test_two_nodes_alone_allowed.py $(ARGS)
 
 observers: $(STAMP)  ## three nodes that vote and eight that only run groups (root, long); ARGS="-x"
 	@$(BIN)/pytest -q -s tests/lab/test_observers.py $(ARGS)
@@ -200,7 +200,7 @@ upgrade: $(STAMP)  ## an older version replaced node by node, with a database, a
 
 etcd: $(STAMP)  ## a cluster that keeps its state in etcd: engine, simulation, commands, chaos, faults and moves on real kernels (root, long)
 	@$(BIN)/pytest -q tests/conformance/test_etcd.py tests/sim/test_grants_etcd.py tests/unit/cli/test_etcd.py \
-		tests/lab/test_etcd.py tests/lab/test_etcd_apart.py tests/lab/test_etcd_habits.py tests/lab/test_etcd_move.py $(ARGS)
+		tests/lab/test_etcd.py tests/lab/test_etcd_separate_network.py tests/lab/test_etcd_edge_cases.py tests/lab/test_etcd_migration.py $(ARGS)
 	@$(BIN)/python -m tests.chaos.linearize --etcd
 	@$(MAKE) matrix-etcd
 
@@ -238,20 +238,20 @@ proto: $(STAMP)  ## generate hasys/v1 from proto/
 proto-check: $(STAMP)  ## is the generated code fresh?
 	@VENV=$(VENV) sh tools/proto.sh --check
 
-korean: $(STAMP)  ## hasys/cli/ko.mo from ko.po, the Korean texts of the command line
-	@$(BIN)/pybabel -q compile -l ko -i hasys/cli/ko.po -o hasys/cli/ko.mo
+korean: $(STAMP)  ## hasys/locale/ko.mo from ko.po, the Korean texts of the command line
+	@$(BIN)/pybabel -q compile -l ko -i hasys/locale/ko.po -o hasys/locale/ko.mo
 
 pythons: $(STAMP)  ## the lock, the fast tests and the demo with each Python that is found (root, long); PYTHON="python3.12 /opt/py/bin/python3.14"
-	@PYTHON="$(PYTHON)" $(BIN)/python tools/trials.py pythons
+	@PYTHON="$(PYTHON)" $(BIN)/python tools/compat_matrix.py pythons
 
 lowest newest: $(STAMP)
-	@PYTHON="$(PYTHON)" $(BIN)/python tools/trials.py $@
+	@PYTHON="$(PYTHON)" $(BIN)/python tools/compat_matrix.py $@
 
 lowest:  ## the same with the lowest versions that pyproject.toml allows (root, long)
 newest:  ## the same with the newest (root, long)
 
 pips: $(STAMP)  ## the lock is installed by each pip since 22.0, with no network (long)
-	@$(BIN)/python tools/trials.py pips
+	@$(BIN)/python tools/compat_matrix.py pips
 
 lock:  ## pin every dependency, with hashes
 	@sh tools/lock.sh

@@ -18,9 +18,9 @@ class Wheel(bdist_wheel):
 setup(
     ext_modules=[
         Extension(
-            "hasys.fastpath._native",
-            sorted(glob("hasys/fastpath/*.c")),
-            depends=["hasys/fastpath/fastpath.h"],
+            "hasys.directories.native._native",
+            sorted(glob("hasys/directories/native/*.c")),
+            depends=["hasys/directories/native/fastpath.h"],
             extra_compile_args=["-pthread", "-g0"],
             extra_link_args=["-pthread"],
             py_limited_api=True,

@@ -22,7 +22,7 @@ from bench.failover import describe_host, format_table, quantile
 from hasys.lab.cluster import Cluster, address_manifest, application_manifest, group_manifest
 from hasys.lab.lab import Lab, missing
 from hasys.lab.shell import until
-from hasys.procfs import started_at
+from hasys.linux.procfs import started_at
 
 SLEEP_COMMAND = "sleep 86399"
 PROGRAM = ("sh", "-c", f"test ! -e /run/broken && exec {SLEEP_COMMAND}")

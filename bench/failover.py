@@ -18,9 +18,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from bench.products import VIP, FailoverProduct, Hasys, HasysOnEtcd, Keepalived, Pacemaker
+from bench.failover_products import VIP, FailoverProduct, Hasys, HasysOnEtcd, Keepalived, Pacemaker
 from hasys.lab.lab import Lab, missing
-from tests.lab.etcds import EtcdLab
+from tests.lab.etcd_cluster import EtcdLab
 
 PRODUCTS: dict[str, Callable[[Lab, Sequence[str]], FailoverProduct]] = {
     "hasys": lambda lab, timing: Hasys(lab, timing=timing),

@@ -35,14 +35,14 @@ import websockets
 from playwright.sync_api import CDPSession, Page, sync_playwright
 
 from hasys.api.client.tls import SERVER_OPTIONS, TlsIdentity
-from hasys.cli.folders import write_client_dir
-from hasys.cli.pki import CertificateAuthority
-from hasys.files import write_new
-from hasys.manager.accounts import AccountStore
+from hasys.manager.auth.accounts import AccountStore
+from hasys.manager.auth.sessions import SessionStore
+from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
-from hasys.manager.home import DataDirectory
-from hasys.manager.sessions import SessionStore
 from hasys.manager.v1 import manager_pb2
+from hasys.node.member_directories import write_client_dir
+from hasys.node.pki import CertificateAuthority
+from hasys.util.files import write_new
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 

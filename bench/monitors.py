@@ -18,13 +18,13 @@ from pathlib import Path
 
 import anyio
 
-from hasys.monitors.catalogue import CheckFactory, check_schedule, evaluation_policy, with_defaults
+from hasys.linux.netlink import Link
+from hasys.monitors.base import CheckContext
 from hasys.monitors.commands import MonitorCommandRunner
 from hasys.monitors.evaluation import Verdict
-from hasys.monitors.port import CheckContext
-from hasys.monitors.watcher import MonitorCallbacks, MonitorTask
-from hasys.netlink import Link
-from hasys.resources.cgroup import Cgroup, node_cgroup_path
+from hasys.monitors.registry import CheckFactory, check_schedule, evaluation_policy, with_defaults
+from hasys.monitors.task import MonitorCallbacks, MonitorTask
+from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 

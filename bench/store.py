@@ -3,7 +3,7 @@
     python -m bench.store [--quick] [--only writes --only kills ...] [--product hasys ...] [--rounds 7] [--json FILE]
 
 ``make bench-store`` first installs Debian's etcd-server and etcd-client. Without them, etcd is skipped. The products
-take turns in each measurement of one run, so that other load on the machine affects all of them. ``bench/stores.py``
+take turns in each measurement of one run, so that other load on the machine affects all of them. ``bench/store_products.py``
 describes how each product is called.
 """
 
@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.loopback import process_usage
-from bench.stores import PRODUCTS, Hasys, StockPySyncObj, StoreProduct
+from bench.store_products import PRODUCTS, Hasys, StockPySyncObj, StoreProduct
 
 Row = dict[str, Any]
 BATCH_SIZE = 16

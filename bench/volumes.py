@@ -27,12 +27,12 @@ from statistics import median
 
 from bench.directories import MIB, sequential_write_rate, synced_write_rate
 from bench.failover import describe_host, format_table
-from hasys.directories import talk
+from hasys.directories import control_protocol
 from hasys.lab.shell import run, until
-from hasys.model.copyset import initial_set
+from hasys.model.directory_replicas import initial_set
 from tests.certs import make_ca
-from tests.directories import stage as directories
-from tests.directories.stage import GROUP, FakeStore, Node
+from tests.directories import environment as directories
+from tests.directories.environment import GROUP, FakeStore, Node
 from tests.vm.guests import NET, NODES, READY_TIMEOUT, ROOT, SLOW_TIMEOUT, VmEnv, missing_prerequisite
 from tests.vm.test_drbd import DrbdEnv
 
@@ -45,7 +45,7 @@ REPLICATION_PORT, AGENT_PORT = 7500, 7501
 LISTENER_SCRIPT = """
 import sys, anyio
 from pathlib import Path
-from hasys.directories.door import Doorman
+from hasys.directories.listener import Doorman
 anyio.run(Doorman(Path(sys.argv[1])).serve, [sys.argv[2]], int(sys.argv[3]))
 """
 WORKLOADS: dict[str, tuple[str, Callable[[str], float]]] = {
@@ -98,15 +98,17 @@ class GuestNode(Node):
         super().__init__(name, directory, store, issuer, REPLICATION_PORT)  # type: ignore[arg-type]
         self._guests = guests
         peers = {
-            other: talk.Peer((f"{NET}.{n}",), REPLICATION_PORT) for n, other in enumerate(NODES, 1) if other != name
+            other: control_protocol.Peer((f"{NET}.{n}",), REPLICATION_PORT)
+            for n, other in enumerate(NODES, 1)
+            if other != name
         }
         self._address = f"{NET}.{NODES.index(name) + 1}"
         ca, certificate, key = (
             f"/cluster/{file.relative_to(directory.parent)}"
             for file in (self._tls_files.ca, self._tls_files.certificate, self._tls_files.key)
         )
-        replicated = (talk.Directory("data", HASYS_PATH),)
-        self.settings = talk.Settings(
+        replicated = (control_protocol.Directory("data", HASYS_PATH),)
+        self.settings = control_protocol.Settings(
             "cluster/shop", GROUP, name, replicated, peers, ca, certificate, key, str(RUN_DIR / "lib"),
             loss_timeout=SLOW_TIMEOUT, slow_timeout=SLOW_TIMEOUT,
         )  # fmt: skip
@@ -115,7 +117,7 @@ class GuestNode(Node):
         self._guests.sh(
             self.name, f"modprobe fuse; mkdir -p /srv/hasys {RUN_DIR}; mount /dev/vdc /srv/hasys; mkdir -p {HASYS_PATH}"
         )
-        socket_path = talk.control_socket(RUN_DIR, GROUP)
+        socket_path = control_protocol.control_socket(RUN_DIR, GROUP)
         for argv in (
             [sys.executable, "-m", "hasys.directories", "--run-dir", str(RUN_DIR), "--group", GROUP],
             [sys.executable, "-c", LISTENER_SCRIPT, str(RUN_DIR), self._address, str(REPLICATION_PORT)],

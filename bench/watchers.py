@@ -18,14 +18,14 @@ import time
 from contextlib import aclosing
 
 from hasys.api.client.auth import ADMIN, Caller
-from hasys.api.server.calls import CallContext
+from hasys.api.server.call_context import CallContext
 from hasys.api.server.status import StatusService
-from hasys.api.server.streams import StreamLimiter
-from hasys.store.assigned import AssignmentCache
-from hasys.store.status import StatusBuilder
+from hasys.api.server.stream_limits import StreamLimiter
+from hasys.store.leader.assignments import AssignmentCache
+from hasys.store.leader.status import StatusBuilder
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import store_pb2
-from tests.unit.store.build import delay, group, vip
+from tests.unit.store.builders import delay, group, vip
 from tests.unit.store.test_controllers import ControllerHarness, config, running_controllers
 
 

@@ -23,7 +23,7 @@ def main() -> None:
     if IS_GUARD and len(sys.argv) == 5 and sys.argv[3] == "--config":
         from pathlib import Path
 
-        from hasys.cli.serving import run_guard
+        from hasys.node.process_entry import run_guard
 
         run_guard(Path(sys.argv[4]))
     else:

@@ -21,7 +21,7 @@ EXCLUSIVE = (
     "tests/lab/test_agent_process.py::test_32_groups_of_three_resources_start_within_seconds",
     "tests/lab/test_guard_process.py::test_everything_is_fenced_before_lease_expires",
     "tests/lab/test_guard_process.py::test_revoked_group_is_fenced_agent_first_and_release_is_reported",
-    "tests/lab/test_guard_gate.py::test_flushed_filter_is_reinstalled_immediately",
+    "tests/lab/test_guard_address_filter.py::test_flushed_filter_is_reinstalled_immediately",
     "tests/directories/test_disks.py::test_a_replica_whose_disk_hangs_is_dropped_before_the_slow_timeout",
     "tests/directories/test_views.py::test_replica_is_fully_compared_after_its_view_was_made_writable",
 )
@@ -36,19 +36,19 @@ SMOKE = {
         "tests/lab/test_sites.py::test_a25_remote_site_takes_over_and_returning_primary_site_follows_it",
     ),
     "asynchronous replica at another site": (
-        "tests/lab/test_far_copies.py::test_a25_remote_replica_takes_over_with_reported_data_loss",
+        "tests/lab/test_remote_replicas.py::test_a25_remote_replica_takes_over_with_reported_data_loss",
     ),
     "two nodes, policy safe": (
         "tests/lab/test_two_nodes.py::test_lost_active_is_taken_over_only_when_forced_and_returns_as_standby",
     ),
     "two nodes, policy alone-allowed": (
-        "tests/lab/test_two_alone.py::test_lost_active_is_taken_over_and_returns_as_standby",
-        "tests/lab/test_two_alone.py::test_simultaneous_boot_runs_group_on_last_active",
+        "tests/lab/test_two_nodes_alone_allowed.py::test_lost_active_is_taken_over_and_returns_as_standby",
+        "tests/lab/test_two_nodes_alone_allowed.py::test_simultaneous_boot_runs_group_on_last_active",
     ),
     "two nodes, policy arbiter": (
-        "tests/lab/test_two_arbiter.py::test_lost_standby_causes_no_failover",
-        "tests/lab/test_two_arbiter.py::test_only_last_active_starts_alone_after_cold_start",
-        "tests/lab/test_two_arbiter.py::test_simultaneous_boot_runs_group_on_last_active",
+        "tests/lab/test_two_nodes_arbiter.py::test_lost_standby_causes_no_failover",
+        "tests/lab/test_two_nodes_arbiter.py::test_only_last_active_starts_alone_after_cold_start",
+        "tests/lab/test_two_nodes_arbiter.py::test_simultaneous_boot_runs_group_on_last_active",
     ),
     "quorum override": (
         "tests/lab/test_no_majority.py::test_returning_majority_adopts_override_without_stopping_group",

@@ -5,11 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
-from hasys.model.findings import Finding, MonitorAction
-from hasys.model.networks import LARGE_PACKETS_LOST, FaultLevel, InterfaceFault
-from hasys.model.records import Assignment, Failure, GroupRecord, NodeRecord, OperationRecord, OperationState, Phase
-from hasys.model.timing import PROFILES
-from hasys.model.view import (
+from hasys.model.cluster_view import (
     Candidate,
     ClusterView,
     FailoverLimit,
@@ -22,6 +18,10 @@ from hasys.model.view import (
     Resource,
     ResourceState,
 )
+from hasys.model.monitor_findings import Finding, MonitorAction
+from hasys.model.networks import LARGE_PACKETS_LOST, FaultLevel, InterfaceFault
+from hasys.model.records import Assignment, Failure, GroupRecord, NodeRecord, OperationRecord, OperationState, Phase
+from hasys.model.timing import PROFILES
 from hasys.placement.decide import decide
 from hasys.placement.decision import RecordWrite
 from hasys.placement.policy import Situation, situation_of

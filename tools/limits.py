@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from hasys.api.server import reports
-from hasys.cli import commandfiles, supervisor
-from hasys.monitors import evaluation, health, networks, threads
+from hasys.api.server import agent_reports
+from hasys.cli.commands import command_files
+from hasys.monitors import evaluation, interface_health, network_monitor, threads
+from hasys.node import supervisor
 from hasys.placement import backoff, moves, outcomes, redundancy
-from hasys.reconciler import commonstart, own, runs, watching
-from hasys.resources import announce, fence_agent, output, shared_disk, supervised, virtual_ip
+from hasys.reconciler import common_start, monitor_manager, process_restart, remote_commands
+from hasys.resources import fence_agent
+from hasys.resources.application import output_files, supervision
+from hasys.resources.virtual_ip import announce
+from hasys.resources.virtual_ip import driver as virtual_ip
+from hasys.resources.volume import shared_disk
 
 
 def format_seconds(*seconds: float) -> str:
@@ -38,12 +43,15 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
         ),
     ],
     "Networks": [
-        ("a neighbour (a gateway, another member) is asked each", format_seconds(networks.PROBE_INTERVAL_SECONDS)),
-        ("while its answer is missing: each", format_seconds(networks.FAST_PROBE_INTERVAL_SECONDS)),
-        ("missing answers in a row that are forgiven", str(health.MAX_MISSED_PROBES)),
-        ("an interface that came back counts again after", format_seconds(health.MIN_HOLD_DOWN_SECONDS)),
-        ("doubled each time it is lost again, up to", format_seconds(health.MAX_HOLD_DOWN_SECONDS)),
-        ("earlier losses are forgotten after", format_seconds(health.FLAP_RESET_SECONDS)),
+        (
+            "a neighbour (a gateway, another member) is asked each",
+            format_seconds(network_monitor.PROBE_INTERVAL_SECONDS),
+        ),
+        ("while its answer is missing: each", format_seconds(network_monitor.FAST_PROBE_INTERVAL_SECONDS)),
+        ("missing answers in a row that are forgiven", str(interface_health.MAX_MISSED_PROBES)),
+        ("an interface that came back counts again after", format_seconds(interface_health.MIN_HOLD_DOWN_SECONDS)),
+        ("doubled each time it is lost again, up to", format_seconds(interface_health.MAX_HOLD_DOWN_SECONDS)),
+        ("earlier losses are forgotten after", format_seconds(interface_health.FLAP_RESET_SECONDS)),
     ],
     "Virtual IPs": [
         ("the new node announces the address after", format_seconds(*announce.BURST_OFFSETS_SECONDS)),
@@ -58,16 +66,16 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
     "Programs": [
         (
             "earlier restarts are forgotten after a run of (or of 10 x `startTime`, if longer)",
-            format_seconds(supervised.STABLE_RUN_SECONDS),
+            format_seconds(supervision.STABLE_RUN_SECONDS),
         ),
-        ("the file of a program's output is cut at", format_bytes(output.TRUNCATE_AT_BYTES)),
-        ("to its last", format_bytes(output.RETAINED_BYTES)),
-        ("`hasys describe` shows the last", format_bytes(output.TAIL_BYTES)),
+        ("the file of a program's output is cut at", format_bytes(output_files.TRUNCATE_AT_BYTES)),
+        ("to its last", format_bytes(output_files.RETAINED_BYTES)),
+        ("`hasys describe` shows the last", format_bytes(output_files.TAIL_BYTES)),
         (
             "a program that prints more than this while the agent is away waits for the agent",
-            format_bytes(output.PIPE_BYTES),
+            format_bytes(output_files.PIPE_BYTES),
         ),
-        ("a common start that failed is tried again each", format_seconds(commonstart.RETRY_SECONDS)),
+        ("a common start that failed is tried again each", format_seconds(common_start.RETRY_SECONDS)),
         ("a fence agent is tried so many times", str(fence_agent.MAX_ATTEMPTS)),
     ],
     "Monitors": [
@@ -77,21 +85,21 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
         ),
         ("restarts that were used up are tried again after", format_seconds(evaluation.RETRY_RESTARTS_SECONDS)),
         ("checks that block, at once on a node", str(threads.MAX_THREADS)),
-        ("live figures of a node are told each", format_seconds(watching.METRICS_INTERVAL_SECONDS)),
+        ("live figures of a node are told each", format_seconds(monitor_manager.METRICS_INTERVAL_SECONDS)),
     ],
     "Commands": [
         (
             "`hasys run`: the command is killed after, unless `--timeout` says otherwise",
-            format_seconds(runs.DEFAULT_TIMEOUT_SECONDS),
+            format_seconds(remote_commands.DEFAULT_TIMEOUT_SECONDS),
         ),
-        ("commands at once on a node", str(runs.MAX_CONCURRENT)),
-        ("`hasys history` keeps of its output the last", format_bytes(reports.MAX_OUTPUT_CHARS)),
-        ("`hasys command-files` looks each", format_seconds(commandfiles.POLL_SECONDS)),
+        ("commands at once on a node", str(remote_commands.MAX_CONCURRENT)),
+        ("`hasys history` keeps of its output the last", format_bytes(agent_reports.MAX_OUTPUT_CHARS)),
+        ("`hasys command-files` looks each", format_seconds(command_files.POLL_SECONDS)),
         (
             "`hasys node restart-process`: a process that does not end is killed after",
-            format_seconds(own.KILL_GRACE_SECONDS),
+            format_seconds(process_restart.KILL_GRACE_SECONDS),
         ),
-        ("a new one must run within", format_seconds(own.RESTART_TIMEOUT_SECONDS)),
+        ("a new one must run within", format_seconds(process_restart.RESTART_TIMEOUT_SECONDS)),
         (
             "`hasys node run`: pauses before the first, second ... restart in a row",
             format_seconds(*supervisor.BACKOFF_SECONDS),

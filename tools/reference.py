@@ -10,18 +10,18 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from hasys.api.schema.access import Role
 from hasys.api.schema.kinds import KINDS
 from hasys.api.schema.rules import FieldInfo, fields_of, shorthand_of, unions_of
-from hasys.api.server.editing import EDITABLE_FIELDS
-from hasys.api.server.rights import PERMISSION_TABLE as API_PERMISSIONS
+from hasys.api.server.editor_permissions import EDITABLE_FIELDS
+from hasys.api.server.permissions import PERMISSION_TABLE as API_PERMISSIONS
 from hasys.lease.rights import EXTENSION_DESCRIPTIONS
 from hasys.lease.rights import RULES_BY_POLICY as RIGHTS
 from hasys.model.events import CATALOG
+from hasys.node.telemetry.metrics import ALL_METRICS as METRICS
 from hasys.placement.policy import ROLE_TABLE, Policy, Situation
-from hasys.telemetry.metrics import ALL_METRICS as METRICS
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT))  # makes the tools package importable in a script
 from tools import decisions, limits  # noqa: E402
-from tools.meanings import read_comments  # noqa: E402
+from tools.proto_comments import read_comments  # noqa: E402
 
 PAGES_DIR = ROOT / "docs" / "reference"
 PROTO_COMMENTS = read_comments()

@@ -15,7 +15,7 @@ export default defineConfig({
     react(),
     preloadTranslations(),
     compressed(),
-    korean(resolvePath('../hasys/cli/ko.po')),
+    korean(resolvePath('../hasys/locale/ko.po')),
     meanings(resolvePath('../docs/reference/manifests.md')),
     reasons(resolvePath('../docs/reference/events.md')),
     license(

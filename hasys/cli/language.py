@@ -9,7 +9,7 @@ from typing import IO, Any
 
 import click
 
-from hasys.korean import korean_catalog
+from hasys.util.i18n import korean_catalog
 
 _LOCALE_VARIABLES = ("LC_ALL", "LC_MESSAGES", "LANG")
 """The first of these variables that is set determines the language."""

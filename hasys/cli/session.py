@@ -46,7 +46,7 @@ def run_with_client(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]
         return asyncio.run(connect_and_run())
     except Unreached as error:
         from hasys.api.client import load_context
-        from hasys.cli.reach import diagnose_unreachable
+        from hasys.cli.connection_diagnosis import diagnose_unreachable
 
         cause = diagnose_unreachable(load_context(context_path()))
         raise Unreached(f"{error}: {cause}" if cause else str(error)) from None

@@ -27,12 +27,12 @@ def main() -> int:
         config = load(arguments[1])
         if config.me.role != "Witness":
             raise ConfigRefused(f"{config.path}: {config.name} is no witness: use 'hasys node run'")
-        from hasys.api.server.main import run  # Imported late so that a refusal is immediate.
-        from hasys.cli import certkeeping, home
+        from hasys.node import certificate_renewal, machine_identity
+        from hasys.store.main import run  # Imported late so that a refusal is immediate.
 
-        home.wait_for_own_address(config)
+        machine_identity.wait_for_own_address(config)
         command = [sys.executable, "-P", "-m", "hasys", "cert", "keep", "--config", str(config.path)]
-        certkeeping.start_watcher(config, command)
+        certificate_renewal.start_watcher(config, command)
         run(config)
     except HasysError as e:
         sys.stderr.write(f"hasys-witness: {e}\n")

@@ -235,12 +235,12 @@ class NodeConfig:
 
     @property
     def quarantine_index(self) -> Path:
-        """The directory that lists this node's quarantined data (:mod:`hasys.quarantine`)."""
+        """The directory that lists this node's quarantined data (:mod:`hasys.util.quarantine`)."""
         return self.data_dir / "quarantine"
 
     @property
     def crash_log_file(self) -> Path:
-        """The file in which the guard records what it holds, for use after a reset (hasys.guard.notes)."""
+        """The file in which the guard records what it holds, for use after a reset (hasys.guard.crash_log)."""
         return self.data_dir / "guard.notes"
 
     def seed_timing(self) -> Timing:

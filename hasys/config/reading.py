@@ -31,11 +31,11 @@ from hasys.config import (
     NodeConfig,
     WatchdogConfig,
 )
-from hasys.files import check_private, read_text
 from hasys.model import telemetry
 from hasys.model.errors import ConfigRefused
 from hasys.model.telemetry import TelemetryConfig
 from hasys.model.timing import LEGACY_PROFILES, PROFILES, InvalidTiming, Timing, resolve_profile, timing_settings
+from hasys.util.files import check_private, read_text
 
 
 class _NoAliasLoader(yaml.SafeLoader):

@@ -12,9 +12,9 @@ import resource
 import sys
 from pathlib import Path
 
-from hasys.directories import kernel
-from hasys.directories.worker import Worker
-from hasys.files import ensure_private_directory
+from hasys.directories.fs import syscalls as fs_syscalls
+from hasys.directories.worker.process import Worker
+from hasys.util.files import ensure_private_directory
 
 EXIT_ALREADY_RUNNING = 3
 """The exit status when the group already has a worker. The agent connects to that one, or lets it exit."""
@@ -35,7 +35,7 @@ def main() -> int:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         return EXIT_ALREADY_RUNNING
-    kernel.raise_priority()
+    fs_syscalls.raise_priority()
     sys.setswitchinterval(_SWITCH_INTERVAL_SECONDS)
     hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))

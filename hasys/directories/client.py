@@ -1,6 +1,6 @@
 """The agent's end of the control connection to a worker.
 
-:mod:`hasys.directories.talk` defines the messages.
+:mod:`hasys.directories.control_protocol` defines the messages.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from pathlib import Path
 import anyio
 from anyio.abc import SocketStream
 
-from hasys.directories.forms import DecodeError
-from hasys.directories.talk import Lines, ToAgent, ToWorker, control_socket, encode_line
+from hasys.directories.control_protocol import Lines, ToAgent, ToWorker, control_socket, encode_line
 from hasys.model.errors import Unavailable
+from hasys.util.dataclass_json import DecodeError
 
 
 def worker_command(run_dir: Path, group: str) -> tuple[str, ...]:

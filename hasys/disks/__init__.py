@@ -1,11 +1,1 @@
-"""Determine whether this machine still uses a disk, and what uses it.
-
-The kernel is asked about the disk itself, and never about a table of names. Deciding and searching are separate jobs.
-:func:`hasys.disks.device.is_in_use` decides, with one short query. The search for holders (:mod:`hasys.disks.family`,
-:mod:`hasys.disks.users`, :mod:`hasys.disks.others`) serves only to unmount, kill and report them. It may be wrong, be
-late or hang, and it decides nothing. :mod:`hasys.disks.letting_go` alternates between the two until the disk is
-released.
-
-All of these can block on a hung disk. A caller that must not block runs them in a forked process
-(:mod:`hasys.disks.child`).
-"""
+"""Former name of :mod:`hasys.linux.disks`. It contains only an entry point for earlier versions."""

@@ -23,18 +23,18 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from hasys import syscalls
-from hasys.directories import forms
-from hasys.drill import kernel
+from hasys.drill import namespaces
 from hasys.drill.report import Cloned, Over, Trouble
+from hasys.linux import syscalls
 from hasys.model.errors import HasysError
+from hasys.util import dataclass_json
 
 MIN_FREE_FRACTION = 0.05
 """The drill is aborted if less than this fraction of the memory, or of a directory's disk, is free."""
 POLL_SECONDS = 1.0
 """The interval between checks of free memory and disk space."""
-_SETUP_NAMESPACES = kernel.NEWNS | kernel.NEWCGROUP | kernel.NEWNET | kernel.NEWIPC | kernel.NEWUTS
-_USER_NAMESPACES = kernel.NEWUSER | kernel.NEWNS | kernel.NEWNET | kernel.NEWIPC | kernel.NEWUTS
+_SETUP_NAMESPACES = namespaces.NEWNS | namespaces.NEWCGROUP | namespaces.NEWNET | namespaces.NEWIPC | namespaces.NEWUTS
+_USER_NAMESPACES = namespaces.NEWUSER | namespaces.NEWNS | namespaces.NEWNET | namespaces.NEWIPC | namespaces.NEWUTS
 """The namespaces that the drill's user namespace owns. Its root can change its network, but not earlier mounts."""
 
 
@@ -58,11 +58,11 @@ def main() -> int:
 
 
 def _clone(args: argparse.Namespace) -> int:
-    from hasys.drill import walls
+    from hasys.drill import sandbox
     from hasys.drill.clone import DirectoryClone
 
     _lower_priority(Path(args.cgroup))
-    walls.restrict_view(args.directories, args.folder)
+    sandbox.restrict_view(args.directories, args.folder)
     clones = [DirectoryClone(path, args.last.split(",") if args.last else ()) for path in args.directories]
     for _ in sys.stdin:
         _send(Cloned(sum(clone.run_pass() for clone in clones)))
@@ -70,10 +70,10 @@ def _clone(args: argparse.Namespace) -> int:
 
 
 def _remove(args: argparse.Namespace) -> int:
-    from hasys.drill import walls
+    from hasys.drill import sandbox
     from hasys.drill.clone import remove_clone
 
-    walls.restrict_view(args.directories, args.folder)
+    sandbox.restrict_view(args.directories, args.folder)
     for path in args.directories:
         remove_clone(path)
     return 0
@@ -88,7 +88,7 @@ def _run_sandbox(args: argparse.Namespace) -> int:
         file.write(stdin.read(int(stdin.readline())))
     _lower_priority(Path(args.cgroup))
     map_request, map_reply, steps_alive = os.pipe(), os.pipe(), os.pipe()
-    kernel.unshare(kernel.NEWPID)
+    namespaces.unshare(namespaces.NEWPID)
     if not (init_pid := os.fork()):
         os.close(map_request[0])
         os.close(map_reply[1])
@@ -155,18 +155,18 @@ def _run_init(args: argparse.Namespace, objects_fd: int, request_fd: int, reply_
 
     This function does not return. ``alive_fd`` stays open for as long as the steps run.
     """
-    from hasys.drill import init, walls
+    from hasys.drill import sandbox, systemd
 
     status = 1
     try:
-        kernel.set_parent_death_signal(signal.SIGKILL)
-        kernel.unshare(_SETUP_NAMESPACES & ~kernel.NEWNS)
-        kernel.unshare_mounts()
-        walls.build(args.folder, args.directories)
-        kernel.unshare(_USER_NAMESPACES)
+        namespaces.set_parent_death_signal(signal.SIGKILL)
+        namespaces.unshare(_SETUP_NAMESPACES & ~namespaces.NEWNS)
+        namespaces.unshare_mounts()
+        sandbox.build(args.folder, args.directories)
+        namespaces.unshare(_USER_NAMESPACES)
         os.write(request_fd, b"?")
         os.read(reply_fd, 1)
-        kernel.set_parent_death_signal(signal.SIGKILL)
+        namespaces.set_parent_death_signal(signal.SIGKILL)
         steps_pid = os.fork()
         if not steps_pid:
             os.set_inheritable(alive_fd, True)
@@ -178,7 +178,7 @@ def _run_init(args: argparse.Namespace, objects_fd: int, request_fd: int, reply_
             # Our own interpreter.
             os.execv(sys.executable, (sys.executable, "-P", "-m", "hasys.drill", *argv))  # noqa: S606
         if args.systemd:
-            init.exec_systemd()
+            systemd.exec_systemd()
         while (reaped := os.wait())[0] != steps_pid:
             continue
         status = os.waitstatus_to_exitcode(reaped[1])
@@ -191,7 +191,7 @@ def _run_init(args: argparse.Namespace, objects_fd: int, request_fd: int, reply_
 def _run_steps(args: argparse.Namespace) -> int:
     import anyio
 
-    from hasys.drill.inside import run_drill
+    from hasys.drill.runner import run_drill
     from hasys.v1 import api_pb2
 
     os.lseek(0, 0, os.SEEK_SET)
@@ -208,7 +208,7 @@ def _format_error(error: HasysError | OSError) -> str:
 
 
 def _send(message: Cloned | Over | Trouble) -> None:
-    sys.stdout.buffer.write(forms.encode(message) + b"\n")
+    sys.stdout.buffer.write(dataclass_json.encode(message) + b"\n")
     sys.stdout.buffer.flush()
 
 

@@ -17,7 +17,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
-from hasys.directories.notes import METADATA_DIR
+from hasys.directories.storage.metadata_file import METADATA_DIR
 from hasys.model.errors import Refused
 from hasys.model.rates import format_bytes
 

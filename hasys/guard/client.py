@@ -23,10 +23,10 @@ from typing import Any, TypeAlias
 import anyio
 from anyio.streams.memory import MemoryObjectReceiveStream
 
-from hasys.guard import fields, journal, protocol
-from hasys.guard.journal import FenceReport as FenceReport
-from hasys.guard.journal import OverrideReport as OverrideReport
+from hasys.guard import json_fields, protocol, report_journal
 from hasys.guard.protocol import PERMITTED, Plan
+from hasys.guard.report_journal import FenceReport as FenceReport
+from hasys.guard.report_journal import OverrideReport as OverrideReport
 from hasys.lease.effects import LeaseChanged as LeaseChanged
 from hasys.lease.effects import StaleEpoch as StaleEpoch
 from hasys.model.errors import Refused, TimedOut, Unavailable
@@ -222,7 +222,7 @@ class GuardClient:
         return _check_reply(reply)
 
     async def _send(self, id: int, request: protocol.Request) -> None:
-        self._writer.write(fields.encode({"id": id, **protocol.request_to_json(request)}))
+        self._writer.write(json_fields.encode({"id": id, **protocol.request_to_json(request)}))
         await self._writer.drain()
 
     async def _read_loop(self) -> None:
@@ -230,7 +230,7 @@ class GuardClient:
         try:
             while True:
                 line = await self._reader.readuntil(b"\n")
-                raw = fields.parse_object(line, protocol.MAX_REPLY_BYTES)
+                raw = json_fields.parse_object(line, protocol.MAX_REPLY_BYTES)
                 if raw.get("event") == "ping":  # answering here proves that this event loop is running
                     await self._send(0, protocol.Alive())
                 else:
@@ -239,7 +239,7 @@ class GuardClient:
             self._close("guard: connection lost")
         except anyio.WouldBlock:
             self._close(f"guard: {MAX_EVENTS} events were not read")
-        except (fields.BadMessage, asyncio.LimitOverrunError, KeyError, TypeError) as e:
+        except (json_fields.BadMessage, asyncio.LimitOverrunError, KeyError, TypeError) as e:
             self._close(f"guard: answer not understood: {e}")
 
     def _dispatch(self, raw: dict[str, Any]) -> None:
@@ -275,12 +275,12 @@ def _with_override_defaults(reply: dict[str, Any]) -> dict[str, Any]:
 
 def parse_override_reports(reply: dict[str, Any]) -> tuple[OverrideReport, ...]:
     """Return the quorum override reports in a hello or status reply."""
-    return journal.from_json(reply["reports"], OverrideReport)
+    return report_journal.from_json(reply["reports"], OverrideReport)
 
 
 def parse_fence_reports(reply: dict[str, Any]) -> tuple[FenceReport, ...]:
     """Return the fence reports in a hello or status reply. An older guard sends none."""
-    return journal.from_json(reply.get("notes"), FenceReport)
+    return report_journal.from_json(reply.get("notes"), FenceReport)
 
 
 def _check_reply(reply: dict[str, Any]) -> dict[str, Any]:

@@ -1,7 +1,7 @@
 """The guard's core, which turns grants and plans into actions and ends them when the lease ends.
 
 Everything runs in one thread. Every path follows the same order: persist the state, then act, then notify others. The
-components share a :class:`~hasys.guard.ledger.GuardState` and return the effects that are needed; only :class:`Guard`
+components share a :class:`~hasys.guard.state.GuardState` and return the effects that are needed; only :class:`Guard`
 carries them out.
 """
 
@@ -12,31 +12,31 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import replace
 
-from hasys.guard import alone, duplicates, journal
-from hasys.guard.alone import TwoNodeTakeover
-from hasys.guard.arbiter import Arbiter
-from hasys.guard.duplicates import CloneDetector
-from hasys.guard.entries import Address, AnyAddress, RelayEntry
+from hasys.guard import clone_detection, report_journal, two_node_takeover
+from hasys.guard.address_filter import FilterError
+from hasys.guard.arbiter_disk import Arbiter
+from hasys.guard.clone_detection import CloneDetector
+from hasys.guard.crash_log import CrashLog
+from hasys.guard.dependencies import GuardDependencies
+from hasys.guard.event_loop import Timer
 from hasys.guard.fence import FenceJob, describe_leftover, present_entries
-from hasys.guard.fences import FenceTracker
-from hasys.guard.gate import FilterError
-from hasys.guard.gatekeeper import FilterController
-from hasys.guard.ledger import GuardState
-from hasys.guard.loop import Timer
-from hasys.guard.notes import CrashLog
-from hasys.guard.oaths import OverrideManager
-from hasys.guard.parts import GuardDependencies
-from hasys.guard.plan import PersistentState, StoredPlan
-from hasys.guard.probing import StoreProber
+from hasys.guard.fence_tracker import FenceTracker
+from hasys.guard.filter_controller import FilterController
+from hasys.guard.ownership_tokens import TokenStore
+from hasys.guard.plan_entries import Address, AnyAddress, RelayEntry
 from hasys.guard.protocol import ADOPTED_CAUSE, Plan, StoreEndpoint
-from hasys.guard.tokens import TokenStore
+from hasys.guard.quorum_override import OverrideManager
+from hasys.guard.state import GuardState
+from hasys.guard.state_file import PersistentState, StoredPlan
+from hasys.guard.store_probe import StoreProber
+from hasys.guard.two_node_takeover import TwoNodeTakeover
 from hasys.lease import effects as lease
-from hasys.lease.locks import ArbiterLocks
-from hasys.lease.probing import MAGIC, ProbeReply
-from hasys.lease.probing import decode as decode_probe
+from hasys.lease.arbiter_locks import ArbiterLocks
+from hasys.lease.connectivity_probe import MAGIC, ProbeReply
+from hasys.lease.connectivity_probe import decode as decode_probe
 from hasys.lease.rights import MAJORITY
 from hasys.lease.wire import DISK_FAILURE_PREFIX, DatagramRefused, Grant, GuardHealth, LeaderHint, decode, encode
-from hasys.model import level
+from hasys.model import cluster_level
 from hasys.model.errors import Refused
 from hasys.model.networks import InterfaceFault
 
@@ -129,14 +129,14 @@ class Guard:
         now = self.now()
         if holder.schedule.is_due(now):
             message, targets = holder.make_keepalive(now, self.health())
-            if self.persistent.level >= level.GROUPS_IN_USE:
+            if self.persistent.level >= cluster_level.GROUPS_IN_USE:
                 lingering = tuple(
                     (group, epoch, self.fences.is_fencing(group)) for group, epoch in self.persistent.lingering
                 )
                 message = replace(
                     message, lingering=lingering, cannot_self_fence=self.fences.emergency_reset.is_disabled
                 )
-            if holder.instances and self.persistent.level >= level.FARMS:
+            if holder.instances and self.persistent.level >= cluster_level.FARMS:
                 message = replace(message, instances=holder.instances.report(), share_seq=holder.instances.share_seq)
             self.deps.sockets.send(
                 targets, encode(message, self.deps.key), now, all_networks=holder.schedule.was_broadcast
@@ -201,7 +201,7 @@ class Guard:
             message="; ".join(filter(None, [message, self.arbiter.error if self.arbiter else "", self._node_problem])),
             networks=self.networks or (),
             disk_failed=self._node_problem.startswith(DISK_FAILURE_PREFIX)
-            and self.persistent.level >= level.DISK_FAILED,
+            and self.persistent.level >= cluster_level.DISK_FAILED,
         )
 
     def set_network_faults(self, faults: tuple[InterfaceFault, ...]) -> None:
@@ -315,11 +315,13 @@ class Guard:
 
     def _check_for_clones(self, detector: CloneDetector) -> None:
         detector.check(self.now())
-        self.deps.loop.call_at(self.now() + duplicates.PROBE_INTERVAL_SECONDS, lambda: self._check_for_clones(detector))
+        self.deps.loop.call_at(
+            self.now() + clone_detection.PROBE_INTERVAL_SECONDS, lambda: self._check_for_clones(detector)
+        )
 
     def _poll_takeover(self) -> None:
         self._take_over()
-        self.deps.loop.call_at(self.now() + alone.CHECK_INTERVAL_SECONDS, self._poll_takeover)
+        self.deps.loop.call_at(self.now() + two_node_takeover.CHECK_INTERVAL_SECONDS, self._poll_takeover)
 
     def _on_arbiter_round(self, effects: list[lease.Effect]) -> None:
         self.apply(effects)
@@ -329,7 +331,9 @@ class Guard:
     def _take_over(self) -> None:
         """Take over the groups that the policy allows, provided that the agent, filter and network are healthy."""
         can_serve = self.agent_connected and self.deps.address_filter is not None
-        can_serve = can_serve and not alone.is_cut_off(self.persistent.candidate_addresses, self.networks or ())
+        can_serve = can_serve and not two_node_takeover.is_cut_off(
+            self.persistent.candidate_addresses, self.networks or ()
+        )
         for group, epoch, reason in self.takeover.check(self.now(), can_serve=can_serve):
             with suppress(Refused):  # the next check tries again
                 self.start_override(group, epoch, reason, by_policy=True)
@@ -414,9 +418,9 @@ class Guard:
         self.takeover.suppressed.add(group)
         self.apply(effects)
 
-    def acknowledge_reports(self, kind: type[journal.Report], serial: int) -> None:
+    def acknowledge_reports(self, kind: type[report_journal.Report], serial: int) -> None:
         """Discard the reports of this kind up to ``serial``, which the store has received. May raise ``Refused``."""
-        remaining = journal.drop_acknowledged(self.persistent.reports, kind, serial)
+        remaining = report_journal.drop_acknowledged(self.persistent.reports, kind, serial)
         if remaining != self.persistent.reports:
             self.state.save_or_raise(self.persistent.with_reports(remaining))
 

@@ -10,11 +10,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from hasys.disks import kernel
-from hasys.disks.child import ForkedWorker, ProgressCallback
-from hasys.disks.device import Disk
-from hasys.disks.letting_go import FENCE, ReleaseResult
-from hasys.guard.entries import MountEntry
+from hasys.guard.plan_entries import MountEntry
+from hasys.linux.disks import kernel
+from hasys.linux.disks.device import Disk
+from hasys.linux.disks.forked_worker import ForkedWorker, ProgressCallback
+from hasys.linux.disks.release import FENCE, ReleaseResult
 from hasys.model import mounts
 
 PROBE_WAIT_SECONDS = 0.02

@@ -7,7 +7,7 @@
    directory.
 4.  Release the disks, once neither the agent nor the group can mount or write any more. Unmount them in every mount
    namespace, kill the processes that use them, and as a last step shut the file system down
-   (:mod:`hasys.disks.letting_go`).
+   (:mod:`hasys.linux.disks.release`).
 
 A job is complete only when the kernel confirms that nothing is left. Anything that remains is reported by name, and
 only a reset of the machine can remove it.
@@ -21,14 +21,22 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from hasys import cgroup
-from hasys.disks import users
-from hasys.fuse import mount as fuse
 from hasys.guard.disks import DiskReleaser, ReleaseProgress
-from hasys.guard.entries import AddressEntry, CgroupEntry, FuseEntry, MountEntry, PlanEntry, RelayEntry, SharedEntry
-from hasys.guard.plan import AgentProcess, StoredPlan
-from hasys.netlink import InterfaceAddress, RouteNetlink
-from hasys.procfs import started_at
+from hasys.guard.plan_entries import (
+    AddressEntry,
+    CgroupEntry,
+    FuseEntry,
+    MountEntry,
+    PlanEntry,
+    RelayEntry,
+    SharedEntry,
+)
+from hasys.guard.state_file import AgentProcess, StoredPlan
+from hasys.linux import cgroup
+from hasys.linux.disks import process_holders
+from hasys.linux.fuse import mount as fuse
+from hasys.linux.netlink import InterfaceAddress, RouteNetlink
+from hasys.linux.procfs import started_at
 
 MAX_STACKED_MOUNTS = 4
 """The maximum number of FUSE file systems that earlier workers may have left stacked on one mount point."""
@@ -196,7 +204,11 @@ class LinuxMachine:
         """Return a description of each process in the cgroup that was killed but hangs in the kernel."""
         if not cgroup.is_populated(path):
             return []
-        return [str(process) for process in users.identify(cgroup.processes(path)) if users.is_hung(process.pid)]
+        return [
+            str(process)
+            for process in process_holders.identify(cgroup.processes(path))
+            if process_holders.is_hung(process.pid)
+        ]
 
     def is_disk_in_use(self, entry: MountEntry) -> bool:
         """Return whether the kernel still uses the disk. A probe without a timely result counts as yes."""

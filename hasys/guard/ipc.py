@@ -14,11 +14,11 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, TypeAlias
 
-from hasys.files import ensure_private_directory
-from hasys.guard import fields, protocol
-from hasys.guard.fields import BadMessage
-from hasys.guard.loop import EventLoop
+from hasys.guard import json_fields, protocol
+from hasys.guard.event_loop import EventLoop
+from hasys.guard.json_fields import BadMessage
 from hasys.guard.protocol import Request
+from hasys.util.files import ensure_private_directory
 
 MAX_CONNECTIONS = 16
 SOCKET_CHECK_SECONDS = 1.0
@@ -55,7 +55,7 @@ class Connection:
         if not self.is_open:
             return
         waiting = bool(self._unsent)
-        self._unsent += fields.encode(message, protocol.MAX_REPLY_BYTES)
+        self._unsent += json_fields.encode(message, protocol.MAX_REPLY_BYTES)
         if len(self._unsent) > MAX_UNSENT_BYTES:
             self.close()
         elif not waiting:
@@ -70,7 +70,7 @@ class Connection:
 
     def on_readable(self) -> None:
         try:
-            data = self._socket.recv(fields.MAX_LINE_BYTES)
+            data = self._socket.recv(json_fields.MAX_LINE_BYTES)
         except BlockingIOError:
             return
         except OSError:
@@ -83,8 +83,8 @@ class Connection:
             line = bytes(self._received[: end + 1])
             del self._received[: end + 1]
             self._handle_line(line)
-        if self.is_open and len(self._received) > fields.MAX_LINE_BYTES:
-            self.push(_error_reply(0, f"line longer than {fields.MAX_LINE_BYTES} bytes", "refused"))
+        if self.is_open and len(self._received) > json_fields.MAX_LINE_BYTES:
+            self.push(_error_reply(0, f"line longer than {json_fields.MAX_LINE_BYTES} bytes", "refused"))
             self.close()
 
     def _handle_line(self, line: bytes) -> None:

@@ -18,36 +18,44 @@ from contextlib import suppress
 from pathlib import Path
 
 import hasys
-from hasys import cgroup
 from hasys.config import NodeConfig
-from hasys.files import ensure_private_directory
-from hasys.guard import arbiter, gated, lastresort, notes, realtime, tokens, worker
-from hasys.guard.carriers import FarmInterfaces
+from hasys.guard import (
+    arbiter_disk,
+    crash_log,
+    emergency_reset,
+    ownership_tokens,
+    realtime,
+    saved_addresses,
+    worker_thread,
+)
+from hasys.guard.address_filter import AddressFilter
+from hasys.guard.address_probe import KernelAddressProber
 from hasys.guard.core import Guard
-from hasys.guard.desk import AgentChannel, RequestHandler
-from hasys.guard.elements import INET, NftElements
+from hasys.guard.dependencies import CrashLogFile, GuardDependencies
+from hasys.guard.event_loop import EventLoop
+from hasys.guard.farm.interfaces import FarmInterfaces
+from hasys.guard.farm.nftables_filter import NftFarmFilter
 from hasys.guard.fence import LinuxMachine
-from hasys.guard.gate import AddressFilter
 from hasys.guard.ipc import SocketServer
-from hasys.guard.kernelfilter import NftFarmFilter
-from hasys.guard.loop import EventLoop
-from hasys.guard.netlink import NftEvents, RouteEvents
-from hasys.guard.network import LeaseSockets
+from hasys.guard.lease_sockets import LeaseSockets
+from hasys.guard.netlink_events import NftEvents, RouteEvents
 from hasys.guard.nft import Nft, NftError, NftUnavailable
-from hasys.guard.parts import CrashLogFile, GuardDependencies
-from hasys.guard.plan import PersistentState, StateFile, StateFileCorrupt
-from hasys.guard.prober import KernelAddressProber
+from hasys.guard.nft_elements import INET, NftElements
+from hasys.guard.request_handler import AgentChannel, RequestHandler
 from hasys.guard.ruleset import table_name
+from hasys.guard.state_file import PersistentState, StateFile, StateFileCorrupt
 from hasys.guard.watchdog import WatchdogManager, load_driver
-from hasys.lease.held import HolderState, PlannedGroup
-from hasys.lease.keeping import LeaseHolder
+from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_state import HolderState, PlannedGroup
 from hasys.lease.wire import parse_secret
+from hasys.linux import cgroup
+from hasys.linux.netlink import RouteNetlink
+from hasys.linux.procfs import boot_id, has_capability
+from hasys.linux.sd_notify import ALIVE, READY, Notifier, inherited_fds
 from hasys.model.errors import Refused
-from hasys.model.lines import LogSource, format_json_line, one_line
-from hasys.netlink import RouteNetlink
-from hasys.notify import ALIVE, READY, Notifier, inherited_fds
-from hasys.procfs import boot_id, has_capability
-from hasys.validity import is_clock_behind, wrong_clock_message
+from hasys.model.log_format import LogSource, format_json_line, one_line
+from hasys.util.certificate_validity import is_clock_behind, wrong_clock_message
+from hasys.util.files import ensure_private_directory
 
 GC_INTERVAL_SECONDS = 60.0
 """The interval between garbage collections, which are otherwise disabled.
@@ -69,7 +77,7 @@ class GuardProcess:
         self.state_file = StateFile(config.run_dir)
         self.route = RouteNetlink()
         self.address_filter, self.farm_filter, self.netlink_ports, self.filter_error = _open_filters(config, self.route)
-        self.saved_addresses = gated.load(config.data_dir / "gated")
+        self.saved_addresses = saved_addresses.load(config.data_dir / "gated")
         root = cgroup.mount_point()
         self.node_cgroup = cgroup.node_path(root, config.instance) if root else None
         persistent = self._load_state()
@@ -116,7 +124,7 @@ class GuardProcess:
         remaining: Mapping[str, float] = {}
         if self.address_filter is not None:
             remaining = self.address_filter.adopt({g: [a.address for a in s.addresses] for g, s in permitted.items()})
-        slot = arbiter.slot_from_config(config)
+        slot = arbiter_disk.slot_from_config(config)
         holder = LeaseHolder(
             config.cluster_id,
             config.name,
@@ -127,10 +135,10 @@ class GuardProcess:
             holder_state(persistent),
             remaining,
             policy=config.policy,
-            tokens={**tokens.load(config.tokens_path), **persistent.tokens} if config.policy else {},
+            tokens={**ownership_tokens.load(config.tokens_path), **persistent.tokens} if config.policy else {},
             taken_over=[group for group, override in persistent.overrides.items() if override.by_policy],
         )
-        lease_end_file = lastresort.LeaseEndFile(config.run_dir)
+        lease_end_file = emergency_reset.LeaseEndFile(config.run_dir)
         holder.previous_lease_end = lease_end_file.read(self.clock())
         return GuardDependencies(
             cluster=config.cluster_id,
@@ -152,23 +160,23 @@ class GuardProcess:
                 config.watchdog, self.loop, config.seed_timing().ttl / 2, inherited_fd=inherited_fds().get("watchdog")
             ),
             push=self.agent_channel.push,
-            token_writer=worker.start_file_writer(config.tokens_path, self.loop) if config.policy else None,
+            token_writer=worker_thread.start_file_writer(config.tokens_path, self.loop) if config.policy else None,
             prober=KernelAddressProber(self.route) if config.policy else None,
             peer_addresses=_peer_addresses(config),
-            arbiter=arbiter.start_worker(slot, self.loop, self.clock) if slot is not None else None,
+            arbiter=arbiter_disk.start_worker(slot, self.loop, self.clock) if slot is not None else None,
             crash_log_file=CrashLogFile(
-                worker.start_file_writer(config.crash_log_file, self.loop),
+                worker_thread.start_file_writer(config.crash_log_file, self.loop),
                 boot_id(),
-                notes.read(config.crash_log_file),
-                notes.was_reset_by_watchdog(config.watchdog.device),
+                crash_log.read(config.crash_log_file),
+                crash_log.was_reset_by_watchdog(config.watchdog.device),
             ),
             node_problem=lambda: read_problem_file(config.store_error_file) or _clock_problem(config.certificate),
-            reset_machine=lastresort.reset_machine
-            if config.last_resort and has_capability(lastresort.CAP_SYS_BOOT)
+            reset_machine=emergency_reset.reset_machine
+            if config.last_resort and has_capability(emergency_reset.CAP_SYS_BOOT)
             else None,
             save_lease_end=lease_end_file.write,
-            save_filtered=gated.AddressSaver(
-                worker.start_file_writer(config.data_dir / "gated", self.loop), self.saved_addresses
+            save_filtered=saved_addresses.AddressSaver(
+                worker_thread.start_file_writer(config.data_dir / "gated", self.loop), self.saved_addresses
             ).save,
         )
 

@@ -1,6 +1,6 @@
 """A ctypes binding for libnftables, which runs a buffer of commands as one transaction and returns the output.
 
-It manages the structure of a table; set elements go through :mod:`hasys.guard.elements`. The library runs in this
+It manages the structure of a table; set elements go through :mod:`hasys.guard.nft_elements`. The library runs in this
 process because a child process for each change would take milliseconds and could be starved of CPU. The API is
 described in ``libnftables(3)``.
 """

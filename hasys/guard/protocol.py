@@ -15,10 +15,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass
 from typing import Any, TypeAlias
 
-from hasys.guard import fields
-from hasys.guard.entries import Address, PlanEntry, entry_from_json, parse_address
-from hasys.guard.fields import BadMessage, is_number, parse_object
-from hasys.model.level import BASE_LEVEL
+from hasys.guard import json_fields
+from hasys.guard.json_fields import BadMessage, is_number, parse_object
+from hasys.guard.plan_entries import Address, PlanEntry, entry_from_json, parse_address
+from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.networks import FaultLevel, InterfaceFault
 
 MAX_REPLY_BYTES = 4 * 1024 * 1024
@@ -69,7 +69,7 @@ class Stores:
 
     stores: tuple[StoreEndpoint, ...]
     level: int = BASE_LEVEL
-    """The cluster level that all stores support (:mod:`hasys.model.level`)."""
+    """The cluster level that all stores support (:mod:`hasys.model.cluster_level`)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,19 +244,21 @@ def plan_to_json(plan: Plan) -> dict[str, Any]:
 
 def plan_from_json(raw: Mapping[str, Any]) -> Plan:
     """Parse a plan. Raise :class:`BadMessage`, naming the invalid field."""
-    entries = tuple(entry_from_json(e, f"entries[{i}]") for i, e in enumerate(fields.get_objects(raw, "entries")))
+    entries = tuple(entry_from_json(e, f"entries[{i}]") for i, e in enumerate(json_fields.get_objects(raw, "entries")))
     if len(set(entries)) != len(entries):
         raise BadMessage("entries: the same entry twice")
     # older versions omit it
-    unmount_timeout = fields.get_number(raw, "patience_ms") / 1000 if "patience_ms" in raw else DEFAULT_UNMOUNT_SECONDS
-    epoch, version = fields.get_number(raw, "epoch"), fields.get_number(raw, "version")
-    return Plan(fields.get_name(raw, "group"), epoch, version, entries, unmount_timeout)
+    unmount_timeout = (
+        json_fields.get_number(raw, "patience_ms") / 1000 if "patience_ms" in raw else DEFAULT_UNMOUNT_SECONDS
+    )
+    epoch, version = json_fields.get_number(raw, "epoch"), json_fields.get_number(raw, "version")
+    return Plan(json_fields.get_name(raw, "group"), epoch, version, entries, unmount_timeout)
 
 
 def _parse_request_body(raw: Mapping[str, Any]) -> Request:
     op = raw.get("op")
     if not isinstance(op, str) or op not in _REQUEST_TYPES:
-        raise BadMessage(f"op: {fields.safe_repr(op)} is unknown: use one of {', '.join(_REQUEST_TYPES)}")
+        raise BadMessage(f"op: {json_fields.safe_repr(op)} is unknown: use one of {', '.join(_REQUEST_TYPES)}")
     if op == "plan":
         return plan_from_json(raw)
     field_names = [
@@ -266,32 +268,32 @@ def _parse_request_body(raw: Mapping[str, Any]) -> Request:
 
 
 def _get_cgroup(raw: Mapping[str, Any], field: str) -> str:
-    return fields.get_path(raw, field, field) if raw.get(field) else ""
+    return json_fields.get_path(raw, field, field) if raw.get(field) else ""
 
 
 def _get_flag(raw: Mapping[str, Any], field: str) -> bool:
     value = raw.get(field)
     if not isinstance(value, bool):
-        raise BadMessage(f"{field}: {fields.safe_repr(value)} is neither true nor false")
+        raise BadMessage(f"{field}: {json_fields.safe_repr(value)} is neither true nor false")
     return value
 
 
 def _get_addresses(raw: Mapping[str, Any], field: str) -> tuple[Address, ...]:
-    items = enumerate(fields.get_objects(raw, field))
+    items = enumerate(json_fields.get_objects(raw, field))
     return tuple(sorted({parse_address(a.get("interface"), a.get("address"), f"{field}[{i}]") for i, a in items}))
 
 
 def _get_standbys(raw: Mapping[str, Any], field: str) -> dict[str, StandbyGroup]:
     return {
-        fields.get_name(g, "group"): StandbyGroup(
-            fields.get_number(g, "epoch"), fields.get_number(g, "outlives_ms") / 1000
+        json_fields.get_name(g, "group"): StandbyGroup(
+            json_fields.get_number(g, "epoch"), json_fields.get_number(g, "outlives_ms") / 1000
         )
-        for g in fields.get_objects(raw, field)
+        for g in json_fields.get_objects(raw, field)
     }
 
 
 def _get_stores(raw: Mapping[str, Any], field: str) -> tuple[StoreEndpoint, ...]:
-    stores = tuple(_parse_store(s, f"{field}[{i}].") for i, s in enumerate(fields.get_objects(raw, field)))
+    stores = tuple(_parse_store(s, f"{field}[{i}].") for i, s in enumerate(json_fields.get_objects(raw, field)))
     if not 0 < len(stores) <= MAX_STORES or len({s.name for s in stores}) != len(stores):
         raise BadMessage(f"{field}: expected 1 to {MAX_STORES} of different names")
     return stores
@@ -300,24 +302,28 @@ def _get_stores(raw: Mapping[str, Any], field: str) -> tuple[StoreEndpoint, ...]
 def _parse_store(raw: Mapping[str, Any], where: str) -> StoreEndpoint:
     port, addresses = raw.get("port"), raw.get("addresses")
     if not is_number(port) or not 0 < port <= 65535:
-        raise BadMessage(f"{where}port: {fields.safe_repr(port)} is no port")
+        raise BadMessage(f"{where}port: {json_fields.safe_repr(port)} is no port")
     if not isinstance(addresses, list) or not 0 < len(addresses) <= 8:
         raise BadMessage(f"{where}addresses: expected 1 to 8 IP addresses")
     checked = tuple(parse_address("any", a, f"{where}addresses").address for a in addresses)
-    return StoreEndpoint(fields.get_name(raw, "name", where), checked, port)
+    return StoreEndpoint(json_fields.get_name(raw, "name", where), checked, port)
 
 
 def _get_faults(raw: Mapping[str, Any], field: str) -> tuple[InterfaceFault, ...]:
-    return tuple(_parse_fault(t, f"{field}[{i}]") for i, t in enumerate(fields.get_objects(raw, field)))
+    return tuple(_parse_fault(t, f"{field}[{i}]") for i, t in enumerate(json_fields.get_objects(raw, field)))
 
 
 def _parse_fault(raw: Mapping[str, Any], where: str) -> InterfaceFault:
-    fault, unreachable = raw.get("fault"), fields.get_list(raw, "unheard")
+    fault, unreachable = raw.get("fault"), json_fields.get_list(raw, "unheard")
     if not isinstance(fault, str) or fault not in FaultLevel.__members__:
-        raise BadMessage(f"{where}.fault: {fields.safe_repr(fault)} is none of {', '.join(FaultLevel.__members__)}")
-    names = tuple(fields.get_name({"name": name}, "name", f"{where}.unheard.") for name in unreachable)
-    interface = fields.get_text(raw, "interface")
-    return InterfaceFault(interface, FaultLevel[fault], fields.get_text(raw, "text"), names, raw.get("gateway") is True)
+        raise BadMessage(
+            f"{where}.fault: {json_fields.safe_repr(fault)} is none of {', '.join(FaultLevel.__members__)}"
+        )
+    names = tuple(json_fields.get_name({"name": name}, "name", f"{where}.unheard.") for name in unreachable)
+    interface = json_fields.get_text(raw, "interface")
+    return InterfaceFault(
+        interface, FaultLevel[fault], json_fields.get_text(raw, "text"), names, raw.get("gateway") is True
+    )
 
 
 _REQUEST_TYPES: Mapping[str, type[Request]] = {
@@ -328,8 +334,8 @@ _REQUEST_TYPES: Mapping[str, type[Request]] = {
     )
 }  # fmt: skip
 _FIELD_PARSERS: Mapping[str, Callable[[Mapping[str, Any], str], Any]] = {
-    "group": fields.get_name, "epoch": fields.get_number, "serial": fields.get_number, "cause": fields.get_text, "pid": fields.get_number,
-    "cgroup": _get_cgroup, "networks": _get_faults, "addresses": _get_addresses, "stores": _get_stores, "level": fields.get_number,
+    "group": json_fields.get_name, "epoch": json_fields.get_number, "serial": json_fields.get_number, "cause": json_fields.get_text, "pid": json_fields.get_number,
+    "cgroup": _get_cgroup, "networks": _get_faults, "addresses": _get_addresses, "stores": _get_stores, "level": json_fields.get_number,
     "groups": _get_standbys, "ready": _get_flag, "alone": _get_flag,
 }  # fmt: skip
 """The parser for each request field. A field with a default may be missing, because an older agent omits it."""

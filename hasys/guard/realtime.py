@@ -10,7 +10,7 @@ import gc
 import os
 from pathlib import Path
 
-from hasys import memory
+from hasys.linux import memory_lock
 
 PRIORITY = 40
 """The SCHED_FIFO priority (1 to 99): above ordinary processes and below the kernel's own threads (50)."""
@@ -32,7 +32,7 @@ def harden() -> list[str]:
 
 def _lock_memory() -> None:
     """memory not locked"""
-    memory.lock()
+    memory_lock.lock()
 
 
 def _set_priority() -> None:

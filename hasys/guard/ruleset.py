@@ -183,7 +183,7 @@ def group_mark(group: str) -> int:
 
 
 FUSE_MARK = 0
-"""The element of the set ``held`` that is reserved for the fuse. See :mod:`hasys.guard.gate`."""
+"""The element of the set ``held`` that is reserved for the fuse. See :mod:`hasys.guard.address_filter`."""
 
 
 def parse_elements(listing: str) -> dict[str, int | None]:

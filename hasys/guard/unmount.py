@@ -2,7 +2,7 @@
 
 It is a separate process because a hung disk blocks it. It runs in the agent's cgroup, so that it does not outlive a
 fenced agent. The guard does the same work in a forked process and may escalate further; see
-:mod:`hasys.disks.letting_go`.
+:mod:`hasys.linux.disks.release`.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ import sys
 import time
 from contextlib import suppress
 
-from hasys.disks import users
-from hasys.disks.device import Disk, disk_at
-from hasys.disks.kernel import release_disk
-from hasys.disks.letting_go import KILL, UNMOUNT_ONLY, ReleaseResult
-from hasys.disks.users import HolderCriteria, HolderProcess
+from hasys.linux.disks import process_holders
+from hasys.linux.disks.device import Disk, disk_at
+from hasys.linux.disks.kernel import release_disk
+from hasys.linux.disks.process_holders import HolderCriteria, HolderProcess
+from hasys.linux.disks.release import KILL, UNMOUNT_ONLY, ReleaseResult
 
 KILL_WAIT_SECONDS = 1.0
 """The time within which killed processes should have closed the device."""
@@ -47,23 +47,23 @@ def _clear_raw_holders(disk: Disk, *, kill: bool) -> str:
     An open device is not an exclusive claim, but it keeps DRBD from demoting the volume. A process that also has other
     disks open manages all of them, as multipathd does, and is not killed.
     """
-    criteria, protected = HolderCriteria(raw_devices=frozenset({disk.current_number})), users.protected_pids()
+    criteria, protected = HolderCriteria(raw_devices=frozenset({disk.current_number})), process_holders.protected_pids()
     deadline = time.monotonic() + (KILL_WAIT_SECONDS if kill else 0.0)
-    while holders := [process for process in users.find_holders(criteria) if process.pid not in protected]:
+    while holders := [process for process in process_holders.find_holders(criteria) if process.pid not in protected]:
         multi_disk_holders = [process for process in holders if _holds_other_disks(process, disk.current_number)]
         if time.monotonic() >= deadline or len(multi_disk_holders) == len(holders):
             advice = f": tell {multi_disk_holders[0].name} to leave {disk.path} alone" if multi_disk_holders else ""
             return ", ".join(map(str, holders)) + advice
         for process in holders:
             if process not in multi_disk_holders:
-                users.kill(process, criteria)
+                process_holders.kill(process, criteria)
         time.sleep(0.01)
     return ""
 
 
 def _holds_other_disks(process: HolderProcess, number: str) -> bool:
     with suppress(OSError):  # the process has exited
-        return any(file.raw_device not in ("", number) for file in users.open_files(process.pid))
+        return any(file.raw_device not in ("", number) for file in process_holders.open_files(process.pid))
     return False
 
 

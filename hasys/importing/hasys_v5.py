@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from hasys.api.schema import formats
-from hasys.importing import shellvars
+from hasys.importing import shell_variables
 from hasys.importing.result import ImportResult, parse_nodes, to_label
-from hasys.importing.shellvars import Assignment
+from hasys.importing.shell_variables import Assignment
 
 _SECONDS_PATTERN = re.compile(r"\d{1,5}(\.\d{1,3})?")
 _DISABLED_VALUES = ("", "0", "n", "no", "off", "none", "false", "disable", "disabled")
@@ -54,7 +54,7 @@ class ImportOptions:
 def translate(text: str, options: ImportOptions) -> ImportResult:
     """Translate the settings into manifests. Unrecognized input never raises; it is reported as not translated."""
     result = ImportResult()
-    assignments, unparsed = shellvars.parse_assignments(text)
+    assignments, unparsed = shell_variables.parse_assignments(text)
     for line in unparsed:
         result.skip(line, "no assignment")
     settings: dict[str, Assignment] = {}
@@ -85,7 +85,9 @@ def translate(text: str, options: ImportOptions) -> ImportResult:
 
 def is_settings_file(text: str) -> bool:
     """Return whether the text assigns at least one variable of HA_SYS."""
-    return any(assignment.name.startswith(_VARIABLE_PREFIXES) for assignment in shellvars.parse_assignments(text)[0])
+    return any(
+        assignment.name.startswith(_VARIABLE_PREFIXES) for assignment in shell_variables.parse_assignments(text)[0]
+    )
 
 
 def _translate_disk(result: ImportResult, settings: dict[str, Assignment], options: ImportOptions) -> None:

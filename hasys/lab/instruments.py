@@ -8,11 +8,11 @@ import time
 from collections import defaultdict
 from collections.abc import Sequence
 
-from hasys import syscalls
 from hasys.lab.machine import Machine
 from hasys.lab.records import Question, read
 from hasys.lab.shell import LabError, until
 from hasys.lab.verdict import Outage, Overlap, outage, overlaps, pauses
+from hasys.linux import syscalls
 
 _LOOKBACK_SECONDS = 10.0
 """How far before a time window to search for the last preceding response."""

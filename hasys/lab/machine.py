@@ -19,10 +19,10 @@ from itertools import pairwise
 from pathlib import Path
 from typing import IO
 
-from hasys import cgroup, procfs
 from hasys.lab.registry import Record, kill_cgroup
 from hasys.lab.shell import LabError, in_netns, run, until
 from hasys.lab.switch import NETWORKS, Direction, Switch, port_name
+from hasys.linux import cgroup, procfs
 
 _INIT_SCRIPT = """
 set -e

@@ -19,9 +19,9 @@ from hasys.lab.cluster import Cluster, group_of, runs
 from hasys.lab.feed import Status
 from hasys.lab.lab import Lab
 from hasys.lab.shell import LabError, until
-from hasys.modules import filling
-from hasys.modules.module import Module
-from hasys.modules.trial import ModuleTest, values_for_test
+from hasys.modules import templates
+from hasys.modules.definition import Module
+from hasys.modules.test_spec import ModuleTest, values_for_test
 
 FAULTS = ("kill", "move", "power")
 PROGRESS = 180.0
@@ -70,7 +70,7 @@ class Play:
         self._source, self._test = source, trial
         self.answers = values_for_test(module, trial)
         defaults = {parameter.name: parameter.default for parameter in module.parameters if parameter.default}
-        self._variables = filling.display_values(module, {**defaults, **self.answers}, self.group)
+        self._variables = templates.display_values(module, {**defaults, **self.answers}, self.group)
         # else a disk is mounted there
         is_replicated_directory = self._variables.get("data", "directory") == "directory"
         self._data_dirs = [
@@ -192,7 +192,7 @@ class Play:
         return missing
 
     def _substitute(self, text: str) -> str:
-        return filling.substitute(text, self._variables)
+        return templates.substitute(text, self._variables)
 
 
 @contextmanager

@@ -17,9 +17,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from hasys import cgroup
 from hasys.lab.shell import LabError, run
-from hasys.procfs import started_at
+from hasys.linux import cgroup
+from hasys.linux.procfs import started_at
 
 ROOT = Path("/run/hasys-lab")
 NETNS = Path("/run/netns")
@@ -27,7 +27,7 @@ DIES = 5.0
 """The seconds within which a killed cgroup must become empty."""
 
 start_time = started_at
-"""An earlier name of :func:`hasys.procfs.started_at`."""
+"""An earlier name of :func:`hasys.linux.procfs.started_at`."""
 
 
 def pids_below(path: Path) -> list[int]:

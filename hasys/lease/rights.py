@@ -1,7 +1,7 @@
 """The rights by which a node acts for a group, and what gives, extends and ends each right under each policy.
 
-This table is the single source of these rules. :class:`hasys.lease.keeping.LeaseHolder` (in the guard) and
-:class:`hasys.lease.granting.Grantor` (in the leader) read it, docs/reference/rights.md is generated from it, and the
+This table is the single source of these rules. :class:`hasys.lease.holder.LeaseHolder` (in the guard) and
+:class:`hasys.lease.grantor.Grantor` (in the leader) read it, docs/reference/rights.md is generated from it, and the
 simulations check that nothing outside it ever happens. The safety arguments are in docs/decisions: 0002 (grants), 0005
 (quorum overrides), 0007 (ownership tokens), and 0011 and 0012 (takeovers).
 """

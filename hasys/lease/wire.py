@@ -18,8 +18,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from hasys.lease.reading import MAX_TEXT_CHARS, MICROS_PER_SECOND, JsonDecoder
-from hasys.lease.reading import DatagramRefused as DatagramRefused
+from hasys.lease.json_decoder import MAX_TEXT_CHARS, MICROS_PER_SECOND, JsonDecoder
+from hasys.lease.json_decoder import DatagramRefused as DatagramRefused
 from hasys.model.buckets import to_hex
 from hasys.model.errors import Refused
 from hasys.model.networks import InterfaceFault

@@ -17,10 +17,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from hasys.files import replace_files
+from hasys.linux.netlink import RouteNetlink
 from hasys.model.errors import ConfigRefused
-from hasys.netlink import RouteNetlink
-from hasys.validity import EXPIRY_WARNING_SECONDS, read_validity
+from hasys.util.certificate_validity import EXPIRY_WARNING_SECONDS, read_validity
+from hasys.util.files import replace_files
 
 log = logging.getLogger("hasys.manager")
 

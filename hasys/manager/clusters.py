@@ -14,10 +14,10 @@ from pathlib import Path
 from hasys.api.client import Client, join_manager, keep_servers, load_context
 from hasys.api.schema.access import Permissions
 from hasys.api.schema.errors import Invalid
-from hasys.manager.accounts import User
+from hasys.manager.auth.accounts import User
+from hasys.manager.cluster_state import ClusterState
 from hasys.manager.outages.probe import merge_responses, probe_servers
 from hasys.manager.outages.tracker import STALE_STATUS_SECONDS, OutageTracker, Reachability
-from hasys.manager.picture import ClusterState
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects

@@ -13,8 +13,8 @@ import socket
 from collections.abc import Callable
 
 from hasys.api.schema.convert import duration
-from hasys.manager.accounts import AccountStore
-from hasys.manager.calls import Requester
+from hasys.manager.auth.accounts import AccountStore
+from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 

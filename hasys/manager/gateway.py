@@ -6,8 +6,8 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from hasys.api.client import INVENTORY_TIMEOUT, TIMEOUT
-from hasys.manager.calls import Requester
 from hasys.manager.clusters import ClusterRegistry
+from hasys.manager.rpc_dispatch import Requester
 from hasys.model.errors import NotFound
 from hasys.v1 import api_pb2
 

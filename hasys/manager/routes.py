@@ -23,13 +23,13 @@ from starlette.routing import Route, WebSocketRoute
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
 from hasys.api.schema.errors import Denied, Invalid, TooLarge
-from hasys.manager.accounts import AccountStore
-from hasys.manager.calls import AccessLevel, Requester, RpcMethod
+from hasys.manager.auth.accounts import AccountStore
+from hasys.manager.auth.sessions import NotAuthenticated, SessionStore
 from hasys.manager.clusters import ClusterRegistry
 from hasys.manager.gateway import Gateway
-from hasys.manager.live import stream_updates
-from hasys.manager.services.door import csrf_token
-from hasys.manager.sessions import NotAuthenticated, SessionStore
+from hasys.manager.live_updates import stream_updates
+from hasys.manager.rpc_dispatch import AccessLevel, Requester, RpcMethod
+from hasys.manager.services.login import csrf_token
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused, Unavailable
 from hasys.v1 import api_pb2

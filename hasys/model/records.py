@@ -13,8 +13,8 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from zlib import crc32
 
-from hasys.model.copies import ReplicaRecord
-from hasys.model.copyset import CopySet
+from hasys.model.database_replicas import ReplicaRecord
+from hasys.model.directory_replicas import CopySet
 
 RECOVERY_JUMP = 1_000_000_000
 """A restore or a site takeover advances log indexes, terms and epochs by this much, past any that were lost."""

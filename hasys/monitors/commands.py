@@ -15,10 +15,10 @@ from pathlib import Path
 import anyio
 
 from hasys.model.errors import HasysError
-from hasys.resources import process
-from hasys.resources.cgroup import Cgroup
-from hasys.resources.port import TemporaryError
-from hasys.resources.process import CommandSpec
+from hasys.resources.application import process
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.application.process import CommandSpec
+from hasys.resources.driver import TemporaryError
 
 MAX_OUTPUT_BYTES = 64 * 1024
 """How much of the end of a command's output is kept. It fits ``drbdsetup``'s report of a volume on many nodes."""

@@ -19,7 +19,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from hasys.monitors.port import CheckResult
+from hasys.monitors.base import CheckResult
 
 MIN_STABLE_SECONDS = 60.0
 """How long a monitor must be healthy before its restart count is reset. Ten start times apply if that is longer."""

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from hasys.monitors.machine import AgentState
-from hasys.monitors.port import Check, CheckResult
+from hasys.monitors.agent_state import AgentState
+from hasys.monitors.base import Check, CheckResult
 from hasys.v1 import monitors_pb2 as mpb
 
 SERVING_PHASES = ("Running", "Degraded")

@@ -1,6 +1,6 @@
 """List this host's interfaces, disks, services and users, so that a remote user can choose among them.
 
-The inventory changes nothing. It runs in a separate process (``hasys.cli.tell``), so that a hung disk blocks nothing
+The inventory changes nothing. It runs in a separate process (``hasys.node.diagnostics_helper``), so that a hung disk blocks nothing
 else.
 """
 
@@ -21,7 +21,7 @@ from pathlib import Path
 import psutil
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.disks.names import stable_name
+from hasys.linux.disks.stable_names import stable_name
 from hasys.model import mounts
 from hasys.v1 import api_pb2 as api
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import psutil
 
-from hasys.monitors.port import Check, CheckResult
+from hasys.monitors.base import Check, CheckResult
 from hasys.v1 import monitors_pb2 as mpb
 
 

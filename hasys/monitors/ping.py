@@ -13,7 +13,7 @@ import anyio
 from hasys.model.errors import HasysError
 from hasys.model.icmp import build_echo_request
 from hasys.monitors import routes
-from hasys.monitors.port import Check, CheckResult, combine_errors
+from hasys.monitors.base import Check, CheckResult, combine_errors
 from hasys.v1 import monitors_pb2 as mpb
 
 MAX_ATTEMPTS = 3

@@ -5,8 +5,8 @@ from __future__ import annotations
 import fnmatch
 import re
 
-from hasys.monitors.port import Check, CheckResult, bounds_violation, combine_errors
-from hasys.monitors.processes import ProcessInfo, ProcessTable
+from hasys.monitors.base import Check, CheckResult, bounds_violation, combine_errors
+from hasys.monitors.process_table import ProcessInfo, ProcessTable
 from hasys.v1 import monitors_pb2 as mpb
 
 MAX_COMM_LENGTH = 15

@@ -10,9 +10,9 @@ from collections.abc import Sequence
 import anyio
 from anyio.abc import SocketAttribute
 
-from hasys.monitors.names import HostResolver, ResolutionError
-from hasys.monitors.port import Check, CheckResult
-from hasys.monitors.selfmade import reject_self_connection
+from hasys.monitors.base import Check, CheckResult
+from hasys.monitors.name_resolution import HostResolver, ResolutionError
+from hasys.monitors.self_connection import reject_self_connection
 from hasys.v1 import monitors_pb2 as mpb
 
 MAX_RESPONSE_BYTES = 64 * 1024

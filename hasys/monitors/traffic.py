@@ -7,7 +7,7 @@ from collections.abc import Callable
 import anyio
 import psutil
 
-from hasys.monitors.port import Check, CheckResult, bounds_violation
+from hasys.monitors.base import Check, CheckResult, bounds_violation
 from hasys.v1 import monitors_pb2 as mpb
 
 

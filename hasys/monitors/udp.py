@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import anyio
 
-from hasys.monitors.port import Check, CheckResult
+from hasys.monitors.base import Check, CheckResult
 
 REFUSAL_VALID_SECONDS = 1.5
 """How long a refusal remains valid. Linux sends at most one per second (``icmp_ratelimit``)."""

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from hasys.model.errors import HasysError
 from hasys.model.mounts import MOUNTINFO_PATH
+from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.commands import MonitorCommandRunner
 from hasys.monitors.mount import find_mount, read_mounts, write_error
-from hasys.monitors.port import Check, CheckResult
 from hasys.monitors.threads import ThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
 

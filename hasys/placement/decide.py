@@ -14,10 +14,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hasys.model.view import ClusterView
-from hasys.placement import farms, fencing, groups, members, needs, operations, redundancy
+from hasys.model.cluster_view import ClusterView
+from hasys.placement import farms, fencing, group_dependencies, groups, members, operations, redundancy
 from hasys.placement.decision import Decision
-from hasys.placement.draft import DecisionBuilder
+from hasys.placement.decision_builder import DecisionBuilder
 
 OBJECTS_PER_STEP = 50
 """The number of nodes or groups that are processed without yielding, which takes a few milliseconds."""
@@ -38,7 +38,7 @@ def evaluate(view: ClusterView) -> DecisionBuilder:
 
 def evaluate_in_steps(builder: DecisionBuilder) -> Iterator[None]:
     """Fill the builder, yielding periodically so that a large cluster does not block the caller's other work."""
-    view, order = builder.view, needs.sort_by_dependencies(builder.groups)
+    view, order = builder.view, group_dependencies.sort_by_dependencies(builder.groups)
     for number, name in enumerate(sorted(view.nodes), 1):
         members.reconcile(builder, name)
         fencing.reconcile(builder, name)

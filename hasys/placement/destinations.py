@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType
 from hasys.model.records import GroupRecord, Phase
 from hasys.model.timing import format_seconds
-from hasys.model.view import ClusterView, Group, Operation, OperationType
-from hasys.placement import choice, planned
-from hasys.placement.conditions import condition_of
-from hasys.placement.draft import DecisionBuilder
+from hasys.placement import node_selection, scheduled_operations
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import condition_of
 
 LIFETIME_SECONDS = 20
 """The time after which a destination expires."""
@@ -63,13 +63,13 @@ def prepare(builder: DecisionBuilder, op: Operation) -> str:
     record = with_destination(group.record, op.node, builder.view.wall_time)
     if record is not group.record:
         builder.set_group(op.group, record)
-    planned.check_wall_deadline(builder, record.destination_until - RENEW_MARGIN_SECONDS + 1)
+    scheduled_operations.check_wall_deadline(builder, record.destination_until - RENEW_MARGIN_SECONDS + 1)
     return ""
 
 
 def _is_pending_switchover(builder: DecisionBuilder, other: Operation, op: Operation) -> bool:
     same_group = other.type is OperationType.SWITCHOVER and other.group == op.group
-    return same_group and not other.record.is_running and not planned.is_scheduled_later(builder, other)
+    return same_group and not other.record.is_running and not scheduled_operations.is_scheduled_later(builder, other)
 
 
 def clear(builder: DecisionBuilder, name: str) -> None:
@@ -86,13 +86,13 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     if not node or group.is_moving:
         return  # The node that is stopping the group still needs the destination.
     if (
-        planned.check_wall_deadline(builder, group.record.destination_until)
+        scheduled_operations.check_wall_deadline(builder, group.record.destination_until)
         or group.deleting
         or group.candidate(node) is None
     ):
         clear(builder, name)
     elif not assignment.latest_node and not assignment.stopped:  # Only a new cluster generation forgets the last node.
-        if not choice.find_obstacle(node, group, builder.view):
+        if not node_selection.find_obstacle(node, group, builder.view):
             clear(builder, name)
             builder.move(name, node, "it was stopped for a site move", "GroupAssigned")
     elif assignment.node in ("", node) or node not in builder.nodes or builder.condition(node).is_lost:

@@ -10,12 +10,18 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from hasys.model.copyset import SITE_GENERATION_STEP, CopySet, initial_set, merge_offline_changes, resolve_divergence
+from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.directory_replicas import (
+    SITE_GENERATION_STEP,
+    CopySet,
+    initial_set,
+    merge_offline_changes,
+    resolve_divergence,
+)
 from hasys.model.errors import Refused
 from hasys.model.records import Phase
-from hasys.model.view import ClusterView, Group
-from hasys.placement.conditions import condition_of, discovery_deadline, is_in_contact, is_manual, timeout_start
-from hasys.placement.draft import DecisionBuilder
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import condition_of, discovery_deadline, is_in_contact, is_manual, timeout_start
 
 REPORT_GRACE_SECONDS = 10.0
 """The time that a node has to report its replica, for a new group or after the whole cluster has started."""

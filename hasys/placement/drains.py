@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hasys.model.view import Group, Operation
-from hasys.placement import choice, farms
-from hasys.placement.draft import DecisionBuilder
-from hasys.placement.durations import START_TIMEOUT_SECONDS
+from hasys.model.cluster_view import Group, Operation
+from hasys.placement import farms, node_selection
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.failover_timing import START_TIMEOUT_SECONDS
 
 
 def begin(builder: DecisionBuilder, op: Operation) -> str:
@@ -68,7 +68,7 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     # Its clients drain.
     stuck = [group for group in stuck if not (group.owner and farms.explain_planned_stop(group, builder.view))]
     if stuck:
-        obstacles = choice.describe_obstacles(stuck[0], builder.view, without=[op.node])
+        obstacles = node_selection.describe_obstacles(stuck[0], builder.view, without=[op.node])
         names = ", ".join(sorted(group.name for group in stuck))
         stay, them, move = ("stays", "it", "it moves") if len(stuck) == 1 else ("stay", "them", "they move")
         text = f"{names} {stay} on {op.node}, no other node can take {them}: {obstacles}; {move} when one can"

@@ -6,11 +6,11 @@ node of higher priority once both have been stable for the configured time.
 
 from __future__ import annotations
 
-from hasys.model.findings import MonitorAction
+from hasys.model.monitor_findings import MonitorAction
 from hasys.model.records import Phase
 from hasys.model.timing import format_seconds
-from hasys.placement import choice, networks
-from hasys.placement.draft import DecisionBuilder
+from hasys.placement import networks, node_selection
+from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.policy import Policy, policy_of
 
 SETTLE_SECONDS = 3.0
@@ -22,7 +22,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     group = builder.groups[name]
     if group.is_moving or group.phase is not Phase.RUNNING or policy_of(group, builder.view) is not Policy.AUTO:
         return
-    preferred = choice.select_by_monitors(group, builder.view)
+    preferred = node_selection.select_by_monitors(group, builder.view)
     if preferred is not None:
         since = max(builder.wait_start(finding.since) for finding in group.findings)
         if builder.check_deadline(since + SETTLE_SECONDS):
@@ -49,14 +49,14 @@ def find_target(builder: DecisionBuilder, name: str) -> str | None:
     """Return the best node of higher priority that has no known problem, or None."""
     group = builder.groups[name]
     current = group.candidate(group.assignment.node)
-    for node in choice.eligible_nodes(group, builder.view, without=[group.assignment.node]):
+    for node in node_selection.eligible_nodes(group, builder.view, without=[group.assignment.node]):
         other = group.candidate(node)
         if current is None or other is None or other.priority <= current.priority:
             return None  # The remaining nodes have no higher priority.
         objection = (
             group.monitor_failures(node)
             or group.monitor_failures(node, MonitorAction.PREFER)
-            or choice.find_preflight_problem(node, group, builder.view)
+            or node_selection.find_preflight_problem(node, group, builder.view)
         )
         if node not in group.record.failures and not objection and not networks.fault_level(group, node, builder.view):
             return node

@@ -9,17 +9,17 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 
+from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType, ResourceState
 from hasys.model.farms import instance_name
-from hasys.model.findings import MonitorAction
+from hasys.model.monitor_findings import MonitorAction
 from hasys.model.records import NodeState, Phase
 from hasys.model.timing import format_seconds
-from hasys.model.view import ClusterView, Group, Operation, OperationType, ResourceState
 from hasys.placement import networks
 from hasys.placement.backoff import backoff_delay
-from hasys.placement.conditions import condition_of, is_in_contact
-from hasys.placement.draft import DecisionBuilder
+from hasys.placement.bucket_distribution import distribute_buckets
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import condition_of, is_in_contact
 from hasys.placement.phase import PhaseOverride, phase_of
-from hasys.placement.shares import distribute_buckets
 
 FLAP_WINDOW_SECONDS = 600.0
 """The time after which a monitor failure no longer counts towards flapping."""

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from hasys.model.cluster_view import Node, Operation
 from hasys.model.records import FencingRecord
-from hasys.model.view import Node, Operation
-from hasys.placement.conditions import is_in_contact, lost_at
-from hasys.placement.draft import DecisionBuilder
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import is_in_contact, lost_at
 
 MAX_ATTEMPTS = 3
 """The number of times that the fence agent is run before the fence fails (see hasys.resources.fence_agent)."""

@@ -1,7 +1,7 @@
 """The reconcile pass for one group.
 
 The pass continues any move in progress, applies the role table (see :mod:`hasys.placement.policy` and
-:mod:`hasys.placement.outcomes`), waits for other nodes that may hold the group (see :mod:`hasys.placement.holders`),
+:mod:`hasys.placement.outcomes`), waits for other nodes that may hold the group (see :mod:`hasys.placement.previous_holders`),
 and records the resulting phase.
 """
 
@@ -14,27 +14,27 @@ from hasys.model.records import Assignment, Phase
 from hasys.placement import (
     destinations,
     directories,
+    failover_limits,
+    farm_relays,
     farms,
-    holders,
-    limits,
+    group_dependencies,
     moves,
-    needs,
     networks,
     outcomes,
-    planned,
+    previous_holders,
     reboots,
-    relays,
+    scheduled_operations,
 )
-from hasys.placement.conditions import lost_at
-from hasys.placement.draft import DecisionBuilder
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import lost_at
 from hasys.placement.phase import PhaseOverride, has_stale_reports, phase_of
 from hasys.placement.policy import FAULT_SITUATIONS, ROLE_TABLE, Situation, idle_deadline, policy_of, situation_of
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
     """Decide what happens to one group, and record the result."""
-    planned.resume_if_due(builder, name)
-    planned.start_if_due(builder, name)
+    scheduled_operations.resume_if_due(builder, name)
+    scheduled_operations.start_if_due(builder, name)
     group = builder.groups[name]
     if group.farm and not builder.view.farms:
         _record_phase(builder, name, (Phase.BLOCKED, "mode Farm needs every member to run a version that knows it"))
@@ -42,7 +42,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     if reason := _explain_remote_takeover(builder, name):
         _record_phase(builder, name, (Phase.BLOCKED, reason))
         return
-    if holders.adopt_override(builder, name):
+    if previous_holders.adopt_override(builder, name):
         _record_phase(builder, name, None)
         _schedule_holder_checks(builder, name)
         return
@@ -54,25 +54,31 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         return
     if group.owner and _drain_instance(builder, name):
         return
-    needs.reconcile(builder, name)
+    group_dependencies.reconcile(builder, name)
     group = builder.groups[name]
     situation, cause = situation_of(group, builder.view)
     before = builder.groups[name].assignment
     outcome = ROLE_TABLE[situation, policy_of(group, builder.view)]
     lost_record = builder.nodes[group.assignment.node].record if situation is Situation.LOST else None
     if lost_record is not None and builder.view.by_tokens and not lost_record.fence_confirmed:
-        phase_override = holders.require_fence_confirm(builder, name, cause)
+        phase_override = previous_holders.require_fence_confirm(builder, name, cause)
     else:
         phase_override = outcomes.apply_outcome(builder, name, situation, outcome, cause)
     if name in builder.groups:
         _record_failover(builder, name, situation, before)
         if group.farm and situation is Situation.SERVING:
-            relays.reconcile(builder, name)
-        phase_override = phase_override or needs.check_waiting(builder, name) or holders.check_blocked(builder, name)
+            farm_relays.reconcile(builder, name)
+        phase_override = (
+            phase_override
+            or group_dependencies.check_waiting(builder, name)
+            or previous_holders.check_blocked(builder, name)
+        )
         _record_phase(
             builder,
             name,
-            relays.phase_from_instances(builder, name) if group.farm and phase_override is None else phase_override,
+            farm_relays.phase_from_instances(builder, name)
+            if group.farm and phase_override is None
+            else phase_override,
         )
         _schedule_holder_checks(builder, name)
 
@@ -112,11 +118,11 @@ def _record_failover(builder: DecisionBuilder, name: str, situation: Situation, 
         and after.node not in ("", before.node)
     ):
         group = builder.groups[name]
-        failovers = limits.count_failover(group, builder.view)
+        failovers = failover_limits.count_failover(group, builder.view)
         if failovers != group.record.failovers:
             builder.set_group(name, replace(group.record, failovers=failovers))
         reboots.request(builder, name, before)
-    expiry = limits.limit_expiry(builder.groups[name], builder.view)
+    expiry = failover_limits.limit_expiry(builder.groups[name], builder.view)
     if expiry is not None:
         builder.check_deadline(expiry)
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from hasys.model.cluster_view import Group
 from hasys.model.networks import FaultLevel
 from hasys.model.records import NodeState
-from hasys.model.view import Group
 from hasys.placement import moves, networks, reboots
-from hasys.placement.conditions import NO_AGENT, NOT_SEEN_YET, is_in_contact, lost_at
-from hasys.placement.draft import DecisionBuilder
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import NO_AGENT, NOT_SEEN_YET, is_in_contact, lost_at
 
 _STATE_EVENTS = {
     NodeState.READY: "NodeReady",

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from hasys.model.view import Group, OperationType, Resource, ResourceState
+from hasys.model.cluster_view import Group, OperationType, Resource, ResourceState
 from hasys.placement import networks
-from hasys.placement.conditions import lost_at
-from hasys.placement.draft import DecisionBuilder
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import lost_at
 
 DISK_KINDS = ("SharedDisk", "ReplicatedVolume")
 _GRACEFUL_OPERATIONS = (OperationType.SWITCHOVER, OperationType.STOP)

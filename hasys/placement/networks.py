@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.networks import SEVERE_LEVEL, FaultLevel, InterfaceFault, LostNetworks
-from hasys.model.view import ClusterView, Group
-from hasys.placement.conditions import condition_of, last_contact
+from hasys.placement.node_conditions import condition_of, last_contact
 
 SETTLE_SECONDS = {FaultLevel.LINK: 0.05, FaultLevel.SILENT: 1.0, FaultLevel.GATEWAY: 1.0}
 """The delay between a node's report of a fault and the move, for each level of fault.

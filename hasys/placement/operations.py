@@ -11,12 +11,22 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from datetime import UTC, datetime
 
+from hasys.model.cluster_view import Group, Operation, OperationType
 from hasys.model.records import NodeState, Phase
-from hasys.model.view import Group, Operation, OperationType
-from hasys.placement import choice, destinations, directories, drains, fencing, needs, networks, planned, restarts
-from hasys.placement.conditions import NOT_SEEN_YET, discovery_deadline, earlier_grants_expiry
-from hasys.placement.draft import DecisionBuilder
-from hasys.placement.durations import START_TIMEOUT_SECONDS
+from hasys.placement import (
+    destinations,
+    directories,
+    drains,
+    fencing,
+    group_dependencies,
+    networks,
+    node_selection,
+    rolling_restart,
+    scheduled_operations,
+)
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.failover_timing import START_TIMEOUT_SECONDS
+from hasys.placement.node_conditions import NOT_SEEN_YET, discovery_deadline, earlier_grants_expiry
 from hasys.placement.policy import Policy, policy_of
 
 DRILL_COMMAND_PREFIX = "hasys drill "
@@ -48,9 +58,9 @@ def begin(builder: DecisionBuilder, op: Operation) -> None:
     If a new leader has not yet heard from every guard, a refusal is postponed until it has. A drain is postponed too,
     because it stops the groups that have nowhere to go.
     """
-    if planned.is_scheduled_later(builder, op):
+    if scheduled_operations.is_scheduled_later(builder, op):
         return
-    error = planned.explain_missed(builder, op) or _validate_target(builder, op)
+    error = scheduled_operations.explain_missed(builder, op) or _validate_target(builder, op)
     if error:
         builder.finish_operation(op, False, error)
         return
@@ -95,7 +105,7 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     elif op.type in _AGENT_OPERATIONS:
         _check_agent_operation(builder, op)
     elif op.type is OperationType.RESTART:
-        restarts.check_progress(builder, op)
+        rolling_restart.check_progress(builder, op)
     elif op.group:
         _check_group_operation(builder, op)
     else:
@@ -123,7 +133,7 @@ def _validate_target(builder: DecisionBuilder, op: Operation) -> str:
 def _is_last_resort(builder: DecisionBuilder, op: Operation) -> bool:
     """Return whether the operation accepts data loss for a group that ``hasys start`` cannot start on any node."""
     is_forced = op.type is OperationType.FAILOVER and op.accept_loss
-    return is_forced and choice.select_node(builder.groups[op.group], builder.view) is None
+    return is_forced and node_selection.select_node(builder.groups[op.group], builder.view) is None
 
 
 # ---------------------------------------------------------------- moving a group
@@ -145,14 +155,16 @@ def _switchover(builder: DecisionBuilder, op: Operation) -> str:
         return f"{op.group} is already on {op.node}"
     if op.node:
         if group.candidate(op.node) is None:
-            return f"{op.node} is not one of the nodes of {op.group}: {', '.join(choice.rank_nodes(group))}"
-        reason = choice.find_obstacle(op.node, destinations.assume_prepared(group, op.node, builder.view), builder.view)
+            return f"{op.node} is not one of the nodes of {op.group}: {', '.join(node_selection.rank_nodes(group))}"
+        reason = node_selection.find_obstacle(
+            op.node, destinations.assume_prepared(group, op.node, builder.view), builder.view
+        )
         if reason:
             return f"{op.node} cannot take {op.group}: {reason}"
-    target = op.node or choice.select_node(group, builder.view, without=[assignment.node])
+    target = op.node or node_selection.select_node(group, builder.view, without=[assignment.node])
     if not target:
-        return f"no other node can take {op.group}: {choice.describe_obstacles(group, builder.view, without=[assignment.node])}"
-    if assignment.node and (problem := choice.find_preflight_problem(target, group, builder.view)):
+        return f"no other node can take {op.group}: {node_selection.describe_obstacles(group, builder.view, without=[assignment.node])}"
+    if assignment.node and (problem := node_selection.find_preflight_problem(target, group, builder.view)):
         return f"{target} could not run {op.group}: {problem}"
     is_lost = assignment.node in builder.nodes and builder.condition(assignment.node).is_lost
     if group.disk_in_use and not is_lost:
@@ -212,9 +224,9 @@ def _start(builder: DecisionBuilder, op: Operation) -> str:
 def _place(builder: DecisionBuilder, op: Operation) -> str:
     """Assign a group that no node holds to the best node."""
     group = builder.groups[op.group]
-    target = choice.select_node(group, builder.view)
+    target = node_selection.select_node(group, builder.view)
     if not target:
-        return f"no node can run {op.group}: {choice.describe_obstacles(group, builder.view)}"
+        return f"no node can run {op.group}: {node_selection.describe_obstacles(group, builder.view)}"
     return _move(builder, op, target, revoke=False)
 
 
@@ -228,12 +240,12 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
     if not op.node:
         return "name the node: --to NODE"
     if group.candidate(op.node) is None:
-        return f"{op.node} is not one of the nodes of {op.group}: {', '.join(choice.rank_nodes(group))}"
+        return f"{op.node} is not one of the nodes of {op.group}: {', '.join(node_selection.rank_nodes(group))}"
     if op.node == group.assignment.node and group.phase in (Phase.RUNNING, Phase.DEGRADED):
         return f"{op.group} is already on {op.node}"
     node = builder.nodes[op.node]
     if builder.condition(op.node).is_lost or node.is_leaving or not node.runs_groups:
-        return f"{op.node} cannot take {op.group}: {choice.find_obstacle(op.node, group, builder.view)}"
+        return f"{op.node} cannot take {op.group}: {node_selection.find_obstacle(op.node, group, builder.view)}"
     incomplete = directories.explain_incomplete(op.node, group, builder.view)
     outdated = "; ".join(filter(None, (group.outdated_reason(op.node), incomplete)))
     if outdated and not op.accept_loss:
@@ -242,7 +254,7 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
         mixed = f"in its copy old and new files are mixed, and {op.group} may not start from them"
         return f"{op.node} cannot take {op.group}: {mixed}; to try it all the same: --accept-mixture"
     fault = networks.severe_fault(group, op.node, builder.view)
-    others = choice.eligible_nodes(group, builder.view, without=[op.node])
+    others = node_selection.eligible_nodes(group, builder.view, without=[op.node])
     if fault is not None and others and policy_of(group, builder.view) is Policy.AUTO:
         return f"{op.node} would give {op.group} away again, {fault.text}: hasys pause {op.group} first"
     if outdated:
@@ -267,9 +279,9 @@ def _resolve(builder: DecisionBuilder, op: Operation) -> str:
     if op.node != group.assignment.node:
         builder.finish_operation(op, True, f"{op.node} is not Active for {op.group}", group.assignment.epoch)
         return ""
-    target = choice.select_node(group, builder.view, without=[op.node])
+    target = node_selection.select_node(group, builder.view, without=[op.node])
     if not target:
-        return f"no other node can take {op.group}: " + choice.describe_obstacles(
+        return f"no other node can take {op.group}: " + node_selection.describe_obstacles(
             group, builder.view, without=[op.node]
         )
     # A revoked primary sends no final batch.
@@ -284,7 +296,7 @@ def _retry(builder: DecisionBuilder, op: Operation) -> str:
     assignment = group.assignment
     if op.step and op.step not in {resource.name for resource in group.resources}:
         return f"{op.group} has no resource {op.step}"
-    if restarts.retry_instances(builder, op):
+    if rolling_restart.retry_instances(builder, op):
         return ""
     if group.phase is not Phase.RUNNING and assignment.node and builder.condition(assignment.node).is_lost:
         return f"{assignment.node} is lost: hasys switchover {op.group}"
@@ -325,7 +337,7 @@ def _check_group_operation(builder: DecisionBuilder, op: Operation) -> None:
     elif op.type is OperationType.STOP and group.phase is Phase.STOPPED:
         parts = (
             f"{op.group} is stopped until 'hasys start {op.group}'",
-            needs.warn_about_dependents(op.group, builder.groups),
+            group_dependencies.warn_about_dependents(op.group, builder.groups),
         )
         builder.finish_operation(op, True, "; ".join(filter(None, parts)), op.record.epoch)
     elif group.phase in (Phase.FAILED, Phase.BLOCKED):
@@ -396,7 +408,7 @@ _BEGIN_HANDLERS: dict[OperationType, Callable[[DecisionBuilder, Operation], str]
     OperationType.RESTART_PROCESS: _begin_on_agent,
     OperationType.STOP: _stop,
     OperationType.START: _start,
-    OperationType.RESTART: restarts.begin,
+    OperationType.RESTART: rolling_restart.begin,
     OperationType.FENCE: fencing.begin,
-    OperationType.CANCEL: planned.cancel,
+    OperationType.CANCEL: scheduled_operations.cancel,
 }

@@ -10,12 +10,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
+from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.records import Failure, Phase
-from hasys.model.view import ClusterView, Group
-from hasys.placement import choice, failback, limits, needs, networks
+from hasys.placement import failback, failover_limits, group_dependencies, networks, node_selection
 from hasys.placement.backoff import backoff_delay
-from hasys.placement.conditions import discovery_deadline
-from hasys.placement.draft import DecisionBuilder
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import discovery_deadline
 from hasys.placement.phase import PhaseOverride, phase_of
 from hasys.placement.policy import Outcome, Policy, Situation, policy_of
 
@@ -59,7 +59,7 @@ def _check_network_fault(builder: DecisionBuilder, name: str) -> PhaseOverride:
     phase, _ = phase_of(group, moved=builder.has_moved(name))
     if phase not in (Phase.RUNNING, Phase.DEGRADED, Phase.STARTING):
         return None
-    drawbacks = choice.describe_drawbacks(group, view, without=[holder])
+    drawbacks = node_selection.describe_drawbacks(group, view, without=[holder])
     reason = f"{holder}: {fault.text}; no node is better: {drawbacks}"
     return Phase.STARTING if phase is Phase.STARTING else Phase.DEGRADED, reason
 
@@ -69,7 +69,7 @@ def _place(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     group = builder.groups[name]
     if group.is_moving:
         return None
-    node = choice.select_node(group, builder.view)
+    node = node_selection.select_node(group, builder.view)
     deadline = discovery_deadline(builder.view)
     preferred = _preferred_node(builder, group)
     if builder.now < deadline and node != preferred:
@@ -77,10 +77,12 @@ def _place(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
         return Phase.STOPPED, f"waits for {preferred or 'a node'}, which may still be starting"
     if node is None:
         is_planned = any(
-            builder.nodes[candidate].is_leaving for candidate in choice.rank_nodes(group) if candidate in builder.nodes
+            builder.nodes[candidate].is_leaving
+            for candidate in node_selection.rank_nodes(group)
+            if candidate in builder.nodes
         )
         return Phase.STOPPED if is_planned else Phase.BLOCKED, (
-            f"no node can run it: {choice.describe_obstacles(group, builder.view)}"
+            f"no node can run it: {node_selection.describe_obstacles(group, builder.view)}"
         )
     operation = group.assignment.operation if group.owner else ""  # A rolling restart tracks its instances by this.
     builder.assign(name, group.assignment.move_to(node, "no node had it", operation=operation, revoke=False))
@@ -90,9 +92,9 @@ def _place(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
 
 def _preferred_node(builder: DecisionBuilder, group: Group) -> str | None:
     """Return the node that would be selected if every member were healthy."""
-    for name in choice.rank_nodes(group):
+    for name in node_selection.rank_nodes(group):
         node = builder.nodes.get(name)
-        is_away = node is None or node.is_leaving or bool(choice.explain_manual_only(name, group, builder.view))
+        is_away = node is None or node.is_leaving or bool(node_selection.explain_manual_only(name, group, builder.view))
         if node is not None and node.runs_groups and not is_away and name not in group.record.failures:
             return name
     return None
@@ -101,11 +103,11 @@ def _preferred_node(builder: DecisionBuilder, group: Group) -> str | None:
 def _fail_over(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     group = builder.groups[name]
     holder = group.assignment.node
-    node = choice.select_node(group, builder.view, without=[holder])
+    node = node_selection.select_node(group, builder.view, without=[holder])
     if node is None and group.owner:
         return Phase.BLOCKED, f"{cause}; it starts when {holder} is back"
     if node is None:
-        obstacles = choice.describe_obstacles(group, builder.view, without=[holder])
+        obstacles = node_selection.describe_obstacles(group, builder.view, without=[holder])
         return Phase.BLOCKED, f"{cause}; no other node can take it: {obstacles}"
     _take_over(builder, name, node, cause)
     return None
@@ -124,10 +126,10 @@ def _restart_fenced(builder: DecisionBuilder, name: str, cause: str, *, elsewher
     group = builder.groups[name]
     holder = group.assignment.node
     is_recent = group.seen.epoch_since is not None and builder.now < group.seen.epoch_since + REFENCE_SECONDS
-    if not choice.find_obstacle(holder, group, builder.view) and not is_recent:
+    if not node_selection.find_obstacle(holder, group, builder.view) and not is_recent:
         _take_over(builder, name, holder, cause)
         return None
-    other = choice.select_node(group, builder.view, without=[holder]) if elsewhere else None
+    other = node_selection.select_node(group, builder.view, without=[holder]) if elsewhere else None
     if other is not None and not (is_recent and group.assignment.previous_node == other):
         _take_over(builder, name, other, cause)
         return None
@@ -135,7 +137,7 @@ def _restart_fenced(builder: DecisionBuilder, name: str, cause: str, *, elsewher
         builder.check_deadline(group.seen.epoch_since + REFENCE_SECONDS)
         return Phase.FAILED, f"{cause} right after its start; tried again soon"
     excluded = [] if elsewhere else [candidate.node for candidate in group.candidates if candidate.node != holder]
-    obstacles = choice.describe_obstacles(group, builder.view, without=excluded)
+    obstacles = node_selection.describe_obstacles(group, builder.view, without=excluded)
     return Phase.BLOCKED, f"{cause}; it waits: {obstacles}"
 
 
@@ -149,9 +151,9 @@ def _move(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     holder = group.assignment.node
     if group.is_moving or holder in group.seen.claims:  # Its guard has yet to replace the override with the assignment.
         return None
-    node, info = choice.select_node(group, builder.view, without=[holder]), builder.nodes.get(holder)
+    node, info = node_selection.select_node(group, builder.view, without=[holder]), builder.nodes.get(holder)
     must_leave = info is None or bool(info.record.shutdown_boot_id) or group.candidate(holder) is None
-    if node is not None and (must_leave or not choice.find_preflight_problem(node, group, builder.view)):
+    if node is not None and (must_leave or not node_selection.find_preflight_problem(node, group, builder.view)):
         builder.move(name, node, cause, "MoveStarted")
     elif must_leave:
         return _stop(builder, name, f"{cause} and no other node can take it")
@@ -166,7 +168,7 @@ def _move_urgently(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
     """
     group = builder.groups[name]
     holder = group.assignment.node
-    node = choice.select_node(group, builder.view, without=[holder])
+    node = node_selection.select_node(group, builder.view, without=[holder])
     if group.is_moving or node is None:
         return None
     builder.move(name, node, cause, "FailoverStarted")
@@ -194,21 +196,21 @@ def _move_or_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
     group = builder.groups[name]
     holder = group.assignment.node
     if group.record.waits:
-        return Phase.FAILED, f"{cause}; {needs.describe_missing(builder, name)}"
+        return Phase.FAILED, f"{cause}; {group_dependencies.describe_missing(builder, name)}"
     was_stable = (
         group.phase is Phase.RUNNING and builder.now >= builder.wait_start(group.seen.phase_since) + STABLE_RUN_SECONDS
     )
     if group.phase is not Phase.FAILED:
         _count_failure(builder, name, cause)
         group = builder.groups[name]
-    node = choice.select_untried(group, builder.view, without=[holder])
+    node = node_selection.select_untried(group, builder.view, without=[holder])
     if node is not None:
         builder.move(name, node, cause, "MoveStarted")
         return None
     due = builder.now if group.phase is not Phase.FAILED else builder.wait_start(group.seen.phase_since)
     due += 0.0 if was_stable else backoff_delay(_failure_count(group, holder))
     if not builder.check_deadline(due):
-        preconditions = choice.describe_preconditions(group)
+        preconditions = node_selection.describe_preconditions(group)
         if group.owner:
             return Phase.FAILED, f"{cause}; it is tried again, later each time"
         return Phase.FAILED, f"{cause}; no other node is left to try, it is tried again with back-off{preconditions}"
@@ -226,17 +228,17 @@ def _move_if_better(builder: DecisionBuilder, name: str, cause: str) -> PhaseOve
     if group.is_moving:
         return None
     holder = group.assignment.node
-    if explanation := needs.explain_monitor_failure(builder, name):
+    if explanation := group_dependencies.explain_monitor_failure(builder, name):
         return _degrade(group, f"{cause}; {explanation}")
     if not builder.check_deadline(
         min(builder.wait_start(finding.since) + finding.grace_period for finding in group.findings_against(holder))
     ):
         return _degrade(group, cause)
-    node = choice.select_untried(group, builder.view, without=[holder])
+    node = node_selection.select_untried(group, builder.view, without=[holder])
     if node is None and group.owner:
         return _degrade(group, f"{cause}; it gets no clients as long as another node serves")
     if node is None:
-        return _degrade(group, f"{cause}; no other node is better{choice.describe_preconditions(group)}")
+        return _degrade(group, f"{cause}; no other node is better{node_selection.describe_preconditions(group)}")
     _count_failure(builder, name, cause)
     builder.move(name, node, cause, "MoveStarted")
     return None
@@ -274,7 +276,7 @@ def _retry(builder: DecisionBuilder, name: str, cause: str, *, without: Sequence
     """
     group = builder.groups[name]
     holder = group.assignment.node
-    nodes = choice.eligible_nodes(group, builder.view, without=without)
+    nodes = node_selection.eligible_nodes(group, builder.view, without=without)
     node = min(nodes, key=lambda candidate: (_failure_count(group, candidate), candidate == holder), default=holder)
     if node != holder:
         builder.move(name, node, cause, "Retrying")
@@ -308,7 +310,7 @@ def explain_policy(group: Group, view: ClusterView) -> str:
     """Return why the group does not move automatically."""
     policy = policy_of(group, view)
     if policy is Policy.LIMITED:
-        return limits.explain_limit(group)
+        return failover_limits.explain_limit(group)
     return "it is paused" if policy is Policy.PAUSED else "failover is Manual"
 
 

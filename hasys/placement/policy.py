@@ -9,12 +9,12 @@ from __future__ import annotations
 import math
 from enum import StrEnum
 
-from hasys.model.findings import MonitorAction
+from hasys.model.cluster_view import ClusterView, Group, ResourceState
+from hasys.model.monitor_findings import MonitorAction
 from hasys.model.networks import SEVERE_LEVEL
 from hasys.model.records import NodeState, Phase
-from hasys.model.view import ClusterView, Group, ResourceState
-from hasys.placement import choice, limits, networks
-from hasys.placement.conditions import condition_of
+from hasys.placement import failover_limits, networks, node_selection
+from hasys.placement.node_conditions import condition_of
 
 
 class Situation(StrEnum):
@@ -107,7 +107,7 @@ def policy_of(group: Group, view: ClusterView) -> Policy:
         return Policy.PAUSED
     if group.manual:
         return Policy.MANUAL
-    return Policy.LIMITED if limits.is_reached(group, view) else Policy.AUTO
+    return Policy.LIMITED if failover_limits.is_reached(group, view) else Policy.AUTO
 
 
 def situation_of(group: Group, view: ClusterView) -> tuple[Situation, str]:
@@ -133,13 +133,13 @@ def situation_of(group: Group, view: ClusterView) -> tuple[Situation, str]:
         return Situation.LEAVING, f"{holder} is drained" if node.record.drained else f"{holder} shuts down"
     fault = networks.holder_fault(group, view)
     if fault is not None and view.now >= networks.settled_at(group, fault, view):
-        eligible = choice.eligible_nodes(group, view, without=[holder])
+        eligible = node_selection.eligible_nodes(group, view, without=[holder])
         if networks.find_better_nodes(group, fault, eligible, view):
             situation = Situation.CUT_OFF if fault.fault >= SEVERE_LEVEL else Situation.NO_GATEWAY
             return situation, f"{holder}: {fault.text}"
-    if node.seen.disk_failed and choice.eligible_nodes(group, view, without=[holder]):
+    if node.seen.disk_failed and node_selection.eligible_nodes(group, view, without=[holder]):
         return Situation.NO_DISK, f"{holder}: {node.seen.message or 'its disk takes no writes'}"
-    if view.now >= idle_deadline(group, view) and choice.eligible_nodes(group, view, without=[holder]):
+    if view.now >= idle_deadline(group, view) and node_selection.eligible_nodes(group, view, without=[holder]):
         return Situation.IDLE, f"{holder} does not begin it: {condition.reason or 'its store does not answer'}"
     failure = describe_failures(group)
     if failure:

@@ -8,8 +8,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.records import Assignment, Reboot
-from hasys.placement.conditions import is_in_contact
-from hasys.placement.draft import DecisionBuilder
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import is_in_contact
 
 
 def request(builder: DecisionBuilder, name: str, previous: Assignment) -> None:

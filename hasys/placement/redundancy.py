@@ -12,10 +12,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from hasys.model.cluster_view import ClusterView, Group, Node, Role
 from hasys.model.records import Phase
-from hasys.model.view import ClusterView, Group, Node, Role
-from hasys.placement import choice, directories, relays
-from hasys.placement.draft import DecisionBuilder
+from hasys.placement import directories, farm_relays, node_selection
+from hasys.placement.decision_builder import DecisionBuilder
 
 STABLE_SECONDS = 5.0
 """The time without relevant changes before the alert is raised or cleared."""
@@ -30,24 +30,24 @@ def explain_not_redundant(group: Group, view: ClusterView) -> str:
         return "no node has it"
     is_needed_for_quorum = holder in view.nodes and view.nodes[holder].seen.needed and not view.two_node_takeover
     if group.farm:
-        return relays.explain_not_redundant(group, view) or (
+        return farm_relays.explain_not_redundant(group, view) or (
             describe_quorum_loss(holder, view) if is_needed_for_quorum else ""
         )
     spare = [  # This runs in every decision, so stop at the first usable node.
         candidate.node
         for candidate in group.candidates
-        if candidate.node != holder and not choice.explain_manual_only(candidate.node, group, view)
+        if candidate.node != holder and not node_selection.explain_manual_only(candidate.node, group, view)
     ]
     if not is_needed_for_quorum and any(
         not group.monitor_failures(node)
-        and not choice.find_obstacle(node, group, view)
+        and not node_selection.find_obstacle(node, group, view)
         and not _find_takeover_obstacle(node, group, view)
         for node in spare
     ):
         return ""
-    others = choice.eligible_nodes(group, view, without=[holder])
+    others = node_selection.eligible_nodes(group, view, without=[holder])
     if not others:
-        return choice.describe_obstacles(group, view, without=[holder])
+        return node_selection.describe_obstacles(group, view, without=[holder])
     if is_needed_for_quorum:
         return describe_quorum_loss(holder, view)
     return "; ".join(
@@ -78,7 +78,9 @@ def _find_takeover_obstacle(node: str, group: Group, view: ClusterView) -> str:
         return "its agent has not heard yet that it is back"
     if directories.can_receive_final_batch(node, group, view):  # Enough for a planned move, but not for a failover.
         return directories.explain_incomplete(node, group, view)
-    return choice.find_preflight_problem(node, group, view) or (info.seen.message if view.two_node_takeover else "")
+    return node_selection.find_preflight_problem(node, group, view) or (
+        info.seen.message if view.two_node_takeover else ""
+    )
 
 
 def voting_members(view: ClusterView) -> dict[str, Node]:

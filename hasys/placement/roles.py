@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.records import NodeState, Phase
-from hasys.model.view import ClusterView, Group
-from hasys.placement import choice, farms, needs, networks
-from hasys.placement.conditions import condition_of
+from hasys.placement import farms, group_dependencies, networks, node_selection
+from hasys.placement.node_conditions import condition_of
 from hasys.placement.outcomes import FORGET_FAILURES_SECONDS
 
 ACTIVE, STANDBY, STARTING, STOPPING, FAILED = "Active", "Standby", "Starting", "Stopping", "Failed"
@@ -23,14 +23,14 @@ def role_of(node: str, group: Group, view: ClusterView) -> str:
             return state.value
         if group.phase in (Phase.RUNNING, Phase.DEGRADED):
             return ACTIVE
-        if group.phase in (Phase.FAILED, Phase.BLOCKED) and not needs.is_waiting(group):
+        if group.phase in (Phase.FAILED, Phase.BLOCKED) and not group_dependencies.is_waiting(group):
             return FAILED
         return STARTING
     if node == assignment.previous_node and group.is_moving:
         return STOPPING
     if state is not NodeState.READY:
         return state.value
-    if networks.severe_fault(group, node, view) is not None or choice.find_preflight_problem(node, group, view):
+    if networks.severe_fault(group, node, view) is not None or node_selection.find_preflight_problem(node, group, view):
         return NodeState.NOT_READY.value
     return FAILED if node in group.record.failures else STANDBY
 
@@ -63,5 +63,7 @@ def explain_not_standby(node: str, group: Group, view: ClusterView) -> str:
         else ""
     )
     return (
-        choice.find_obstacle(node, group, view) or choice.find_preflight_problem(node, group, view) or earlier_failure
+        node_selection.find_obstacle(node, group, view)
+        or node_selection.find_preflight_problem(node, group, view)
+        or earlier_failure
     )

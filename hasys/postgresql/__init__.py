@@ -1,16 +1,1 @@
-"""Manage one node's replica of a PostgreSQL cluster, as the primary or as a streaming standby.
-
-Read the modules in this order:
-
-- :mod:`hasys.postgresql.port`: what a replica needs from the store, and the status that it reports.
-- :mod:`hasys.postgresql.copy`: the interface that the agent calls.
-- :mod:`hasys.postgresql.leading`: how a replica becomes the primary.
-- :mod:`hasys.postgresql.pairing`: how the synchronous standby is added and dropped.
-- :mod:`hasys.postgresql.following`: how a standby streams, and when it is rewound or cloned.
-- :mod:`hasys.postgresql.decisions`: the rules behind these steps, as pure functions.
-
-Before a rewind or a clone, :mod:`hasys.postgresql.preservation` quarantines the data that the primary lacks, and
-:mod:`hasys.postgresql.archive` archives the WAL that a former primary still owes to the archive.
-
-The PostgreSQL client library is imported when the first replica runs.
-"""
+"""Former name of :mod:`hasys.resources.postgresql`. It contains only an entry point for earlier versions."""

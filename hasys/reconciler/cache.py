@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from hasys.api.schema import kinds
 from hasys.api.schema.farms import runs_directly
 from hasys.api.schema.kinds import Ref, Resource
-from hasys.model.level import BASE_LEVEL, common_level
-from hasys.reconciler.cluster import WatchBatch
+from hasys.model.cluster_level import BASE_LEVEL, common_level
+from hasys.reconciler.store_client import WatchBatch
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -33,7 +33,7 @@ class ObjectCache:
         self.fencings: dict[str, pb.Fencing] = {}
         """The Fencing objects, keyed by the name of the node that they power off."""
         self.level = BASE_LEVEL
-        """The cluster level that every member supports (see :mod:`hasys.model.level`)."""
+        """The cluster level that every member supports (see :mod:`hasys.model.cluster_level`)."""
         self.cluster_generation = 0
         """The cluster generation, which increases when another site takes over."""
         self._resources: dict[str, dict[str, Resource]] = {}

@@ -23,19 +23,19 @@ from anyio.abc import Process
 
 from hasys.api.schema.convert import duration, event_time
 from hasys.api.schema.kinds import KINDS, kind_name
-from hasys.directories import forms
 from hasys.drill import report
 from hasys.drill.clone import CLONE_SUBDIR
-from hasys.files import ensure_private_directory, replace_file
-from hasys.model import level
+from hasys.model import cluster_level
 from hasys.model.errors import HasysError, Refused
-from hasys.postgresql import backup
-from hasys.postgresql.backup import BaseBackup
-from hasys.postgresql.copy import PostgresReplica
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.copystill import ReplicaChanged
-from hasys.resources.cgroup import Cgroup
-from hasys.resources.rehearsal import drill_obstacle
+from hasys.reconciler.replicas.directory.freeze import ReplicaChanged
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.drill_behavior import drill_obstacle
+from hasys.resources.postgresql import backup
+from hasys.resources.postgresql.backup import BaseBackup
+from hasys.resources.postgresql.replica import PostgresReplica
+from hasys.util import dataclass_json
+from hasys.util.files import ensure_private_directory, replace_file
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
@@ -168,8 +168,8 @@ class DrillCoordinator:
         """Check the groups and collect their objects. Raises ``Refused`` if they cannot be drilled here."""
         if not self._cache.synced:
             raise Refused(f"{self._node} does not know the groups yet")
-        if self._cache.level < level.DRILLS:
-            raise Refused(level.unsupported_message("a drill", level.DRILLS))
+        if self._cache.level < cluster_level.DRILLS:
+            raise Refused(cluster_level.unsupported_message("a drill", cluster_level.DRILLS))
         objects: list[pb.Object] = []
         directories: dict[str, str] = {}
         groups = self._with_dependencies(groups)
@@ -345,7 +345,7 @@ async def _read_messages(process: Process) -> AsyncIterator[report.DrillMessage]
     async for data in process.stdout:
         *lines, rest = (rest + data).split(b"\n")
         for line in lines:
-            message: report.DrillMessage = forms.decode(report.DrillMessage, line)
+            message: report.DrillMessage = dataclass_json.decode(report.DrillMessage, line)
             if isinstance(message, report.Trouble):
                 raise Refused(message.text)
             yield message

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from hasys.model.farms import farm_of, instance_name
 from hasys.model.records import NodeState
 from hasys.reconciler.cache import ObjectCache
-from hasys.resources.farm_ip import FarmSettings, is_sending_probes
+from hasys.resources.virtual_ip.farm_driver import FarmSettings, is_sending_probes
 from hasys.v1 import objects_pb2 as pb
 
 

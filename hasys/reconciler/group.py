@@ -1,7 +1,7 @@
 """Reconcile one group on this node.
 
 The reconciler is level-triggered (see :mod:`hasys.reconciler`). A pass is quick because it never waits for a resource.
-Resource runners (hasys/reconciler/unit.py) do the slow work in their own tasks and wake the group when something
+Resource runners (hasys/reconciler/resource_runner.py) do the slow work in their own tasks and wake the group when something
 changes.
 """
 
@@ -14,18 +14,19 @@ from dataclasses import replace
 import anyio
 
 from hasys.api.schema.kinds import Ref, Resource
-from hasys.api.schema.outliving import max_unmount_timeout
-from hasys.groupstates import GroupState
-from hasys.guard.entries import AnyAddress
+from hasys.api.schema.lease_overrun import max_unmount_timeout
+from hasys.guard.plan_entries import AnyAddress
 from hasys.guard.protocol import DEFAULT_UNMOUNT_SECONDS, Plan
 from hasys.model.errors import HasysError
 from hasys.model.farms import is_instance
-from hasys.model.lines import set_log_context
-from hasys.placement import flow
-from hasys.placement.flow import Step
-from hasys.reconciler.clients import FarmReadiness
-from hasys.reconciler.duty import DesiredRole, DesiredState, compute_desired_state
-from hasys.reconciler.parts import (
+from hasys.model.log_format import set_log_context
+from hasys.placement import start_order
+from hasys.placement.start_order import Step
+from hasys.reconciler.desired_role import DesiredRole, DesiredState, compute_desired_state
+from hasys.reconciler.farm_readiness import FarmReadiness
+from hasys.reconciler.group_reporter import GroupReporter
+from hasys.reconciler.node_context import NodeContext
+from hasys.reconciler.plan_builder import (
     abandon_stuck_disks,
     can_take_over,
     is_recreated,
@@ -37,15 +38,14 @@ from hasys.reconciler.parts import (
     runtime_spec,
     to_plan_entry,
     to_step,
-)  # fmt: skip
+)
 from hasys.reconciler.release import GroupReleaser
-from hasys.reconciler.reports import GroupReporter
-from hasys.reconciler.runtime import FORGET
-from hasys.reconciler.shared import NodeContext
-from hasys.reconciler.unit import ResourceRunner
+from hasys.reconciler.resource_runner import ResourceRunner
+from hasys.reconciler.work_queue import FORGET
 from hasys.reconciler.writeback import WriteBack
-from hasys.resources.port import Driver, DriverContext, ResourceInstance, State, TemporaryError
-from hasys.resources.replicated_directory import ReplicatedDirectoryDriver
+from hasys.resources.driver import Driver, DriverContext, ResourceInstance, State, TemporaryError
+from hasys.resources.replicated_directory.driver import ReplicatedDirectoryDriver
+from hasys.util.group_state_files import GroupState
 
 log = logging.getLogger(__name__)
 
@@ -383,7 +383,7 @@ class GroupReconciler:
         self._record_permit()
         event, self._permit_event = self._permit_event, anyio.Event()
         event.set()
-        startable, resources = set(flow.startable(self._steps())), self._context.cache.resources(self.name)
+        startable, resources = set(start_order.startable(self._steps())), self._context.cache.resources(self.name)
         for name, runner in self._runners.items():
             if _is_deleted(resources.get(name)):
                 continue  # It only waits for its turn to stop.
@@ -471,7 +471,7 @@ class GroupReconciler:
 
     def _stop_next(self, *, force: bool) -> None:
         """Stop each resource on which no other depends any more, or all resources at once if ``force`` is set."""
-        names = self._runners.keys() if force else flow.stoppable(self._steps(leaving=True))
+        names = self._runners.keys() if force else start_order.stoppable(self._steps(leaving=True))
         for name in names:
             if self._runners[name].is_present:
                 self._runners[name].stop(force=force)

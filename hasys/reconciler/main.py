@@ -17,62 +17,63 @@ import anyio
 from anyio import to_thread
 from anyio.abc import TaskGroup
 
-from hasys import groupstates, memory, procfs
 from hasys.api.client import Client, from_node_config
 from hasys.api.schema.kinds import Ref
-from hasys.cancelled import UnexpectedExit, run_until_cancelled
 from hasys.config import ARBITER, TAKEOVER_POLICIES, NodeCommand, NodeConfig
 from hasys.guard import client as guard_client
-from hasys.model.lines import log_to_stderr
-from hasys.monitors.behind import BackendChecker
-from hasys.monitors.machine import AgentState
-from hasys.monitors.own import list_own_processes
-from hasys.notify import Notifier
-from hasys.quarantine import Quarantine
-from hasys.reconciler import commonstart, lastknown
-from hasys.reconciler import copies as postgres_replicas
-from hasys.reconciler import copyaround as directory_context
-from hasys.reconciler.aside import SplitBrainRecorder
-from hasys.reconciler.beside import CompositeReplicaManager
+from hasys.linux import memory_lock, procfs
+from hasys.linux.sd_notify import Notifier
+from hasys.model.log_format import log_to_stderr
+from hasys.monitors.agent_state import AgentState
+from hasys.monitors.backend_checks import BackendChecker
+from hasys.monitors.hasys_processes import list_own_processes
+from hasys.reconciler import common_start, disk_cache
+from hasys.reconciler.address_groups import AddressIndex
+from hasys.reconciler.address_registration import AddressRegistrar, NetworkWatcher
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.cluster import StoreClient, merge_initial_listing
-from hasys.reconciler.commonstart import run_common_start
-from hasys.reconciler.copies import PostgresReplicaManager, make_replica_factory
-from hasys.reconciler.copytalk import MIN_PEER_TIMEOUT_SECONDS, LocalNode
-from hasys.reconciler.directories import DirectoryReplicaManager
+from hasys.reconciler.common_start import run_common_start
+from hasys.reconciler.disk_cache import DiskCache
+from hasys.reconciler.dns_targets import find_dns_target
+from hasys.reconciler.drill_scheduler import DrillScheduler
 from hasys.reconciler.drills import DrillCoordinator
 from hasys.reconciler.farms import find_farm
-from hasys.reconciler.gates import AddressRegistrar, NetworkWatcher
 from hasys.reconciler.group import GroupReconciler
-from hasys.reconciler.lastknown import DiskCache
-from hasys.reconciler.leads import find_dns_target
-from hasys.reconciler.ledger import ReplicaRecordClient
-from hasys.reconciler.link import GuardConnection
+from hasys.reconciler.guard_connection import GuardConnection
+from hasys.reconciler.guard_reports import GuardReporter
 from hasys.reconciler.members import MemberSender
-from hasys.reconciler.own import ProcessRestarter
-from hasys.reconciler.parts import ref_of
+from hasys.reconciler.monitor_manager import MonitorDependencies, MonitorManager
+from hasys.reconciler.node_context import NodeContext
+from hasys.reconciler.plan_builder import ref_of
+from hasys.reconciler.process_restart import ProcessRestarter
 from hasys.reconciler.quarantine import QuarantineReporter
 from hasys.reconciler.readiness import StandbyReadiness
-from hasys.reconciler.rebooting import RebootHandler
-from hasys.reconciler.rehearsing import DrillScheduler
+from hasys.reconciler.reboot import RebootHandler
+from hasys.reconciler.remote_commands import CommandExecutor
+from hasys.reconciler.replicas import postgresql as postgres_replicas
+from hasys.reconciler.replicas.directory import context as directory_context
+from hasys.reconciler.replicas.directory.conversion import MIN_PEER_TIMEOUT_SECONDS, LocalNode
+from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
+from hasys.reconciler.replicas.interfaces import CompositeReplicaManager
+from hasys.reconciler.replicas.postgresql import PostgresReplicaManager, make_replica_factory
+from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
 from hasys.reconciler.reporter import Reporter
-from hasys.reconciler.runs import CommandExecutor
-from hasys.reconciler.runtime import FORGET, WorkQueue
-from hasys.reconciler.shared import NodeContext
+from hasys.reconciler.split_brain_record import SplitBrainRecorder
 from hasys.reconciler.standby import StandbySender
-from hasys.reconciler.virtual import AddressIndex
-from hasys.reconciler.watching import MonitorDependencies, MonitorManager
-from hasys.reconciler.witnessing import GuardReporter
-from hasys.resources.addresses import AddressTable
-from hasys.resources.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, node_cgroup_path
-from hasys.resources.drivers import DriverFactory
-from hasys.resources.lacking import Preflight
-from hasys.resources.leftovers import OrphanCleaner
-from hasys.resources.mounts import MountManager
-from hasys.resources.output import OutputFiles
-from hasys.resources.port import TemporaryError
-from hasys.resources.records import RuntimeRecords
-from hasys.resources.systemctl import Systemctl, node_unit_name
+from hasys.reconciler.store_client import StoreClient, merge_initial_listing
+from hasys.reconciler.work_queue import FORGET, WorkQueue
+from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, node_cgroup_path
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.driver import TemporaryError
+from hasys.resources.orphan_cleanup import OrphanCleaner
+from hasys.resources.preflight import Preflight
+from hasys.resources.registry import DriverFactory
+from hasys.resources.runtime_records import RuntimeRecords
+from hasys.resources.systemd_unit.systemctl import Systemctl, node_unit_name
+from hasys.resources.virtual_ip.addresses import AddressTable
+from hasys.resources.volume.mounts import MountManager
+from hasys.util import group_state_files
+from hasys.util.cancellation import UnexpectedExit, run_until_cancelled
+from hasys.util.quarantine import Quarantine
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
@@ -104,7 +105,7 @@ async def _main(config: NodeConfig) -> None:
         await agent.run_common_start()
         await agent.start()
         tasks.start_soon(run_until_cancelled, "runs", lambda: agent.command_executor.run(store.watch_operations()))
-        memory.tune_collector()
+        memory_lock.tune_collector()
     if not stop_requested.is_set():
         raise UnexpectedExit("the agent ended without being asked: what a resource or a monitor awaits was cancelled")
 
@@ -145,7 +146,7 @@ class Agent:
             self.addresses.wait_for_native_change,
         )
         self.monitors = MonitorManager(monitor_dependencies, agent_state, tasks)
-        self._cache_path = lastknown.cache_path(config)
+        self._cache_path = disk_cache.cache_path(config)
         self.disk_cache = DiskCache(self._cache_path, self.cache)
         self.guard_reporter = GuardReporter(
             self.guard,
@@ -244,7 +245,7 @@ class Agent:
             registrar=registrar,
             reporter=self.reporter,
             has_leader=lambda: self.guard.leader_uptime() > 0,
-            record_state=partial(groupstates.write, config.run_dir),
+            record_state=partial(group_state_files.write, config.run_dir),
             cleaner=OrphanCleaner(
                 self.addresses,
                 base_cgroup,
@@ -297,7 +298,7 @@ class Agent:
     async def _run_reboot(self, spec: NodeCommand) -> str:
         """Run the reboot command outside all fenced cgroups, so that the shutdown of hasys cannot interrupt it."""
         cgroup = Cgroup(self._base_cgroup.path / "common")
-        return await commonstart.run_node_command(spec.command, spec.timeout, cgroup, self._outputs, "reboot")
+        return await common_start.run_node_command(spec.command, spec.timeout, cgroup, self._outputs, "reboot")
 
     async def start(self) -> None:
         """Start all components. The local addresses are read first, because the other components rely on them."""
@@ -334,7 +335,7 @@ class Agent:
     async def _watch_store(self) -> None:
         """Keep the cache in sync with the store, and wake the components that each change affects."""
         previous = ObjectCache()  # A previous agent may have run replicas of groups that were deleted since.
-        if cached := await to_thread.run_sync(lastknown.read, self._cache_path):
+        if cached := await to_thread.run_sync(disk_cache.read, self._cache_path):
             previous.apply(cached)
         async for batch in merge_initial_listing(self._store.watch()):
             if self.cache.stale:

@@ -16,8 +16,8 @@ from hasys.config.members import member_from
 from hasys.guard.protocol import StoreEndpoint
 from hasys.model.errors import Refused
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.link import GuardConnection
-from hasys.reconciler.telling import ChangeSender
+from hasys.reconciler.change_sender import ChangeSender
+from hasys.reconciler.guard_connection import GuardConnection
 
 log = logging.getLogger(__name__)
 

@@ -11,9 +11,9 @@ from anyio import to_thread
 from hasys.api.schema.kinds import Ref
 from hasys.model import events
 from hasys.model.errors import HasysError
-from hasys.quarantine import Quarantine, QuarantineEntry
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.cluster import AgentReport
+from hasys.reconciler.store_client import AgentReport
+from hasys.util.quarantine import Quarantine, QuarantineEntry
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)

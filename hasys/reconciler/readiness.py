@@ -1,6 +1,6 @@
 """Check periodically whether this node could run the groups for which it is a Standby.
 
-The results reach the leader with this node's live metrics (see :mod:`hasys.reconciler.watching`), and a group that
+The results reach the leader with this node's live metrics (see :mod:`hasys.reconciler.monitor_manager`), and a group that
 fails the check is shown as not redundant. The result is only a hint. No group moves because of it, and if this node is
 the only one left, the group is assigned to it anyway.
 """
@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 import anyio
 
 from hasys.api.schema.kinds import Resource
-from hasys.model.lines import one_line
+from hasys.model.log_format import one_line
 from hasys.reconciler.cache import ObjectCache
 from hasys.v1 import objects_pb2 as pb
 
@@ -30,7 +30,7 @@ MAX_MESSAGE_CHARS = 300
 
 
 PreflightCheck = Callable[[Mapping[str, Resource], Collection[str]], Awaitable[str]]
-"""Returns what this node lacks to run some resources. See :meth:`hasys.resources.lacking.Preflight.check_group`."""
+"""Returns what this node lacks to run some resources. See :meth:`hasys.resources.preflight.Preflight.check_group`."""
 
 
 class StandbyReadiness:

@@ -9,13 +9,13 @@ from functools import partial
 from anyio import to_thread
 
 from hasys.guard.client import ReleaseBlocked
-from hasys.guard.entries import AnyAddress, CgroupEntry, FuseEntry
+from hasys.guard.plan_entries import AnyAddress, CgroupEntry, FuseEntry
 from hasys.model.farms import node_of
-from hasys.reconciler.parts import planned_mounts, ref_of
-from hasys.reconciler.shared import NodeContext
-from hasys.resources import served
-from hasys.resources.port import MountTarget
-from hasys.resources.settings import address_of
+from hasys.reconciler.node_context import NodeContext
+from hasys.reconciler.plan_builder import planned_mounts, ref_of
+from hasys.resources.driver import MountTarget
+from hasys.resources.replicated_directory import mount_points
+from hasys.resources.spec_defaults import address_of
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -52,7 +52,7 @@ class GroupReleaser:
             self._group, addresses | virtual_ips.keys(), sorted(planned_mounts(plan)), cgroups
         )
         if fuse_mounts := [entry.path for entry in (plan.entries if plan else ()) if isinstance(entry, FuseEntry)]:
-            await to_thread.run_sync(served.abort, fuse_mounts)
+            await to_thread.run_sync(mount_points.abort, fuse_mounts)
         for assigned in removed:
             if not expected and assigned.address in virtual_ips:
                 cause = (

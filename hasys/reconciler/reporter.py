@@ -14,8 +14,8 @@ from hasys.api.schema.convert import duration
 from hasys.api.schema.kinds import Ref
 from hasys.model import events
 from hasys.model.errors import HasysError, Refused
-from hasys.reconciler.cluster import AgentReport, StoreClient
-from hasys.reconciler.telling import ChangeSender
+from hasys.reconciler.change_sender import ChangeSender
+from hasys.reconciler.store_client import AgentReport, StoreClient
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 

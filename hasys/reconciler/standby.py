@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from hasys.api.schema.convert import seconds
-from hasys.api.schema.outliving import can_outlive_lease, unmount_deadline, watchdog_deadline
+from hasys.api.schema.lease_overrun import can_outlive_lease, unmount_deadline, watchdog_deadline
 from hasys.guard.protocol import StandbyGroup
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.link import GuardConnection
-from hasys.reconciler.telling import ChangeSender
+from hasys.reconciler.change_sender import ChangeSender
+from hasys.reconciler.guard_connection import GuardConnection
 from hasys.v1 import objects_pb2 as pb
 
 

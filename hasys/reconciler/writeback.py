@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 import anyio
 from anyio.abc import TaskGroup
 
-from hasys.resources.port import Driver
+from hasys.resources.driver import Driver
 
 
 class WriteBack:

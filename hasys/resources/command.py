@@ -14,15 +14,16 @@ from dataclasses import replace
 
 import anyio
 
+from hasys.model.error_output import best_error_line
 from hasys.model.errors import HasysError
-from hasys.model.reasons import best_error_line
-from hasys.resources import output, scripts, settings
-from hasys.resources.cgroup import KILL_TIMEOUT_SECONDS, Cgroup
-from hasys.resources.leaving import DEFAULT_GRACE_SECONDS, terminate
-from hasys.resources.port import CgroupTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
-from hasys.resources.scripts import ScriptResult
-from hasys.resources.service import ServicePaths, build_command
-from hasys.resources.supervised import command_fingerprint
+from hasys.resources import spec_defaults
+from hasys.resources.application import output_files, script_runner
+from hasys.resources.application.cgroup import KILL_TIMEOUT_SECONDS, Cgroup
+from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, terminate
+from hasys.resources.application.script_runner import ScriptResult
+from hasys.resources.application.service import ServicePaths, build_command
+from hasys.resources.application.supervision import command_fingerprint
+from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
 from hasys.v1 import objects_pb2
 
 
@@ -89,21 +90,21 @@ class CommandDriver(Driver):
 
         Return None if the script could not be started.
         """
-        timeout = settings.seconds(script, "timeout")
+        timeout = spec_defaults.seconds(script, "timeout")
         keep_children = cgroup is self._paths.cgroup
         failure_state = State.FAILED if keep_children else self.condition.state
         try:
-            pipe = output.pipe_path(self._paths.output_file())
+            pipe = output_files.pipe_path(self._paths.output_file())
             # The script must not be interrupted with its work half done. Its own timeout bounds it.
             with anyio.CancelScope(shield=True):
-                result = await scripts.run(
+                result = await script_runner.run(
                     build_command(script, self._paths), cgroup, pipe, timeout, keep_children=keep_children
                 )
         except HasysError as e:
             self.set_state(failure_state, f"{name}: {e}")
             return None
         self._paths.outputs.drain(self._paths.output_file())
-        output_tail = output.tail(self._paths.output_file())
+        output_tail = output_files.tail(self._paths.output_file())
         if result.code == 0:
             self.set_state(self.condition.state, "", exit_code=0, output=output_tail)
             return result

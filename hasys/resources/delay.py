@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import anyio
 
-from hasys.resources import settings
-from hasys.resources.port import Driver, DriverContext, FenceTarget, State
-from hasys.resources.records import RuntimeRecords
+from hasys.resources import spec_defaults
+from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
+from hasys.resources.runtime_records import RuntimeRecords
 from hasys.v1 import objects_pb2
 
 
@@ -15,7 +15,7 @@ class DelayDriver(Driver):
 
     def __init__(self, context: DriverContext, spec: objects_pb2.DelaySpec, records: RuntimeRecords) -> None:
         super().__init__(context)
-        self._seconds = settings.seconds(spec, "duration")
+        self._seconds = spec_defaults.seconds(spec, "duration")
         self._records = records
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:

@@ -16,12 +16,12 @@ from pathlib import Path
 
 import anyio
 
-from hasys.files import check_private, memory_file
 from hasys.model.encodings import decode
 from hasys.model.errors import Refused
-from hasys.model.lines import one_line
-from hasys.resources import settings
-from hasys.resources.programs import CommandRunner
+from hasys.model.log_format import one_line
+from hasys.resources import spec_defaults
+from hasys.resources.system_commands import CommandRunner
+from hasys.util.files import check_private, memory_file
 from hasys.v1 import objects_pb2 as pb
 
 MAX_ATTEMPTS = 3
@@ -56,7 +56,7 @@ async def fence(spec: pb.FencingSpec) -> str:
     if spec.secret_file:
         options |= await anyio.to_thread.run_sync(read_secrets, Path(spec.secret_file))
     action = pb.FencingSpec.Action.Name(spec.action).lower()
-    timeout = settings.seconds(spec, "timeout")
+    timeout = spec_defaults.seconds(spec, "timeout")
     error = ""
     for attempt in range(1, MAX_ATTEMPTS + 1):
         started_at = time.monotonic()

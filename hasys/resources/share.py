@@ -17,14 +17,14 @@ from uuid import UUID
 import anyio
 from anyio import to_thread
 
-from hasys.disks.family import is_below
-from hasys.disks.namespaces import mount_table
-from hasys.files import PUBLIC_MODE, replace_file
+from hasys.linux.disks.mount_namespaces import mount_table
+from hasys.linux.disks.related_mounts import is_below
+from hasys.model.error_output import best_error_line
 from hasys.model.errors import HasysError
 from hasys.model.mounts import Mount
-from hasys.model.reasons import best_error_line
-from hasys.resources.port import Driver, DriverContext, FenceTarget, PermanentError, State, TemporaryError
-from hasys.resources.programs import CommandHung, CommandRunner
+from hasys.resources.driver import Driver, DriverContext, FenceTarget, PermanentError, State, TemporaryError
+from hasys.resources.system_commands import CommandHung, CommandRunner
+from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.v1 import objects_pb2 as pb
 
 CHECK_SECONDS = 5.0

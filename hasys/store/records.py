@@ -15,8 +15,8 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema.convert import duration, seconds
 from hasys.model import records
 from hasys.model.buckets import from_hex, to_hex
-from hasys.model.copies import ReplicaRecord
-from hasys.model.copyset import CopySet, Notes
+from hasys.model.database_replicas import ReplicaRecord
+from hasys.model.directory_replicas import CopySet, Notes
 from hasys.v1 import objects_pb2 as pb
 
 _T = TypeVar("_T")

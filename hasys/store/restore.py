@@ -24,11 +24,11 @@ from hasys.config import Member, NodeConfig
 from hasys.config.members import member_from
 from hasys.model.errors import Refused
 from hasys.model.records import RECOVERY_JUMP
-from hasys.store.machine import ClusterStateMachine
-from hasys.store.raft.disk import LogDirectory
-from hasys.store.raft.frames import SnapshotFile
+from hasys.store.log.file_format import SnapshotFile
+from hasys.store.log.files import LogDirectory
+from hasys.store.log.membership import Membership, pack_snapshot
 from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, SNAPSHOT_FILE, Journal
-from hasys.store.raft.membership import Membership, pack_snapshot
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import store_pb2
 from hasys.v1.api_pb2 import BackupHeader
 

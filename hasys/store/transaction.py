@@ -8,16 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from hasys.api.schema.claims import are_both_farms
 from hasys.api.schema.convert import duration, seconds, timing_of
 from hasys.api.schema.farms import forbidden_change, runs_directly
-from hasys.api.schema.flow import find_cycle
 from hasys.api.schema.kinds import KINDS, Ref, Resource, copy_object, has_same_labels, ref_of, resource_in, unwrap
-from hasys.model import level
+from hasys.api.schema.resource_claims import are_both_farms
+from hasys.api.schema.start_order import find_cycle
+from hasys.model import cluster_level
 from hasys.model.farms import farm_of
 from hasys.model.timing import InvalidTiming
-from hasys.store.bounds import MAX_EVENT_BYTES, MAX_GROUP_MEMBERS, MAX_MUTATIONS, MAX_OBJECT_BYTES, MAX_STATE_BYTES
 from hasys.store.indexes import ObjectIndex, bare_address
+from hasys.store.limits import MAX_EVENT_BYTES, MAX_GROUP_MEMBERS, MAX_MUTATIONS, MAX_OBJECT_BYTES, MAX_STATE_BYTES
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 
@@ -74,7 +74,7 @@ class Transaction:
                 self._record_event(mutation.record)
             else:
                 raise CommandRefused("Invalid", "unknown kind of change")
-        for group in self._grown_groups if self._store.level >= level.GROUP_SIZE_LIMIT else ():
+        for group in self._grown_groups if self._store.level >= cluster_level.GROUP_SIZE_LIMIT else ():
             if len(self._members(group)) > MAX_GROUP_MEMBERS:
                 raise CommandRefused(
                     "TooLarge",

@@ -16,7 +16,7 @@ from typing import TypeAlias
 from hasys.api.schema.errors import Relist
 from hasys.api.schema.kinds import Ref, group_of, has_labels, ref_of
 from hasys.model.errors import Unavailable
-from hasys.store.machine import ClusterStateMachine, ObjectChange
+from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import Change, WatchResponse
 

@@ -15,8 +15,8 @@ from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_play
 
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from hasys.lab.playground import Playground
-from tests.lab.stage import lab_or_skip
-from tests.lab.watched import Cluster
+from tests.lab.environment import lab_or_skip
+from tests.lab.instrumented import Cluster
 
 INDEX_HTML = Path(__file__).parents[2] / "hasys/manager/page/index.html"
 VIP, PORT = "10.77.0.100", 8080

@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from hasys.lab.cluster import address_manifest, group_manifest
-from tests.lab.watched import Cluster
+from tests.lab.instrumented import Cluster
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]

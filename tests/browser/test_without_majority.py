@@ -7,7 +7,7 @@ import re
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.lab.watched import Cluster
+from tests.lab.instrumented import Cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 

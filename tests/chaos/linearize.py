@@ -19,10 +19,10 @@ from pathlib import Path
 from hasys.api.client import Client
 from tests.chaos.checker import Operation, Verdict, check
 from tests.chaos.cluster import NAMES, StoreCluster
-from tests.chaos.etcds import EtcdCluster
+from tests.chaos.etcd_cluster import EtcdCluster
 from tests.chaos.nemesis import Nemesis, Proxies
 from tests.chaos.registers import INITIAL, LABEL, MAX_THINK_SECONDS, DirectClient, HistoryRecorder, RetryingClient
-from tests.chaos.server import toxiproxy_server
+from tests.chaos.toxiproxy_launcher import toxiproxy_server
 from tests.chaos.writers import make_group
 
 CLIENT_COUNT = 5

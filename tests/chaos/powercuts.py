@@ -2,7 +2,7 @@
 
 Usage: ``python -m tests.chaos.powercuts --times 50``. Root is required for the mounts.
 
-The stores are real processes that run on ``tests.chaos.dropfs``. Data survives if a store synced it with an fsync of
+The stores are real processes that run on ``tests.chaos.lossy_fs``. Data survives if a store synced it with an fsync of
 the file or directory that the kernel passed on. Of the remaining data, random pages survive, which is harsher than most
 disks. The test does not cover disks or file systems that violate their guarantees.
 
@@ -44,7 +44,7 @@ class LossyDisks:
         self.mountpoints = {name: directory / f"disk-{name}" for name in NAMES}
         for path in self.mountpoints.values():
             path.mkdir(parents=True)
-        argv = [sys.executable, "-m", "tests.chaos.dropfs", *map(str, self.mountpoints.values())]
+        argv = [sys.executable, "-m", "tests.chaos.lossy_fs", *map(str, self.mountpoints.values())]
         self._process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         assert self._read_reply() == "mounted", "not mounted: root and /dev/fuse are needed"
 
@@ -53,7 +53,7 @@ class LossyDisks:
         return self._process.stdout.readline().strip()
 
     def command(self, text: str) -> str:
-        """Send a command to ``tests.chaos.dropfs`` and return its reply."""
+        """Send a command to ``tests.chaos.lossy_fs`` and return its reply."""
         print(text, file=self._process.stdin, flush=True)
         return self._read_reply()
 

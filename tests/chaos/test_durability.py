@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 
 from hasys.api.client import Client
-from hasys.store.raft import frames
+from hasys.store.log import file_format
 from hasys.v1 import raft_pb2 as pb
 from tests.chaos import kills, powercuts
 from tests.chaos.cluster import StoreCluster
-from tests.chaos.dropdisk import PAGE_BYTES, LossyDisk
 from tests.chaos.kills import READY_SECONDS
+from tests.chaos.lossy_disk import PAGE_BYTES, LossyDisk
 from tests.chaos.writers import make_delay, make_group, read_all
 
 needs_fuse = pytest.mark.skipif(
@@ -122,11 +122,13 @@ def truncate_acknowledged_write(directory: Path) -> None:
     """
     journal = directory / "journal"
     data = journal.read_bytes()
-    salt = frames.salt_of(data)
-    markers = frames.decode_markers((directory / "marks").read_bytes())
+    salt = file_format.salt_of(data)
+    markers = file_format.decode_markers((directory / "marks").read_bytes())
     durable_serial = max(marker.serial for marker in markers if marker.salt == salt)
-    writes = enumerate(frames.decode_journal(data)[:durable_serial], 1)
-    end = len(frames.encode_header(salt)) + sum(len(frames.encode_batch(salt, serial, w)) for serial, w in writes)
+    writes = enumerate(file_format.decode_journal(data)[:durable_serial], 1)
+    end = len(file_format.encode_header(salt)) + sum(
+        len(file_format.encode_batch(salt, serial, w)) for serial, w in writes
+    )
     journal.write_bytes(data[: end - 5])
 
 
@@ -143,8 +145,8 @@ async def wait_until_voting(cluster: StoreCluster, name: str) -> None:
 def is_voting(directory: Path) -> bool | None:
     """Return whether the journal on disk records its member as a voter, or ``None`` if no such record can be read."""
     try:
-        payloads = frames.decode_journal((directory / "journal").read_bytes())
-    except (OSError, frames.CorruptData):
+        payloads = file_format.decode_journal((directory / "journal").read_bytes())
+    except (OSError, file_format.CorruptData):
         return None
     records = [record for payload in payloads for record in pb.Batch.FromString(payload).records]
     voting_states = [record.standing.voting for record in records if record.WhichOneof("record") == "standing"]

@@ -19,7 +19,7 @@ from tests.chaos.cluster import NAMES, StoreCluster
 from tests.chaos.linearize import READY_SECONDS
 from tests.chaos.nemesis import Nemesis, Proxies
 from tests.chaos.registers import INITIAL, LABEL, MAX_THINK_SECONDS, DirectClient, HistoryRecorder
-from tests.chaos.server import toxiproxy_server
+from tests.chaos.toxiproxy_launcher import toxiproxy_server
 from tests.chaos.writers import make_group
 
 

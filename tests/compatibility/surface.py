@@ -22,7 +22,7 @@ from google.protobuf.descriptor_pb2 import (
 
 from hasys.cli.main import app
 from hasys.model.events import CATALOG
-from hasys.telemetry.metrics import ALL_METRICS
+from hasys.node.telemetry.metrics import ALL_METRICS
 
 Properties = dict[str, Any]
 Surface = dict[str, Properties]

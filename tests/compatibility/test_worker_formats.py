@@ -16,19 +16,21 @@ from unittest.mock import Mock
 
 import pytest
 
-from hasys.directories import forms, holding, life, talk
-from hasys.directories.notes import MetadataFile
+from hasys.directories import control_protocol
+from hasys.directories.storage import incarnation, local_replica
+from hasys.directories.storage.metadata_file import MetadataFile
 from hasys.drill import report
-from hasys.model.copyset import Notes
+from hasys.model.directory_replicas import Notes
+from hasys.util import dataclass_json
 
 GOLDEN = Path(__file__).parents[1] / "data" / "directories"
 FORMATS = {
-    "to-worker": talk.ToWorker,
-    "to-agent": talk.ToAgent,
+    "to-worker": control_protocol.ToWorker,
+    "to-agent": control_protocol.ToAgent,
     "notes": Notes,
-    "known": holding.Known,
-    "at-site": holding.AtSite,
-    "life": life._Known,
+    "known": local_replica.Known,
+    "at-site": local_replica.AtSite,
+    "life": incarnation._Known,
     "drill": report.DrillMessage,
 }
 
@@ -45,7 +47,7 @@ def restrict(value: Any, template: Any) -> Any:
 def assert_encodes_to(value: object, line: bytes) -> None:
     """Assert that the encoded value has every field of the golden line, so that the old version can read it too."""
     golden = json.loads(line)
-    assert restrict(json.loads(forms.encode(value)), golden) == golden
+    assert restrict(json.loads(dataclass_json.encode(value)), golden) == golden
 
 
 @pytest.mark.parametrize("name", FORMATS)
@@ -53,12 +55,12 @@ def test_every_golden_message_is_read_without_loss(name: str) -> None:
     lines = (GOLDEN / f"{name}.jsonl").read_bytes().splitlines()
     assert lines
     for line in lines:
-        assert_encodes_to(forms.decode(FORMATS[name], line), line)
+        assert_encodes_to(dataclass_json.decode(FORMATS[name], line), line)
 
 
 def test_every_golden_role_still_exists() -> None:
     messages = map(json.loads, (GOLDEN / "to-agent.jsonl").read_bytes().splitlines())
-    assert {message["role"] for message in messages if message["is"] == "State"} <= set(talk.Role)
+    assert {message["role"] for message in messages if message["is"] == "State"} <= set(control_protocol.Role)
 
 
 def test_golden_metadata_file_yields_newer_of_its_two_slots(tmp_path: Path) -> None:
@@ -74,6 +76,6 @@ def test_golden_metadata_file_yields_newer_of_its_two_slots(tmp_path: Path) -> N
 
 
 def test_socket_paths_and_greeting_are_unchanged() -> None:
-    assert talk.control_socket(Path("/run"), "shop") == Path("/run/directories/shop.sock")
-    assert talk.handoff_socket(Path("/run"), "shop") == Path("/run/directories/shop.door")
-    assert talk.greeting("shop") == b"hasys directories 1 shop\n"
+    assert control_protocol.control_socket(Path("/run"), "shop") == Path("/run/directories/shop.sock")
+    assert control_protocol.handoff_socket(Path("/run"), "shop") == Path("/run/directories/shop.door")
+    assert control_protocol.greeting("shop") == b"hasys directories 1 shop\n"

@@ -16,9 +16,9 @@ from typing import Any, Protocol
 
 import anyio
 
-from hasys import drbd
+from hasys.linux import drbd
 from hasys.model.drbd import Volume
-from hasys.resources.drbd import DrbdAdmin
+from hasys.resources.volume.drbd import DrbdAdmin
 
 STATE_TIMEOUT_SECONDS = 20.0
 """The time that a connection may take to change its state in a VM without KVM."""

@@ -13,7 +13,7 @@ from dataclasses import replace
 import anyio
 
 from hasys.model.errors import HasysError
-from hasys.resources.ipvs import (
+from hasys.resources.load_balancer.ipvs import (
     EXPIRE_NODEST_CONN,
     EXPIRE_QUIESCENT_TEMPLATE,
     FLAG_FALLBACK,

@@ -10,7 +10,7 @@ import anyio
 import pytest
 
 from hasys.model.drbd import Volume
-from hasys.resources.drbd import DrbdAdmin
+from hasys.resources.volume.drbd import DrbdAdmin
 from tests.conformance.drbd import CHECKS, DrbdHarness
 from tests.lab.fake_drbd import FakeDrbd
 

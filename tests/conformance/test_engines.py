@@ -1,4 +1,4 @@
-"""The conformance suite, which runs against every engine in ``tests.conformance.stages.HARNESSES``."""
+"""The conformance suite, which runs against every engine in ``tests.conformance.harnesses.HARNESSES``."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from hasys import store
 from hasys.api import server
 from hasys.api.schema.kinds import Ref, unwrap
 from hasys.model.errors import Unavailable
-from hasys.store.port import ApplyResult, ConsensusEngine
+from hasys.store.interfaces import ApplyResult, ConsensusEngine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
 from hasys.v1.store_pb2 import Command, Mutation, Outcome
 from tests import waiting
-from tests.conformance.stages import (
+from tests.conformance.harnesses import (
     ENGINES,
     HARNESSES,
     EngineHarness,

@@ -12,15 +12,15 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.cli.etcdcheck import check_etcd_latency, check_etcd_versions, refuses_reads_when_full
-from hasys.cli.machine import BAD
 from hasys.model.errors import Refused, Unavailable, Unknown
 from hasys.model.records import RECOVERY_JUMP
+from hasys.node.doctor.etcd import check_etcd_latency, check_etcd_versions, refuses_reads_when_full
+from hasys.node.doctor.host_checks import BAD
 from hasys.store.etcd import client as etcd_client
-from hasys.store.etcd import snapshots, upkeep
-from hasys.store.etcd.appending import Appender
+from hasys.store.etcd import maintenance, snapshots
+from hasys.store.etcd.appender import Appender
 from hasys.store.etcd.client import EtcdClient, QuotaExceeded, TlsFiles
-from hasys.store.etcd.former import retire_local_log
+from hasys.store.etcd.election import NO_LEADER, ElectionTxn, LeaderRecord, TxnKind
 from hasys.store.etcd.keys import (
     KeyLayout,
     LogCorrupt,
@@ -32,13 +32,13 @@ from hasys.store.etcd.keys import (
     unpack_commands,
 )
 from hasys.store.etcd.keys import put as put_key
-from hasys.store.etcd.leading import NO_LEADER, ElectionTxn, LeaderRecord, TxnKind
+from hasys.store.etcd.retired_log import retire_local_log
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.raft.journal import JOURNAL_FILE
 from hasys.v1.store_pb2 import Mutation, Outcome
 from tests import waiting
 from tests.certs import issue, make_ca
-from tests.conformance.stages import EtcdHarness, RunningMember, wait_for_leader, wait_until
+from tests.conformance.harnesses import EtcdHarness, RunningMember, wait_for_leader, wait_until
 from tests.conformance.test_engines import (
     TIMEOUT,
     encode_command,
@@ -47,7 +47,7 @@ from tests.conformance.test_engines import (
     put_group,
     wait_until_applied,
 )
-from tests.etcds import EtcdServer
+from tests.etcd_server import EtcdServer
 from tests.sim.grants.etcd import FakeEtcd as SimulatedEtcd
 from tests.sim.grants.world import World
 
@@ -303,11 +303,11 @@ async def test_writes_succeed_while_etcd_accounts_change(harness: EtcdHarness) -
 async def test_missing_compaction_and_expiring_certificate_are_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(upkeep, "CHECK_INTERVAL_SECONDS", 0.05)
-    monkeypatch.setattr(upkeep, "COMPACTION_CHECKS", 3)
+    monkeypatch.setattr(maintenance, "CHECK_INTERVAL_SECONDS", 0.05)
+    monkeypatch.setattr(maintenance, "COMPACTION_CHECKS", 3)
     async with running_etcd(tmp_path) as (server, etcd):
         certificate = server.issue("n1").certificate
-        monitor = upkeep.MaintenanceMonitor(etcd, b"x", certificate, lambda: 1)
+        monitor = maintenance.MaintenanceMonitor(etcd, b"x", certificate, lambda: 1)
         task = asyncio.create_task(monitor.run())
         await waiting.until(lambda: "--auto-compaction-retention" in monitor.message, lambda: monitor.message)
         await etcd.txn(pb.TxnRequest(success=[put_key(b"x", b"1")]), timeout=TIMEOUT)

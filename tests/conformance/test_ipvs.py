@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import anyio
 import pytest
 
-from hasys.resources.ipvs import Ipvs
+from hasys.resources.load_balancer.ipvs import Ipvs
 from tests.conformance.ipvs import CHECKS
 from tests.unit.resources.fake_ipvs import FakeIpvs
 

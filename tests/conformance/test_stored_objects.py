@@ -1,7 +1,7 @@
 """Check that data stored by an earlier version has the same meaning in this version.
 
 No field number may be reused, no type changed and no enum value removed. The golden files are in tests/data, and
-tests/conformance/recorded.py explains how to extend them.
+tests/conformance/golden_store.py explains how to extend them.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from google.protobuf.descriptor_pb2 import (
 )
 
 from hasys.api.schema.kinds import KINDS
-from hasys.store.machine import ClusterStateMachine
-from hasys.store.raft.disk import LogDirectory
+from hasys.store.log.files import LogDirectory
 from hasys.store.raft.journal import open_journal
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import store_pb2
-from tests.conformance.recorded import (
+from tests.conformance.golden_store import (
     DECODED_FILE,
     SCHEMA_FILE,
     STORE_DIR,
@@ -130,7 +130,7 @@ def test_recorded_snapshot_has_no_unknown_fields(store: Path) -> None:
 def test_every_object_kind_is_recorded() -> None:
     recorded = {kind for obj in json.loads(DECODED_FILE.read_text())["snapshot"]["objects"] for kind in obj}
     missing = {kind.field for kind in KINDS.values()} - recorded
-    assert missing == set(), "run python -m tests.conformance.recorded"
+    assert missing == set(), "run python -m tests.conformance.golden_store"
 
 
 def test_filler_sets_every_field_of_each_kind() -> None:

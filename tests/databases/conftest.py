@@ -20,8 +20,8 @@ from pathlib import Path
 from hasys.lab.cluster import address_manifest, group_manifest
 from hasys.lab.shell import until
 from tests.lab.disks import TwoKernelDisk
-from tests.lab.stage import lab_or_skip, pause
-from tests.lab.watched import Cluster, disk_manifest
+from tests.lab.environment import lab_or_skip, pause
+from tests.lab.instrumented import Cluster, disk_manifest
 
 VIP = "10.77.0.100"
 FAULT_REPEATS = int(os.environ.get("HASYS_TIMES", "20"))

@@ -13,11 +13,11 @@ import pytest
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import load
 from hasys.api.schema.validation import check_object
-from hasys.cli.new import mariadb
-from hasys.cli.new.common import parse_virtual_address
-from hasys.cli.new.sites import GroupAddresses
-from hasys.cli.volume.asking import VolumeInfo
+from hasys.cli.commands.new import mariadb
+from hasys.cli.commands.new.common import parse_virtual_address
+from hasys.cli.commands.new.sites import GroupAddresses
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.volumes.remote_steps import VolumeInfo
 from tests.proofs import proves
 
 HOST = "127.0.77.1"

@@ -20,7 +20,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from tests.directories.stage import Environment, Node, create_environment
+from tests.directories.environment import Environment, Node, create_environment
 
 Files = dict[str, bytes]
 WORKLOAD_COUNT = 3

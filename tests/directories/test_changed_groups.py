@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from hasys.directories import exposure, holding
-from tests.directories.stage import Environment, Node, create_environment, wait_until
+from hasys.directories.storage import local_replica, standby_view
+from tests.directories.environment import Environment, Node, create_environment, wait_until
 from tests.proofs import proves
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
@@ -76,7 +76,7 @@ def test_group_continues_after_removing_the_directory_that_held_its_metadata(tmp
         timeline = env.store.replica_set.line
         for node in env.nodes:
             assert node.settings is not None
-            wait_until(holding.marker_file(Path(node.settings.data_dir), "shop").exists, "the copy is remembered")
+            wait_until(local_replica.marker_file(Path(node.settings.data_dir), "shop").exists, "the copy is remembered")
         restart(env, "more")
         env.wait_in_sync(n1, n2)
         assert env.store.replica_set.line == timeline
@@ -125,8 +125,8 @@ def test_replica_gets_a_new_incarnation_after_its_node_left_the_group(tmp_path: 
         before = n2.state.life
         n2.kill()
         assert n2.settings is not None
-        holding.release_replica(Path(n2.settings.data_dir), n2.run_dir, "shop", [str(n2.path)])
-        exposure.unmount(str(n2.path))
+        local_replica.release_replica(Path(n2.settings.data_dir), n2.run_dir, "shop", [str(n2.path)])
+        standby_view.unmount(str(n2.path))
         (n2.path / "mine").write_text("written meanwhile")
         n2.start()
         wait_until(lambda: n2.state.life not in ("", before), "another life", n2)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.directories.stage import create_environment, snapshot_tree, wait_until
+from tests.directories.environment import create_environment, snapshot_tree, wait_until
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from hasys.directories import talk
-from tests.directories.stage import Environment, create_environment, snapshot_tree, wait_until
+from hasys.directories import control_protocol
+from tests.directories.environment import Environment, create_environment, snapshot_tree, wait_until
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
@@ -141,10 +141,10 @@ def test_each_of_three_replicas_can_take_over(tmp_path: Path) -> None:
 def test_verification_detects_and_repairs_silent_corruption(pair: Environment) -> None:
     n1, n2 = pair.nodes
     pair.assert_identical()
-    n1.send(talk.Compare())
+    n1.send(control_protocol.Compare())
     wait_until(lambda: "it is the same" in n1.event_log(), "the copies are compared", n1)
     n2.corrupt("first")
-    n1.send(talk.Compare())
+    n1.send(control_protocol.Compare())
     wait_until(
         lambda: "has everything" in n1.event_log().partition("it differs")[2], "the difference is told and mended", n1
     )

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.directories.stage import Node, create_environment
+from tests.directories.environment import Node, create_environment
 from tests.proofs import proves
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")

@@ -11,8 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from hasys.directories import exposure, talk
-from tests.directories.stage import Node, create_environment, wait_until
+from hasys.directories import control_protocol
+from hasys.directories.storage import standby_view
+from tests.directories.environment import Node, create_environment, wait_until
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
@@ -20,7 +21,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 @contextmanager
 def _underlying_directory(node: Node) -> Iterator[Path]:
     """Yield the writable directory beneath the node's mounts."""
-    fd, _ = exposure.open_past_view(str(node.path))
+    fd, _ = standby_view.open_past_view(str(node.path))
     try:
         yield Path(f"/proc/self/fd/{fd}")
     finally:
@@ -47,7 +48,7 @@ def test_repair_quarantines_differing_files_under_their_paths(tmp_path: Path) ->
             n2.corrupt(name)
         with _underlying_directory(n2) as directory:
             (directory / "d/extra").write_bytes(b"only here")
-        n1.send(talk.Compare())
+        n1.send(control_protocol.Compare())
         wait_until(
             lambda: "has everything" in n1.event_log().partition("it differs")[2], "the replica is repaired", n1, n2
         )

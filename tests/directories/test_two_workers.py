@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.directories.stage import create_environment
+from tests.directories.environment import create_environment
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 

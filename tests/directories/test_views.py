@@ -12,9 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from hasys.directories import exposure, talk
+from hasys.directories import control_protocol
+from hasys.directories.storage import standby_view
 from hasys.model.errors import Refused
-from tests.directories.stage import create_environment, snapshot_tree, wait_until
+from tests.directories.environment import create_environment, snapshot_tree, wait_until
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
@@ -51,7 +52,7 @@ def test_directory_rejects_writes_after_its_worker_is_killed(tmp_path: Path, is_
         node.worker.wait()
         relaunch = threading.Thread(target=node.launch)
         relaunch.start()
-        while relaunch.is_alive() or node.state.role != talk.Role.RECEIVING:
+        while relaunch.is_alive() or node.state.role != control_protocol.Role.RECEIVING:
             with pytest.raises(OSError, match=r"Read-only|not connected|aborted"):
                 (node.path / "stray").write_bytes(b"x")
             attempts += 1
@@ -81,7 +82,7 @@ def test_periodic_verification_stays_due_across_a_restart_of_the_group(tmp_path:
         env.wait_in_sync(n1, n2)
         assert "was compared" not in n1.event_log()
         n1.stop()
-        directory, _ = exposure.open_past_view(str(n1.path))
+        directory, _ = standby_view.open_past_view(str(n1.path))
         os.utime(".hasys/compared", (0, time.time() - 4000), dir_fd=directory)
         os.close(directory)
         n1.start()
@@ -111,34 +112,34 @@ def test_replica_is_fully_compared_after_its_view_was_made_writable(tmp_path: Pa
 def test_symlink_missing_directory_and_nested_mount_are_refused_with_a_reason(tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to(tmp_path)
     with pytest.raises(Refused, match="name the directory itself"):
-        exposure.check_replicable(str(tmp_path / "link"))
+        standby_view.check_replicable(str(tmp_path / "link"))
     with pytest.raises(Refused, match="make the directory"):
-        exposure.check_replicable(str(tmp_path / "none"))
+        standby_view.check_replicable(str(tmp_path / "none"))
     (tmp_path / "inside").mkdir()
-    exposure.mount_view(str(tmp_path / "inside"), hidden=True)
+    standby_view.mount_view(str(tmp_path / "inside"), hidden=True)
     with pytest.raises(Refused, match="is mounted inside"):
-        exposure.check_replicable(str(tmp_path))
-    exposure.unmount(str(tmp_path / "inside"))
-    exposure.check_replicable(str(tmp_path))
+        standby_view.check_replicable(str(tmp_path))
+    standby_view.unmount(str(tmp_path / "inside"))
+    standby_view.check_replicable(str(tmp_path))
 
 
 def test_operator_mount_on_top_of_the_view_is_preserved(tmp_path: Path) -> None:
-    exposure.mount_view(str(tmp_path), hidden=False)
+    standby_view.mount_view(str(tmp_path), hidden=False)
     subprocess.run(["mount", "-t", "tmpfs", "own", tmp_path], check=True)
-    assert not exposure.is_view_intact(str(tmp_path), hidden=False)
-    exposure.restore_view(str(tmp_path), hidden=False)
+    assert not standby_view.is_view_intact(str(tmp_path), hidden=False)
+    standby_view.restore_view(str(tmp_path), hidden=False)
     with pytest.raises(OSError, match="Read-only"):
         (tmp_path / "new").write_bytes(b"x")
-    exposure.unmount(str(tmp_path))
+    standby_view.unmount(str(tmp_path))
     (tmp_path / "new").write_bytes(b"x")
     subprocess.run(["umount", tmp_path], check=True)
-    exposure.unmount(str(tmp_path))
+    standby_view.unmount(str(tmp_path))
 
 
 def test_directory_on_tmpfs_is_refused(tmp_path: Path) -> None:
     subprocess.run(["mount", "-t", "tmpfs", "own", tmp_path], check=True)
     with pytest.raises(Refused, match="empty after a reboot"):
-        exposure.check_replicable(str(tmp_path))
+        standby_view.check_replicable(str(tmp_path))
     subprocess.run(["umount", tmp_path], check=True)
 
 
@@ -147,12 +148,12 @@ def test_unmount_removes_only_the_mounts_of_hasys(tmp_path: Path, hidden: bool) 
     path = str(tmp_path)
     subprocess.run(["mount", "-t", "tmpfs", "own", path], check=True)
     (tmp_path / "file").write_bytes(b"x")
-    exposure.mount_view(path, hidden)
+    standby_view.mount_view(path, hidden)
     assert (tmp_path / "file").exists() != hidden
     with pytest.raises(OSError, match="Read-only"):
         (tmp_path / "new").write_bytes(b"x")
-    exposure.unmount(path)
-    exposure.unmount(path)
+    standby_view.unmount(path)
+    standby_view.unmount(path)
     (tmp_path / "new").write_bytes(b"x")
     subprocess.run(["umount", path], check=True)
     assert not os.path.ismount(path)

@@ -21,7 +21,7 @@ from pathlib import Path
 from hypothesis import HealthCheck, given, seed, settings
 
 from tests.fuzz import scratch
-from tests.fuzz.edits import mutated, random_bytes
+from tests.fuzz.strategies import mutated, random_bytes
 from tests.fuzz.targets import TARGETS
 
 OUTPUT_DIR = Path("out/fuzz")
@@ -41,7 +41,7 @@ def fuzz_with_atheris(name: str, seconds: int, input_timeout: int) -> bool:
     for serial, sample in enumerate(TARGETS[name].seeds()):
         (corpus / f"seed-{serial}").write_bytes(sample)
     argv = [
-        sys.executable, "-m", "tests.fuzz.one", name, str(corpus), f"-max_total_time={seconds}",
+        sys.executable, "-m", "tests.fuzz.atheris_runner", name, str(corpus), f"-max_total_time={seconds}",
         f"-timeout={input_timeout}", f"-rss_limit_mb={MEMORY_LIMIT_MIB}", f"-max_len={MAX_INPUT_BYTES}",
         f"-artifact_prefix={OUTPUT_DIR}/{name}-", "-verbosity=1", "-print_final_stats=1",
     ]  # fmt: skip

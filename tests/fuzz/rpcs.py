@@ -9,25 +9,25 @@ from typing import Any
 from google.protobuf.message import DecodeError
 
 from hasys.api.client.auth import ADMIN, NODE, USER, Caller
-from hasys.api.client.behalf import UserIdentity
-from hasys.api.server.calls import CallContext, CommandWriter, RpcMethod, service_methods
-from hasys.api.server.gate import Authorizer
+from hasys.api.client.impersonation import UserIdentity
+from hasys.api.server.authorization import Authorizer
+from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod, service_methods
 from hasys.api.server.maintenance import MaintenanceService
 from hasys.api.server.operations import OperationsService
 from hasys.api.server.resources import ResourcesService
-from hasys.api.server.streams import StreamLimiter
+from hasys.api.server.stream_limits import StreamLimiter
 from hasys.config import Member, NodeConfig
-from hasys.model import level
+from hasys.model import cluster_level
 from hasys.model.errors import HasysError
-from hasys.store.directory import MemberDirectory
-from hasys.store.figures import StoreMetrics
-from hasys.store.machine import ClusterStateMachine
-from hasys.store.neighbourhoods import NodeWatches
-from hasys.store.raft.membership import Membership
+from hasys.store.log.membership import Membership
+from hasys.store.member_directory import MemberDirectory
+from hasys.store.metrics import StoreMetrics
+from hasys.store.node_watches import NodeWatches
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
-from tests.memory import MemoryEngine
+from tests.memory_engine import MemoryEngine
 
 CALLERS = (Caller(ADMIN, "bob"), Caller(NODE, "n1"), Caller(USER, "kim", user=UserIdentity("kim")))
 MAX_STEPS = 100
@@ -110,7 +110,7 @@ def _grant_editor_access(machine: ClusterStateMachine) -> None:
     access.access.metadata.name = cluster.cluster.metadata.name = "demo"
     access.access.spec.person, access.access.spec.role = "kim", pb.Access.Editor
     access.access.spec.groups.append("web")
-    cluster.cluster.status.level = level.LEVEL
+    cluster.cluster.status.level = cluster_level.LEVEL
     mutations = [store_pb2.Mutation(put_spec=obj) for obj in (access, cluster)]
     response = machine.apply(machine.revision + 1, store_pb2.Command(id="in", mutations=mutations).SerializeToString())
     assert store_pb2.Outcome.FromString(response).done

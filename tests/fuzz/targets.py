@@ -20,34 +20,35 @@ from typing import Any
 import yaml
 from google.protobuf.message import DecodeError
 
-from hasys import neighbours
 from hasys.api import client
 from hasys.api.client.auth import Caller
 from hasys.api.schema import manifest, rules
 from hasys.api.schema.errors import TooLarge
 from hasys.api.schema.validation import check_objects
-from hasys.api.server.reports import plan_report
+from hasys.api.server.agent_reports import plan_report
 from hasys.config import reading as config
-from hasys.guard import fields, notes, protocol, tokens
-from hasys.guard import plan as guard_plan
-from hasys.lease import probing, wire
+from hasys.guard import crash_log, json_fields, ownership_tokens, protocol
+from hasys.guard import state_file as guard_plan
+from hasys.lease import connectivity_probe, wire
+from hasys.linux import neighbor_discovery
 from hasys.model import arp
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.model.timing import PROFILES
 from hasys.monitors import ping
-from hasys.processes import RoleLock
-from hasys.reconciler import lastknown
-from hasys.resources.records import RuntimeRecords
-from hasys.store.machine import ClusterStateMachine
-from hasys.store.raft import frames, journal
+from hasys.reconciler import disk_cache
+from hasys.resources.runtime_records import RuntimeRecords
+from hasys.store.log import file_format
+from hasys.store.log.connections import FrameReader, PeerRejected, Receiver, ReceiverOwner, encode_frame
+from hasys.store.raft import journal
 from hasys.store.raft.core import RaftCore
-from hasys.store.raft.links import FrameReader, PeerRejected, Receiver, ReceiverOwner, encode_frame
 from hasys.store.raft.log import SafetyViolation
 from hasys.store.restore import Backup, decode_backup, encode_backup, prepare_state
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2, raft_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
-from tests.fuzz import foreign, rpcs, samples, scratch
-from tests.memory import voters
+from tests.fuzz import external_targets, rpcs, samples, scratch
+from tests.memory_engine import voters
 from tests.sim.raft_disk import SimulatedDisk
 
 KEY = b"k" * 32
@@ -143,9 +144,9 @@ def journal_file(data: bytes) -> None:
     """Open the input as a journal file, or as the payload of a batch with a valid checksum and a matching marker
     file.
     """
-    content, markers = data[1:], frames.new_marker_file(SALT)
+    content, markers = data[1:], file_format.new_marker_file(SALT)
     if data[:1] != b"\0":
-        content = frames.encode_header(SALT) + frames.encode_batch(SALT, 1, data[1:])
+        content = file_format.encode_header(SALT) + file_format.encode_batch(SALT, 1, data[1:])
     disk = SimulatedDisk()
     disk.create(journal.JOURNAL_FILE, content)
     disk.create(journal.MARKERS_FILE, markers)
@@ -161,8 +162,8 @@ def journal_file(data: bytes) -> None:
 
 def snapshot_file(data: bytes) -> None:
     """Decode the input as a snapshot file, and restore it as the state inside a file with a valid checksum."""
-    with suppress(frames.CorruptData):
-        frames.decode_snapshot(data)
+    with suppress(file_format.CorruptData):
+        file_format.decode_snapshot(data)
     machine = ClusterStateMachine()
     with suppress(ValueError):
         machine.restore(7, data)
@@ -178,17 +179,20 @@ def probe_datagram(data: bytes) -> None:
     if data[:1] != b"\0":
         datagram += hmac.digest(KEY, datagram, "sha256")[: wire.MAC_LENGTH]
     with suppress(wire.DatagramRefused):
-        message = probing.decode(datagram, "demo", lambda node: KEY if node == "n1" else None)
-        assert probing.decode(probing.encode(message, "demo", KEY), "demo", lambda node: KEY) == message
+        message = connectivity_probe.decode(datagram, "demo", lambda node: KEY if node == "n1" else None)
+        assert (
+            connectivity_probe.decode(connectivity_probe.encode(message, "demo", KEY), "demo", lambda node: KEY)
+            == message
+        )
 
 
 def _probe_seeds() -> list[bytes]:
-    network_path = probing.NetworkPath("w", 1, large=True)
+    network_path = connectivity_probe.NetworkPath("w", 1, large=True)
     messages = (
-        probing.ProbeRequest("n1", 7, network_path, frozenset({network_path})),
-        probing.ProbeReply("n1", 7, network_path),
+        connectivity_probe.ProbeRequest("n1", 7, network_path, frozenset({network_path})),
+        connectivity_probe.ProbeReply("n1", 7, network_path),
     )
-    return [b"1" + probing.encode(message, "demo", KEY)[: -wire.MAC_LENGTH] for message in messages]
+    return [b"1" + connectivity_probe.encode(message, "demo", KEY)[: -wire.MAC_LENGTH] for message in messages]
 
 
 def lease_datagram(data: bytes) -> None:
@@ -207,9 +211,9 @@ def lease_datagram(data: bytes) -> None:
 
 def guard_request(data: bytes) -> None:
     """Parse a request from the agent, and check that an accepted request survives encoding and parsing again."""
-    with suppress(fields.BadMessage):
+    with suppress(json_fields.BadMessage):
         number, request = protocol.parse_request(data)
-        encoded = fields.encode({"id": number, **protocol.request_to_json(request)})
+        encoded = json_fields.encode({"id": number, **protocol.request_to_json(request)})
         assert protocol.parse_request(encoded) == (number, request)
 
 
@@ -222,7 +226,7 @@ def guard_state_file(data: bytes) -> None:
 
 def link_packets(data: bytes) -> None:
     """Parse packets that any host on the link can send: ARP, neighbor advertisements and ping replies."""
-    for claim in (arp.parse_claim(data), neighbours.parse_advertisement(data)):
+    for claim in (arp.parse_claim(data), neighbor_discovery.parse_advertisement(data)):
         if claim is not None:
             ipaddress.ip_address(claim.address)
     for version in (4, 6):
@@ -313,13 +317,13 @@ def runtime_files(data: bytes) -> None:
     """Read the input as each of the files that the processes of a node store outside the log."""
     path = _scratch_path("r/kept.json")
     path.write_bytes(data)
-    lastknown.read(path)
-    notes.read(path)
+    disk_cache.read(path)
+    crash_log.read(path)
     path.with_suffix(".pid").write_bytes(data)
     RoleLock(path.parent, "kept").recorded_holder()
     RuntimeRecords(_scratch_path("r").parent).read("r", "kept")
     with suppress(Refused):
-        tokens.load(path)
+        ownership_tokens.load(path)
 
 
 @cache
@@ -395,11 +399,11 @@ def _journal_seeds() -> list[bytes]:
         raft_pb2.Record(truncate=2),
     ]
     payload = raft_pb2.Batch(records=records).SerializeToString()
-    return [b"\1" + payload, b"\0" + frames.encode_header(SALT) + frames.encode_batch(SALT, 1, payload)]
+    return [b"\1" + payload, b"\0" + file_format.encode_header(SALT) + file_format.encode_batch(SALT, 1, payload)]
 
 
 def _snapshot_seeds() -> list[bytes]:
-    return [_initial_snapshot(), frames.encode_snapshot(frames.SnapshotFile(5, 1, b"state"))]
+    return [_initial_snapshot(), file_format.encode_snapshot(file_format.SnapshotFile(5, 1, b"state"))]
 
 
 def _node_yaml_seeds() -> list[bytes]:
@@ -436,10 +440,10 @@ TARGETS = {
     "claims": FuzzTarget(link_packets, lambda: samples.LINK_PACKETS),
     "backup": FuzzTarget(backup_file, _backup_seeds),
     "kept": FuzzTarget(runtime_files, lambda: [_last_known_seed(), *samples.RUNTIME_FILES]),
-    "notes": FuzzTarget(foreign.guard_crash_log, lambda: samples.CRASH_LOGS),
-    "arbiter": FuzzTarget(foreign.arbiter_area, foreign.arbiter_seeds),
-    "import": FuzzTarget(foreign.imported_config, foreign.imported_seeds),
-    "drbd": FuzzTarget(foreign.drbd_status, lambda: samples.DRBD_STATUSES),
-    "small": FuzzTarget(foreign.small_decoders, foreign.small_seeds),
+    "notes": FuzzTarget(external_targets.guard_crash_log, lambda: samples.CRASH_LOGS),
+    "arbiter": FuzzTarget(external_targets.arbiter_area, external_targets.arbiter_seeds),
+    "import": FuzzTarget(external_targets.imported_config, external_targets.imported_seeds),
+    "drbd": FuzzTarget(external_targets.drbd_status, lambda: samples.DRBD_STATUSES),
+    "small": FuzzTarget(external_targets.small_decoders, external_targets.small_seeds),
 }
 """The targets, keyed by the name that ``make fuzz`` accepts."""

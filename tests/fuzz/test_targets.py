@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.fuzz import scratch
-from tests.fuzz.edits import mutated, random_bytes
+from tests.fuzz.strategies import mutated, random_bytes
 from tests.fuzz.targets import TARGETS
 
 REGRESSIONS = Path(__file__).parent / "regressions"

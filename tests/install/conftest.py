@@ -10,17 +10,19 @@ from pathlib import Path
 
 import pytest
 
-from tests.install import roots
-from tests.install.typed import ROOT
+from tests.install import root_filesystems
+from tests.install.doc_commands import ROOT
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--suite", action="append", choices=roots.SUITES, help="Debian release; default: each")
+    parser.addoption("--suite", action="append", choices=root_filesystems.SUITES, help="Debian release; default: each")
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if "suite" in metafunc.fixturenames:
-        metafunc.parametrize("suite", metafunc.config.getoption("--suite", None) or roots.SUITES, scope="module")
+        metafunc.parametrize(
+            "suite", metafunc.config.getoption("--suite", None) or root_filesystems.SUITES, scope="module"
+        )
 
 
 @pytest.fixture(scope="session")
@@ -47,4 +49,4 @@ def newer_package(packages: Sequence[Path], tmp_path_factory: pytest.TempPathFac
 @pytest.fixture(scope="module")
 def rootfs(suite: str, packages: Sequence[Path]) -> Path:
     """Return the root file system of a bare machine of the selected release."""
-    return roots.ensure_rootfs(suite, packages)
+    return root_filesystems.ensure_rootfs(suite, packages)

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from hasys.lab.instruments import Probe
-from tests.install import old, roots, typed, yard
-from tests.install.yard import ADDRESSES, MachineSet
+from tests.install import doc_commands, machines, root_filesystems, source_install
+from tests.install.machines import ADDRESSES, MachineSet
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -22,8 +22,8 @@ CONTEXT = "--context shop/client/client.yaml"
 @pytest.fixture(scope="module")
 def source_cluster(packages: Sequence[Path]) -> Iterator[MachineSet]:
     """Yield three machines that were set up according to the README of the old version."""
-    root = roots.ensure_rootfs(old.SUITE, packages)
-    with yard.boot_machines(root, packages, layer=old.build_layer(root)) as machine_set:
+    root = root_filesystems.ensure_rootfs(source_install.SUITE, packages)
+    with machines.boot_machines(root, packages, layer=source_install.build_layer(root)) as machine_set:
         n1 = machine_set.machines["n1"]
         members = [f"--node {name}={ADDRESSES[name].partition('/')[0]}" for name in ("n1", "n2")]
         witness = f"--witness w={ADDRESSES['w'].partition('/')[0]}"
@@ -44,7 +44,7 @@ def test_each_member_migrates_to_the_package_without_packet_loss(source_cluster:
     probe.wait_answer(10)
     start = time.monotonic()
     for name in ("w", "n2", "n1"):
-        for line in typed.read_commands("docs/upgrade.md"):  # The page shows the commands for n1.
+        for line in doc_commands.read_commands("docs/upgrade.md"):  # The page shows the commands for n1.
             print(source_cluster.machines[name].run(line.text.replace("n1", name)).output)
         source_cluster.machines[name].run("rm -r hasys/.venv")
     outage = probe.outage(start, time.monotonic() - 1)

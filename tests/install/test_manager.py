@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from hasys.lab.shell import until
-from tests.install.bare import BareMachine
-from tests.lab.stage import lab_or_skip
+from tests.install.bare_machine import BareMachine
+from tests.lab.environment import lab_or_skip
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 START_TIMEOUT_SECONDS = 120.0

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.install import typed, yard
-from tests.install.yard import MachineSet
-from tests.lab.things import exclusive_resources_of
+from tests.install import doc_commands, machines
+from tests.install.machines import MachineSet
+from tests.lab.exclusive_resources import exclusive_resources_of
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
 
@@ -23,10 +23,12 @@ def database_cluster(
     rootfs: Path, packages: Sequence[Path], tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[MachineSet]:
     """Set up the README's machines with a shared disk, then run the commands of the PostgreSQL page."""
-    with yard.boot_machines(rootfs, packages, shared_image=tmp_path_factory.mktemp("disk") / "image") as machine_set:
-        machine_set.run_commands(typed.read_commands("README.md"))
+    with machines.boot_machines(
+        rootfs, packages, shared_image=tmp_path_factory.mktemp("disk") / "image"
+    ) as machine_set:
+        machine_set.run_commands(doc_commands.read_commands("README.md"))
         start = time.monotonic()
-        commands = typed.read_commands("docs/postgresql.md")
+        commands = doc_commands.read_commands("docs/postgresql.md")
         machine_set.run_commands(commands)
         print(f"{len(commands)} commands, {time.monotonic() - start:.0f} s")
         machine_set.lab.holders.track(exclusive_resources_of(machine_set.machines["n1"].run("cat db.yaml").output))
@@ -34,7 +36,7 @@ def database_cluster(
 
 
 def test_five_commands_create_a_database_that_answers_at_the_virtual_ip(database_cluster: MachineSet) -> None:
-    assert len(typed.read_commands("docs/postgresql.md")) <= MAX_COMMANDS
+    assert len(doc_commands.read_commands("docs/postgresql.md")) <= MAX_COMMANDS
     assert "PostgreSQL" in list(database_cluster.outputs.values())[-1]
 
 

@@ -10,7 +10,7 @@ import pytest
 from hasys.lab import booted
 from hasys.lab.booted import DOWN, boot
 from hasys.lab.machine import Machine
-from tests.lab.watched import Cluster, Lab
+from tests.lab.instrumented import Cluster, Lab
 
 __all__ = ["DOWN", "bare", "boot", "lengthen_lease", "skip_without_systemd", "start", "wait_booted"]
 

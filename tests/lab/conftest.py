@@ -8,10 +8,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.lab.apart import unshare_mounts
+from tests.lab.environment import VIP, FailoverEnv, Scenario, create_failover_env, lab_or_skip
 from tests.lab.holders import HolderMonitor
-from tests.lab.stage import VIP, FailoverEnv, Scenario, create_failover_env, lab_or_skip
-from tests.lab.watched import Lab
+from tests.lab.instrumented import Lab
+from tests.lab.mount_namespace import unshare_mounts
 
 LONGEST_FIRST = (
     "upgrade_data", "join", "two_arbiter", "copied_database", "failover_loss", "failover_processes", "far_copies",

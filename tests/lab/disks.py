@@ -9,7 +9,7 @@ from pathlib import Path
 from hasys.lab.disks import SharedDisk
 from hasys.lab.machine import Machine
 from hasys.lab.shell import run
-from tests.lab.things import file_system_markers
+from tests.lab.exclusive_resources import file_system_markers
 
 __all__ = ["SharedDisk", "TwoKernelDisk"]
 

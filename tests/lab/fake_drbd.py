@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from hasys.drbd import DrbdPaths
+from hasys.linux.drbd import DrbdPaths
 
 PROC_8 = """\
 version: 8.4.11 (api:1/proto:86-101)

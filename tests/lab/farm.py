@@ -19,15 +19,15 @@ from pathlib import Path
 from types import TracebackType
 from typing import Protocol
 
-from hasys.guard.carriers import FarmInterfaces
-from hasys.guard.elements import INET, NftElements
-from hasys.guard.entries import FarmEntry, RelayEntry, SharedEntry
-from hasys.guard.gate import AddressFilter
-from hasys.guard.kernelfilter import NftFarmFilter
+from hasys.guard.address_filter import AddressFilter
+from hasys.guard.farm.interfaces import FarmInterfaces
+from hasys.guard.farm.nftables_filter import NftFarmFilter
 from hasys.guard.nft import Nft
+from hasys.guard.nft_elements import INET, NftElements
+from hasys.guard.plan_entries import FarmEntry, RelayEntry, SharedEntry
+from hasys.linux.netlink import Netlink, Request, RouteNetlink
 from hasys.model.farms import instance_name
-from hasys.netlink import Netlink, Request, RouteNetlink
-from hasys.resources.announce import Announcer
+from hasys.resources.virtual_ip.announce import Announcer
 from tests.lab.guard_rig import Namespace
 
 VIP4, VIP6 = "10.88.0.200", "fd88::200"

@@ -24,8 +24,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, TypeVar
 
-from hasys.cgroup import is_populated, kill, mount_point, node_path, remove
 from hasys.lease.wire import DatagramRefused, Grant, KeepAlive, decode, encode
+from hasys.linux.cgroup import is_populated, kill, mount_point, node_path, remove
 
 T = TypeVar("T")
 CLUSTER, KEY = "rig", bytes(range(32))

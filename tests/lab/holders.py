@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from hasys.lab.verdict import Hold, Overlap, together
-from tests.lab.things import Disk, ExclusiveResource, ProcessTracker, Program, file_system_markers
+from tests.lab.exclusive_resources import Disk, ExclusiveResource, ProcessTracker, Program, file_system_markers
 
 SAMPLE_SECONDS = 0.025
 """The pause between two samples."""

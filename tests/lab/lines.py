@@ -13,10 +13,10 @@ import sys
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from hasys import cgroup
 from hasys.lab.registry import Record
 from hasys.lab.shell import LabError
 from hasys.lab.switch import NETWORKS, Direction, Switch, port_name
+from hasys.linux import cgroup
 
 
 @dataclass(frozen=True, slots=True)

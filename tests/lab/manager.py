@@ -18,8 +18,8 @@ from hasys.lab.cluster import hasys_command
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, in_netns, until
 from hasys.manager.v1 import manager_pb2 as pb
-from tests.lab.typist import run_hasys
-from tests.lab.watched import Cluster, Lab
+from tests.lab.commands import run_hasys
+from tests.lab.instrumented import Cluster, Lab
 
 PORT = 7443
 START_TIMEOUT_SECONDS = 90.0

@@ -10,14 +10,14 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from hasys.directories import bound, served
-from hasys.directories.desk import NullReplicator
-from hasys.directories.disk import DiskStore
-from hasys.directories.tree import Tree
-from hasys.fuse import mount
-from hasys.fuse.loop import EventLoop
-from hasys.replication.changes import ROOT, Change, Created, Linked, ObjectId, Removed, Renamed
-from hasys.replication.port import ApplyError
+from hasys.directories.fs import cache_limit, filesystem
+from hasys.directories.fs.request_context import NullReplicator
+from hasys.directories.fs.tree import Tree
+from hasys.directories.protocol.changes import ROOT, Change, Created, Linked, ObjectId, Removed, Renamed
+from hasys.directories.protocol.interfaces import ApplyError
+from hasys.directories.storage.object_store import DiskStore
+from hasys.linux.fuse import mount
+from hasys.linux.fuse.event_loop import EventLoop
 
 
 class Mirror(NullReplicator):
@@ -152,10 +152,10 @@ def main() -> int:
     parser.add_argument("here")
     parser.add_argument("there")
     parser.add_argument("--exclude", action="append", default=[])
-    parser.add_argument("--most", type=int, default=bound.MAX_CACHED_NODES)
+    parser.add_argument("--most", type=int, default=cache_limit.MAX_CACHED_NODES)
     parser.add_argument("--open", type=int, default=4096, help="descriptors")
     args = parser.parse_args()
-    bound.MAX_CACHED_NODES = args.most
+    cache_limit.MAX_CACHED_NODES = args.most
     loop = EventLoop()
 
     def open_store(path: str) -> DiskStore:
@@ -166,7 +166,7 @@ def main() -> int:
 
     primary, secondary = open_store(args.here), open_store(args.there)
     mirror = Mirror(primary, secondary)
-    served.FuseFileSystem(args.here, primary, mirror, loop, lambda: secondary.sync(lambda _: loop.stop()))
+    filesystem.FuseFileSystem(args.here, primary, mirror, loop, lambda: secondary.sync(lambda _: loop.stop()))
 
     def on_stdin(_: int) -> None:
         if os.read(0, 1):

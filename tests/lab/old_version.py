@@ -16,9 +16,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from hasys.lab.shell import LabError, run, until
-from hasys.model.level import LEVEL
-from tests.lab.things import exclusive_resources_of
-from tests.lab.watched import Cluster, Lab
+from hasys.model.cluster_level import LEVEL
+from tests.lab.exclusive_resources import exclusive_resources_of
+from tests.lab.instrumented import Cluster, Lab
 
 ROOT = Path(__file__).resolve().parents[2]
 OLD_COMMIT = os.environ.get("HASYS_OLD", "72836f7e")
@@ -66,7 +66,7 @@ def _install(revision: str, directory: Path, current_lock: bytes) -> None:
         run(*inside, python(environment), "setup.py", "-q", "build_ext", "--inplace", timeout=600)
     else:
         run(*inside, f"VENV={environment}", f"PYTHON={sys.executable}", "APT=", "sh", "tools/setup.sh", timeout=1200)
-    loaded = _evaluate(environment, "hasys.fastpath._native", "__file__")
+    loaded = _evaluate(environment, "hasys.directories.native._native", "__file__")
     assert Path(loaded).is_relative_to(source), f"the old environment loads {loaded}"
 
 
@@ -151,7 +151,7 @@ class UpgradableCluster(Cluster):
     def wait_upgraded(self) -> None:
         """Wait until the cluster has noticed that every member runs the new version."""
         assert {self.version(name, "store") for name in self.members} == {"new"}
-        if int(_evaluate(self.old, "hasys.model.level", "LEVEL")) < LEVEL:
+        if int(_evaluate(self.old, "hasys.model.cluster_level", "LEVEL")) < LEVEL:
             until(
                 lambda: "LevelRaised" in self.event_reasons(), STEP_TIMEOUT_SECONDS, "the event LevelRaised", every=0.5
             )

@@ -16,10 +16,10 @@ from hasys.lab.cluster import address_manifest, group_manifest
 from hasys.lab.feed import Status
 from hasys.lab.lab import missing
 from hasys.lab.shell import until
-from tests.lab.shares import print_line, run_in_parallel
+from tests.lab.environment import GROUP, VIP
+from tests.lab.instrumented import Cluster, Lab
+from tests.lab.parallel import print_line, run_in_parallel
 from tests.lab.silences import is_redundant
-from tests.lab.stage import GROUP, VIP
-from tests.lab.watched import Cluster, Lab
 
 LIMIT_SECONDS = 10.0
 """The time allowed from the stop signal until the group is redundant again."""

@@ -16,9 +16,9 @@ from hasys.api.schema.convert import parse_duration, seconds
 from hasys.lab.cluster import address_manifest, group_manifest, group_of, is_ready, runs
 from hasys.lab.feed import Status
 from hasys.lab.lab import missing
-from tests.lab.shares import print_line, run_in_parallel
-from tests.lab.stage import GROUP, VIP, pause
-from tests.lab.watched import Cluster, Lab
+from tests.lab.environment import GROUP, VIP, pause
+from tests.lab.instrumented import Cluster, Lab
+from tests.lab.parallel import print_line, run_in_parallel
 
 RECOVERY_TIMEOUT_SECONDS = 60.0
 """The time within which the group must be redundant again after the network is healed."""

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from hasys.lab.shell import until
-from tests.lab.stage import lab_or_skip
+from tests.lab.environment import lab_or_skip
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(900)]
@@ -22,7 +22,7 @@ Authenticate = Callable[..., list[object]]
 AUTHENTICATE_SCRIPT = """
 import asyncio, json, sys
 from pathlib import Path
-from hasys.manager.signon import SignOn
+from hasys.manager.auth.sso import SignOn
 
 async def said(name, password):
     try:

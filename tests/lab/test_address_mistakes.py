@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from hasys.lab.cluster import address_manifest, group_manifest, group_of
-from tests.lab.watched import Cluster, Lab
+from tests.lab.instrumented import Cluster, Lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

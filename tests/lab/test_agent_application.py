@@ -10,11 +10,11 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.resources import output, process
-from hasys.resources.cgroup import Cgroup
-from hasys.resources.port import State, TemporaryError
+from hasys.resources.application import output_files, process
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.driver import State, TemporaryError
 from hasys.v1 import objects_pb2 as pb
-from tests.lab.application_bench import FAST_RESTART, ApplicationHarness, create_harness, until
+from tests.lab.application_harness import FAST_RESTART, ApplicationHarness, create_harness, until
 from tests.proofs import proves
 
 pytestmark = [
@@ -283,14 +283,14 @@ async def test_stop_right_after_start_leaves_no_processes(harness: ApplicationHa
 async def test_output_file_is_truncated_while_program_keeps_running(harness: ApplicationHarness) -> None:
     app = harness.new_agent(
         harness.shell_spec(
-            f"yes | head -c {3 * output.TRUNCATE_AT_BYTES}; echo middle; read x < {harness.directory}/go; echo end; sleep 60"
+            f"yes | head -c {3 * output_files.TRUNCATE_AT_BYTES}; echo middle; read x < {harness.directory}/go; echo end; sleep 60"
         )
     )
     os.mkfifo(harness.directory / "go")
     async with app.running():
         file = app.outputs.ensure_file("web", "app")
         await until(lambda: app.output_file().endswith("middle\n"))
-        assert file.stat().st_size <= output.TRUNCATE_AT_BYTES
+        assert file.stat().st_size <= output_files.TRUNCATE_AT_BYTES
         await anyio.to_thread.run_sync((harness.directory / "go").write_text, "\n")
         await until(lambda: app.output_file().endswith("middle\nend\n"))
 
@@ -301,11 +301,11 @@ async def test_output_flood_fills_only_the_pipe_while_no_agent_reads(harness: Ap
         directory = harness.directory / "output"
         for _ in range(50):
             app.output_file()
-            assert sum(f.stat().st_size for f in directory.rglob("*.log")) <= output.TRUNCATE_AT_BYTES
+            assert sum(f.stat().st_size for f in directory.rglob("*.log")) <= output_files.TRUNCATE_AT_BYTES
         pid = app.pid
     next_app = harness.new_agent(harness.shell_spec("exec yes"))
     assert await next_app.driver.adopt()
-    await until(lambda: next_app.output_file() == "y\n" * (output.TAIL_BYTES // 2))
+    await until(lambda: next_app.output_file() == "y\n" * (output_files.TAIL_BYTES // 2))
     assert next_app.pid == pid
     await next_app.driver.stop(force=False)
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from hasys.v1 import objects_pb2 as pb
+from tests.lab.agent_harness import NODE, AgentNode, agent_node
 from tests.lab.network import ip, private_network
-from tests.lab.standin import NODE, AgentNode, agent_node
 
 pytestmark = [
     pytest.mark.lab,

@@ -10,10 +10,10 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.resources.cgroup import Cgroup
-from hasys.resources.port import State, TemporaryError
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.driver import State, TemporaryError
 from hasys.v1 import objects_pb2 as pb
-from tests.lab.application_bench import FAST_RESTART, ApplicationHarness, create_harness, until
+from tests.lab.application_harness import FAST_RESTART, ApplicationHarness, create_harness, until
 from tests.proofs import proves
 
 pytestmark = [

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 import pytest
 
 from hasys.lab.lab import missing
+from tests.lab.disasters.environment import DisasterEnv, disaster_env
 from tests.lab.disasters.round import run_round
 from tests.lab.disasters.schedule import generate_schedule
-from tests.lab.disasters.stage import DisasterEnv, disaster_env
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(900), proves("A25")]

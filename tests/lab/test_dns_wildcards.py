@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from hasys.resources import nameserver
-from hasys.resources.nameserver import DnsCredentials, DnsError, OwnerStamp
+from hasys.resources.dns_name import nameserver
+from hasys.resources.dns_name.nameserver import DnsCredentials, DnsError, OwnerStamp
 from tests import bind
 from tests.bind import ZONE, NameServer
 from tests.lab.network import private_network

@@ -17,9 +17,9 @@ from hasys.lab import database
 from hasys.lab.cluster import CommandFailed, group_of
 from hasys.lab.shell import until
 from tests.lab import booted
+from tests.lab.environment import lab_or_skip
+from tests.lab.instrumented import Cluster
 from tests.lab.leftovers import find_directories
-from tests.lab.stage import lab_or_skip
-from tests.lab.watched import Cluster
 from tests.proofs import proves
 
 pytestmark = [

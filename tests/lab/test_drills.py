@@ -12,13 +12,13 @@ from typing import Any
 
 import pytest
 
-from hasys import cgroup, procfs
 from hasys.lab import database
 from hasys.lab.cluster import group_manifest, group_of
 from hasys.lab.shell import LabError, until
+from hasys.linux import cgroup, procfs
+from tests.lab.environment import lab_or_skip
+from tests.lab.instrumented import Cluster
 from tests.lab.leftovers import find_directories
-from tests.lab.stage import lab_or_skip
-from tests.lab.watched import Cluster
 from tests.proofs import proves
 
 pytestmark = [

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from hasys.lab.shell import until
-from tests.lab.stage import GROUP, VIP, FailoverEnv, Scenario, create_failover_env, pause
+from tests.lab.environment import GROUP, VIP, FailoverEnv, Scenario, create_failover_env, pause
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, proves("S1a")]

@@ -12,7 +12,7 @@ import pytest
 from hasys.lab.cluster import CommandFailed, group_of
 from hasys.lab.shell import until
 from hasys.lab.switch import Direction
-from tests.lab.stage import (
+from tests.lab.environment import (
     GROUP,
     LEASE_EXPIRY_SECONDS,
     MAX_OUTAGE_SECONDS,

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from hasys.api.server.main import NICE
 from hasys.lab.cluster import group_of
 from hasys.lab.shell import until
-from hasys.reconciler.watching import METRICS_INTERVAL_SECONDS
-from tests.lab.stage import (
+from hasys.reconciler.monitor_manager import METRICS_INTERVAL_SECONDS
+from hasys.store.main import NICE
+from tests.lab.environment import (
     GROUP,
     LEASE_EXPIRY_SECONDS,
     MAX_OUTAGE_SECONDS,

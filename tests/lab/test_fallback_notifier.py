@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
+from tests.lab.environment import GROUP, VIP, WEB_SERVER, lab_or_skip
+from tests.lab.instrumented import Cluster
 from tests.lab.manager import Manager
-from tests.lab.stage import GROUP, VIP, WEB_SERVER, lab_or_skip
-from tests.lab.watched import Cluster
 
 MAX_ALERT_DELAY_SECONDS = 15.0
 

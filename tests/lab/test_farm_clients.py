@@ -13,10 +13,10 @@ import pytest
 from hasys.lab.cluster import address_manifest, application_manifest, group_of
 from hasys.lab.feed import Status
 from hasys.lab.shell import until
-from tests.lab import crowd
-from tests.lab.crowd import ADDRESS_COUNT, FIRST_HOST, RequestResult
-from tests.lab.stage import pause
-from tests.lab.watched import Cluster, Lab
+from tests.lab import farm_clients
+from tests.lab.environment import pause
+from tests.lab.farm_clients import ADDRESS_COUNT, FIRST_HOST, RequestResult
+from tests.lab.instrumented import Cluster, Lab
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(300), pytest.mark.usefixtures("two_may_run")]
@@ -55,7 +55,7 @@ class ClientLoad:
         self._log_file = log_file
         with log_file.open("wb") as out:
             self._process = lab.client.spawn(
-                "python3", str(Path(crowd.__file__)), VIP, str(PORT), "240", output=out.fileno()
+                "python3", str(Path(farm_clients.__file__)), VIP, str(PORT), "240", output=out.fileno()
             )
 
     def answers_since(self, start_time: float) -> list[RequestResult]:
@@ -147,7 +147,7 @@ def test_clients_are_served_through_any_single_node_fault(lab: Lab, farm: tuple[
     established = [a for a in clients.answers_since(began) if a.persistent and a.ended < began + DRAIN_SECONDS - 0.5]
     assert established
     assert all(a.node for a in established), "a connection did not get its time"
-    assert set(check_answers(clients, drained_at, lost=crowd.PERSISTENT_CLIENTS)) == {"n1", "n2"}
+    assert set(check_answers(clients, drained_at, lost=farm_clients.PERSISTENT_CLIENTS)) == {"n1", "n2"}
     cluster.hasys("undrain", "n3")
     cluster.wait(lambda s: serving_nodes(s) == {*NODES}, 30, "n3 to serve again")
 
@@ -164,7 +164,7 @@ def test_clients_are_served_through_any_single_node_fault(lab: Lab, farm: tuple[
     began = time.monotonic()
     frozen = lab.machines[other].freeze()
     pause(6)
-    assert other not in check_answers(clients, began + 3, lost=crowd.PERSISTENT_CLIENTS)
+    assert other not in check_answers(clients, began + 3, lost=farm_clients.PERSISTENT_CLIENTS)
     lab.machines[other].thaw(frozen)
     cluster.wait(lambda s: serving_nodes(s) == {*NODES}, 40, f"{other} to serve again")
 
@@ -174,7 +174,7 @@ def test_clients_are_served_through_any_single_node_fault(lab: Lab, farm: tuple[
     lab.power_off(relay)
     pause(8)
     check_answers(clients, began, lost=2 * ADDRESS_COUNT)
-    assert relay not in check_answers(clients, began + MAX_WAIT_SECONDS, lost=crowd.PERSISTENT_CLIENTS)
+    assert relay not in check_answers(clients, began + MAX_WAIT_SECONDS, lost=farm_clients.PERSISTENT_CLIENTS)
     lab.power_on(relay)
     _add_client_route(lab, relay)
     cluster.wait(lambda s: serving_nodes(s) == {*NODES}, 60, f"{relay} to serve again")

@@ -13,7 +13,7 @@ from hasys.lab.cluster import address_manifest, application_manifest
 from hasys.lab.shell import run, until
 from hasys.lab.switch import port_name
 from hasys.model.farms import multicast_mac
-from tests.lab.watched import Cluster, Lab
+from tests.lab.instrumented import Cluster, Lab
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, proves("S1a")]

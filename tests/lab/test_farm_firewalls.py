@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from hasys.model.buckets import ALL_BUCKETS
-from hasys.resources.greetings import MulticastProbe
+from hasys.resources.virtual_ip.multicast_probe import MulticastProbe
 from tests.lab.farm import NODE_NAMES, PORT, ROTATED_THIRDS, THIRDS, VIP4, VIPS, Farm, FarmNode, probe_connections
 
 pytestmark = pytest.mark.lab

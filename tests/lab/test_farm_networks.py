@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from hasys.resources.greetings import MulticastProbe
+from hasys.resources.virtual_ip.multicast_probe import MulticastProbe
 from tests.lab.farm import NODE_NAMES, VIP4, VIP6, Farm, FarmClient, probe_connections, query_udp, rotate_buckets
 from tests.lab.guard_rig import Namespace, until
 from tests.proofs import proves

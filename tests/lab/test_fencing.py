@@ -8,7 +8,7 @@ import pytest
 
 from hasys.lab.powerswitch import PowerSwitch
 from hasys.lab.shell import until
-from tests.lab.stage import GROUP, Scenario
+from tests.lab.environment import GROUP, Scenario
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, proves("S1b", "A27")]

@@ -9,13 +9,13 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys import cgroup
 from hasys.lab.lab import missing
-from hasys.procfs import stat
-from hasys.resources import process, service
-from hasys.resources.cgroup import Cgroup
-from hasys.resources.port import TemporaryError
-from tests.lab.application_bench import ApplicationHarness, create_harness, until
+from hasys.linux import cgroup
+from hasys.linux.procfs import stat
+from hasys.resources.application import process, service
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.driver import TemporaryError
+from tests.lab.application_harness import ApplicationHarness, create_harness, until
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(missing()), reason="needs root")]
 

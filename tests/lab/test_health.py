@@ -10,7 +10,7 @@ import pytest
 
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from hasys.lab.shell import LabError, until
-from tests.lab.watched import Cluster, Lab
+from tests.lab.instrumented import Cluster, Lab
 from tests.proofs import proves
 
 pytestmark = pytest.mark.lab

@@ -13,7 +13,7 @@ from hasys.lab.cluster import address_manifest, group_manifest, hasys_command
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
 from tests.lab import booted
-from tests.lab.stage import GROUP, VIP, lab_or_skip
+from tests.lab.environment import GROUP, VIP, lab_or_skip
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 

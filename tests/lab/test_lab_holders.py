@@ -11,9 +11,9 @@ from hasys.lab.cluster import application_manifest
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from tests.lab.disks import TwoKernelDisk
+from tests.lab.exclusive_resources import exclusive_resources_of
 from tests.lab.holders import HolderMonitor
-from tests.lab.things import exclusive_resources_of
-from tests.lab.watched import Lab, disk_manifest
+from tests.lab.instrumented import Lab, disk_manifest
 
 pytestmark = pytest.mark.lab
 

@@ -10,7 +10,7 @@ from bench import keepalived
 from hasys.lab.instruments import Probe, Watch
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
-from tests.lab.watched import Lab
+from tests.lab.instrumented import Lab
 from tests.proofs import proves
 
 pytestmark = pytest.mark.lab

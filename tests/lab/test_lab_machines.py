@@ -16,7 +16,7 @@ from hasys.lab import registry
 from hasys.lab.shell import LabError, in_netns, until
 from hasys.lab.switch import Direction
 from hasys.model.icmp import build_echo_request
-from tests.lab.watched import Lab
+from tests.lab.instrumented import Lab
 
 pytestmark = pytest.mark.lab
 

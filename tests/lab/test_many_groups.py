@@ -9,7 +9,7 @@ import pytest
 from hasys.lab.cluster import address_manifest, group_manifest, runs
 from hasys.lab.feed import Status
 from hasys.lab.shell import until
-from tests.lab.watched import Cluster, Lab
+from tests.lab.instrumented import Cluster, Lab
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, proves("A24")]

@@ -16,7 +16,7 @@ import yaml
 from hasys.guard import client as guard_client
 from hasys.lab.cluster import address_manifest, group_manifest, hasys_command
 from hasys.lab.shell import until
-from tests.lab.watched import Cluster, Lab
+from tests.lab.instrumented import Cluster, Lab
 
 pytestmark = pytest.mark.lab
 
@@ -78,7 +78,7 @@ def test_removed_node_logs_removal_once_keeps_running_and_shows_it_in_status(lab
     removed = cluster.machine("n2")
     agents = removed.processes("agent")
     cluster.hasys("member", "remove", "n2")
-    log_line = "hasys.reconciler.cluster: n2 is no member of the cluster any more: stop hasys here"
+    log_line = "hasys.reconciler.store_client: n2 is no member of the cluster any more: stop hasys here"
     until(lambda: log_line in removed.log.read_text(), 15, "its agent to say so")
 
     settings = cluster.client_settings

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from hasys.lab.played import Play
-from hasys.modules.shelf import builtin_modules
-from hasys.modules.trial import parse_tests
+from hasys.modules.builtin import builtin_modules
+from hasys.modules.test_spec import parse_tests
 from tests.lab.booted import skip_without_systemd
-from tests.lab.watched import Cluster, Lab
+from tests.lab.instrumented import Cluster, Lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 

@@ -11,7 +11,7 @@ import pytest
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest, group_of
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
-from tests.lab.watched import Cluster, Lab
+from tests.lab.instrumented import Cluster, Lab
 from tests.proofs import proves
 
 pytestmark = pytest.mark.lab

@@ -14,7 +14,7 @@ from hasys.lab.cluster import address_manifest, application_manifest, group_mani
 from hasys.lab.feed import Status
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
-from tests.lab.watched import Cluster, Lab
+from tests.lab.instrumented import Cluster, Lab
 from tests.proofs import proves
 
 pytestmark = pytest.mark.lab

@@ -12,8 +12,8 @@ import pytest
 from hasys.lab.cluster import address_manifest, group_manifest, group_of, runs
 from hasys.lab.feed import Status
 from hasys.lab.shell import until
-from tests.lab.stage import pause
-from tests.lab.watched import Cluster, Lab
+from tests.lab.environment import pause
+from tests.lab.instrumented import Cluster, Lab
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(600), proves("A24")]

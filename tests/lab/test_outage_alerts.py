@@ -16,9 +16,9 @@ import pytest
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from hasys.lab.instruments import Probe
 from hasys.lab.shell import until
+from tests.lab.environment import GROUP, PORT, VIP, WEB_SERVER, lab_or_skip
+from tests.lab.instrumented import Cluster
 from tests.lab.manager import Alert, Manager
-from tests.lab.stage import GROUP, PORT, VIP, WEB_SERVER, lab_or_skip
-from tests.lab.watched import Cluster
 
 MAX_ALERT_DELAY_SECONDS = 15.0
 TOLERANCE_SECONDS = 2.0

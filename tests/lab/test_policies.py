@@ -17,9 +17,9 @@ from hasys.lab.instruments import Watch
 from hasys.lab.lab import missing
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
-from tests.lab.watched import Cluster, Lab
+from tests.lab.instrumented import Cluster, Lab
 from tests.proofs import proves
-from tests.unit.cli.pty import Terminal
+from tests.unit.cli.terminal import Terminal
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 

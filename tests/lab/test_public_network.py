@@ -14,7 +14,7 @@ import pytest
 from hasys.config import LEASE_PORT
 from hasys.lab.cluster import group_of
 from hasys.lab.machine import Machine
-from tests.lab.stage import GROUP, MANIFEST, USE_ETCD, VIP, VIP6, FailoverEnv, Scenario, pause
+from tests.lab.environment import GROUP, MANIFEST, USE_ETCD, VIP, VIP6, FailoverEnv, Scenario, pause
 from tests.proofs import proves
 
 pytestmark = pytest.mark.lab

@@ -6,8 +6,8 @@ import pytest
 
 from hasys.lab.cluster import CommandFailed, address_manifest, application_manifest, group_manifest, group_of
 from hasys.lab.shell import until
-from tests.lab.stage import lab_or_skip
-from tests.lab.watched import Cluster
+from tests.lab.environment import lab_or_skip
+from tests.lab.instrumented import Cluster
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(120)]

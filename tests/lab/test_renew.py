@@ -10,8 +10,8 @@ import pytest
 
 from hasys.lab.cluster import hasys_command
 from tests.lab import booted
-from tests.lab.stage import GROUP, MANIFEST, PORT, VIP, VIP6, FailoverEnv, Scenario, lab_or_skip
-from tests.lab.watched import Cluster
+from tests.lab.environment import GROUP, MANIFEST, PORT, VIP, VIP6, FailoverEnv, Scenario, lab_or_skip
+from tests.lab.instrumented import Cluster
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]

@@ -9,7 +9,7 @@ import pytest
 
 from hasys.lab.cluster import group_of
 from hasys.lab.shell import LabError, until
-from tests.lab.copied import DirectoryWorkload, directory_workload
+from tests.lab.replicated_directory import DirectoryWorkload, directory_workload
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]

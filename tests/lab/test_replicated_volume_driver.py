@@ -12,11 +12,11 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.resources.drbd import DrbdAdmin
-from hasys.resources.mounts import MountManager
-from hasys.resources.port import MountTarget, State, TemporaryError
-from hasys.resources.replicated_volume import DrbdReplica
-from hasys.resources.shared_disk import SharedDiskDriver
+from hasys.resources.driver import MountTarget, State, TemporaryError
+from hasys.resources.volume.drbd import DrbdAdmin
+from hasys.resources.volume.mounts import MountManager
+from hasys.resources.volume.replicated_volume import DrbdReplica
+from hasys.resources.volume.shared_disk import SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb
 from tests.lab.fake_drbd import FakeDrbd
 from tests.lab.test_shared_disk_driver import DiskHarness, sh, until
@@ -163,7 +163,7 @@ async def test_b2_process_holding_other_disks_too_is_named_but_not_killed(harnes
 async def test_b2_split_brain_is_reported_while_running_and_not_resolved(
     harness: VolumeHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("hasys.resources.shared_disk.POLL_SECONDS", 0.01)
+    monkeypatch.setattr("hasys.resources.volume.shared_disk.POLL_SECONDS", 0.01)
     async with harness.running(harness.driver()) as driver:
         assert driver.condition.message == ""
         harness.drbd.set(state="StandAlone", peer_disk="DUnknown", peer_role="Unknown")

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from hasys.guard.elements import NftElements
-from hasys.guard.gate import AddressFilter
+from hasys.guard.address_filter import AddressFilter
 from hasys.guard.nft import Nft
+from hasys.guard.nft_elements import NftElements
 from tests.lab import farm as farms
 from tests.lab.guard_rig import ENTRIES, KILL, VIP4, VIP6, GuardRig, Namespace, can_reach, until
 from tests.proofs import proves

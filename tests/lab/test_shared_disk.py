@@ -12,8 +12,8 @@ from hasys.lab.cluster import CommandFailed, address_manifest, application_manif
 from hasys.lab.instruments import Probe
 from hasys.lab.shell import run, until
 from tests.lab.disks import TwoKernelDisk
-from tests.lab.stage import lab_or_skip
-from tests.lab.watched import Cluster, disk_manifest
+from tests.lab.environment import lab_or_skip
+from tests.lab.instrumented import Cluster, disk_manifest
 from tests.proofs import proves
 
 pytestmark = pytest.mark.lab

@@ -14,19 +14,19 @@ import anyio
 import anyio.lowlevel
 import pytest
 
-from hasys.disks.device import is_in_use, number_of
-from hasys.disks.family import is_mount_of
-from hasys.guard.entries import MountEntry
 from hasys.guard.fence import LinuxMachine
-from hasys.netlink import RouteNetlink
-from hasys.resources import shared_disk
-from hasys.resources.cgroup import Cgroup, node_cgroup_path
-from hasys.resources.mounts import MountManager
-from hasys.resources.output import OutputFiles
-from hasys.resources.port import DriverContext, MountTarget, ResourceInstance, State, TemporaryError
-from hasys.resources.records import RuntimeRecords
-from hasys.resources.service import ServicePaths
-from hasys.resources.shared_disk import SharedDiskDriver
+from hasys.guard.plan_entries import MountEntry
+from hasys.linux.disks.device import is_in_use, number_of
+from hasys.linux.disks.related_mounts import is_mount_of
+from hasys.linux.netlink import RouteNetlink
+from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.application.service import ServicePaths
+from hasys.resources.driver import DriverContext, MountTarget, ResourceInstance, State, TemporaryError
+from hasys.resources.runtime_records import RuntimeRecords
+from hasys.resources.volume import shared_disk
+from hasys.resources.volume.mounts import MountManager
+from hasys.resources.volume.shared_disk import SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb
 from tests.lab.disks import SharedDisk as Loop
 from tests.proofs import proves
@@ -296,7 +296,7 @@ async def test_btrfs_with_its_own_device_numbers_is_found_and_unmounted(harness:
 async def test_shut_down_xfs_fails_although_mount_table_looks_normal(
     harness: DiskHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("hasys.resources.shared_disk.POLL_SECONDS", 0.02)
+    monkeypatch.setattr("hasys.resources.volume.shared_disk.POLL_SECONDS", 0.02)
     harness.format("xfs")
     async with harness.running(harness.driver(fs_type="xfs")) as driver:
         assert driver.condition.state is State.RUNNING
@@ -358,7 +358,7 @@ async def test_stale_page_cache_of_raw_disk_is_not_used_on_mount(harness: DiskHa
 async def test_obstacle_to_release_is_reported_while_running(
     harness: DiskHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("hasys.resources.shared_disk.POLL_SECONDS", 0.02)
+    monkeypatch.setattr("hasys.resources.volume.shared_disk.POLL_SECONDS", 0.02)
     async with harness.running(harness.driver()) as driver:
         attach = "truncate -s 8M $1/in.img; losetup --find --show $1/in.img"
         loop = sh("sh", "-ec", attach, "attach", harness.mount_point)

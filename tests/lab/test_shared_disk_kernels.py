@@ -14,8 +14,8 @@ from hasys.lab.cluster import group_manifest
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from tests.lab.disks import TwoKernelDisk
-from tests.lab.stage import lab_or_skip
-from tests.lab.watched import Cluster, disk_manifest
+from tests.lab.environment import lab_or_skip
+from tests.lab.instrumented import Cluster, disk_manifest
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, proves("B3")]

@@ -11,9 +11,9 @@ import pytest
 
 from hasys.lab import database
 from hasys.lab.shell import until
-from tests.lab.faraway import PRIMARY_SITE_MEMBERS
-from tests.lab.stage import VIP
-from tests.lab.watched import Cluster, Lab
+from tests.lab.environment import VIP
+from tests.lab.instrumented import Cluster, Lab
+from tests.lab.remote_site import PRIMARY_SITE_MEMBERS
 from tests.proofs import proves
 
 pytestmark = [

@@ -20,9 +20,9 @@ from hasys.lab.feed import Status
 from hasys.lab.instruments import Watch
 from hasys.lab.shell import until
 from tests.bind import ZONE, NameServer
-from tests.lab.faraway import PRIMARY_SITE_MEMBERS, REMOTE_VIP
-from tests.lab.stage import GROUP, PORT, VIP, WEB_SERVER
-from tests.lab.watched import Cluster, Lab
+from tests.lab.environment import GROUP, PORT, VIP, WEB_SERVER
+from tests.lab.instrumented import Cluster, Lab
+from tests.lab.remote_site import PRIMARY_SITE_MEMBERS, REMOTE_VIP
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(300), proves("A25")]

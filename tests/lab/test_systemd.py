@@ -14,10 +14,20 @@ from hasys.lab.cluster import group_of, hasys_command
 from hasys.lab.feed import Status
 from hasys.lab.shell import until
 from tests.lab import booted
-from tests.lab.stage import GROUP, MANIFEST, MAX_OUTAGE_SECONDS, PORT, VIP, VIP6, FailoverEnv, Scenario, lab_or_skip
-from tests.lab.watched import Cluster, Lab
+from tests.lab.environment import (
+    GROUP,
+    MANIFEST,
+    MAX_OUTAGE_SECONDS,
+    PORT,
+    VIP,
+    VIP6,
+    FailoverEnv,
+    Scenario,
+    lab_or_skip,
+)
+from tests.lab.instrumented import Cluster, Lab
 from tests.proofs import proves
-from tests.unit.cli.pty import Terminal
+from tests.unit.cli.terminal import Terminal
 
 pytestmark = pytest.mark.lab
 

@@ -12,7 +12,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from hasys.api.schema.convert import nanoseconds, parse_duration
 from hasys.lab.cluster import address_manifest, group_manifest
 from hasys.lab.shell import until
-from tests.lab.watched import Cluster, Lab
+from tests.lab.instrumented import Cluster, Lab
 from tests.proofs import proves
 
 pytestmark = pytest.mark.lab

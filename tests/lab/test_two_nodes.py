@@ -14,9 +14,9 @@ import pytest
 
 from hasys.lab.cluster import group_of
 from hasys.lab.shell import until
-from tests.lab.stage import GROUP, VIP, lab_or_skip, pause
-from tests.lab.two import LEASE_EXPIRY_SECONDS, SOLO_START_SECONDS, TwoNodeEnv
-from tests.lab.watched import Lab
+from tests.lab.environment import GROUP, VIP, lab_or_skip, pause
+from tests.lab.instrumented import Lab
+from tests.lab.two_nodes import LEASE_EXPIRY_SECONDS, SOLO_START_SECONDS, TwoNodeEnv
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, proves("S1a", "A26")]

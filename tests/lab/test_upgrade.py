@@ -16,9 +16,9 @@ import yaml
 
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest, group_of
 from hasys.lab.instruments import Probe, Watch
+from tests.lab.environment import MAX_OUTAGE_SECONDS, NEGLIGIBLE_OUTAGE_SECONDS, PORT, VIP, WEB_SERVER, lab_or_skip
+from tests.lab.instrumented import Lab
 from tests.lab.old_version import STEP_TIMEOUT_SECONDS, UpgradableCluster, install_old_version
-from tests.lab.stage import MAX_OUTAGE_SECONDS, NEGLIGIBLE_OUTAGE_SECONDS, PORT, VIP, WEB_SERVER, lab_or_skip
-from tests.lab.watched import Lab
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1500)]

@@ -21,9 +21,9 @@ import pytest
 from hasys.lab import database
 from hasys.lab.cluster import group_of
 from hasys.lab.shell import in_netns, until
-from tests.lab import copied
+from tests.lab import replicated_directory
+from tests.lab.environment import lab_or_skip
 from tests.lab.old_version import NEW_ENVIRONMENT, STEP_TIMEOUT_SECONDS, UpgradableCluster, hasys, install_old_version
-from tests.lab.stage import lab_or_skip
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500)]
@@ -41,7 +41,7 @@ import itertools, socket, time
 for number in itertools.count(1):
     time.sleep(0.05)
     try:
-        with socket.create_connection(("{copied.VIP}", 7000), 2) as server, server.makefile("rwb", 0) as stream:
+        with socket.create_connection(("{replicated_directory.VIP}", 7000), 2) as server, server.makefile("rwb", 0) as stream:
             stream.write(b"%d\\n" % number)
             if int(stream.readline()) == number:
                 print(number, flush=True)
@@ -58,7 +58,7 @@ class Workload:
         self.cluster, self._lab = cluster, cluster.lab
         data, first = self._lab.record.data, cluster.machine("n1")
         data.chmod(0o711)  # The postgres user must reach its directory.
-        copied.mount_node_disks(cluster)
+        replicated_directory.mount_node_disks(cluster)
         for name in cluster.nodes:
             database.install(cluster.machine(name))
         cluster.wait_ready(STEP_TIMEOUT_SECONDS)
@@ -67,7 +67,7 @@ class Workload:
         )
         first.run("env", f"HOME={first.disk}", *new, timeout=STEP_TIMEOUT_SECONDS)
         cluster.apply_as_old(
-            f"{(data / 'db.yaml').read_text()}\n{copied.manifest(exclude=['local'])}---\n{ACCESS_MANIFEST}"
+            f"{(data / 'db.yaml').read_text()}\n{replicated_directory.manifest(exclude=['local'])}---\n{ACCESS_MANIFEST}"
         )
         self.settle()
         connection = f"host={DATABASE_ADDRESS} user=postgres connect_timeout=2 passfile={first.disk}/.pgpass"
@@ -85,7 +85,7 @@ class Workload:
     def _stored(self, group: str, active: str) -> set[int]:
         if group == "db":
             return set(map(int, self._lab.client.run(*self._psql, "select n from t").split()))
-        return set(map(int, self.cluster.machine(active).run("cat", f"{copied.PATH}/journal").split()))
+        return set(map(int, self.cluster.machine(active).run("cat", f"{replicated_directory.PATH}/journal").split()))
 
     def settle(self) -> None:
         """Wait until every member is ready and both groups could fail over."""

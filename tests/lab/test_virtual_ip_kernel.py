@@ -12,11 +12,11 @@ import anyio
 import pytest
 
 from hasys.guard.fence import LinuxMachine
-from hasys.netlink import RouteNetlink, add_address_request
-from hasys.resources.addresses import AddressTable, AssignedAddress
-from hasys.resources.port import DriverContext, PermanentError, ResourceInstance, State, TemporaryError
-from hasys.resources.routes import CORRELATION_SECONDS, RouteTracker
-from hasys.resources.virtual_ip import VirtualIPDriver
+from hasys.linux.netlink import RouteNetlink, add_address_request
+from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance, State, TemporaryError
+from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress
+from hasys.resources.virtual_ip.driver import VirtualIPDriver
+from hasys.resources.virtual_ip.routes import CORRELATION_SECONDS, RouteTracker
 from hasys.v1 import objects_pb2 as pb
 from tests.lab.network import ip, private_network
 from tests.proofs import proves

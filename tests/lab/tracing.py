@@ -22,7 +22,7 @@ record({folder!r}, {wanted!r})
 
 
 class TracedCall(NamedTuple):
-    """One call of a traced function. A location has the form ``hasys/cli/apply.py:_apply``."""
+    """One call of a traced function. A location has the form ``hasys/cli/commands/apply.py:_apply``."""
 
     at: float
     """The monotonic time of the host."""

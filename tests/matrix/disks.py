@@ -10,7 +10,7 @@ from pathlib import Path
 
 from hasys.lab.shell import run
 from tests.chaos.powercuts import LossyDisks
-from tests.lab.watched import Cluster
+from tests.lab.instrumented import Cluster
 
 SMALL_DISK_BYTES = 4 * 1024 * 1024
 """The size of a disk that a test fills up."""

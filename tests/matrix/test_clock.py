@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.stage import GROUP, MANIFEST, VIP, cluster_or_skip, pause
-from tests.lab.watched import Cluster
+from tests.lab.environment import GROUP, MANIFEST, VIP, cluster_or_skip, pause
+from tests.lab.instrumented import Cluster
 from tests.matrix.clocks import build_clock_library
 from tests.proofs import proves
 

@@ -20,9 +20,18 @@ from hasys.config import API_PORT, LEASE_PORT, RAFT_PORT
 from hasys.lab.cluster import CommandFailed, group_manifest, group_of, hasys_command
 from hasys.lab.instruments import Watch
 from hasys.lab.shell import run, until
-from tests.lab.etcds import EtcdCluster, EtcdLab
-from tests.lab.stage import GROUP, LEASE_EXPIRY_SECONDS, MANIFEST, MAX_OUTAGE_SECONDS, USE_ETCD, VIP, Scenario, pause
-from tests.lab.watched import Cluster, Lab
+from tests.lab.environment import (
+    GROUP,
+    LEASE_EXPIRY_SECONDS,
+    MANIFEST,
+    MAX_OUTAGE_SECONDS,
+    USE_ETCD,
+    VIP,
+    Scenario,
+    pause,
+)
+from tests.lab.etcd_cluster import EtcdCluster, EtcdLab
+from tests.lab.instrumented import Cluster, Lab
 from tests.matrix.disks import FlakyDisks, small_disk
 from tests.proofs import proves
 

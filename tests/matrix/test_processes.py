@@ -14,7 +14,7 @@ import pytest
 from hasys.lab.cluster import group_of
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
-from tests.lab.stage import GROUP, LEASE_EXPIRY_SECONDS, MAX_OUTAGE_SECONDS, VIP, Scenario, pause
+from tests.lab.environment import GROUP, LEASE_EXPIRY_SECONDS, MAX_OUTAGE_SECONDS, VIP, Scenario, pause
 from tests.proofs import proves
 
 pytestmark = pytest.mark.lab

@@ -6,11 +6,11 @@ import pytest
 
 from hasys.lab.played import Play, missing_packages
 from hasys.lab.shell import until
-from hasys.modules.shelf import builtin_modules
-from hasys.modules.trial import parse_tests
+from hasys.modules.builtin import builtin_modules
+from hasys.modules.test_spec import parse_tests
 from tests.lab.booted import skip_without_systemd
-from tests.lab.stage import lab_or_skip, pause
-from tests.lab.watched import Cluster
+from tests.lab.environment import lab_or_skip, pause
+from tests.lab.instrumented import Cluster
 
 GUEST_PROCESS = "qemu-system-x86_64"
 OBSERVATION_SECONDS = 15.0

@@ -22,9 +22,9 @@ from hasys.lab.played import PROGRESS
 from tests.databases.conftest import FAULT_REPEATS, VIP
 from tests.lab import booted
 from tests.lab.disks import TwoKernelDisk
-from tests.lab.stage import lab_or_skip
-from tests.lab.things import exclusive_resources_of
-from tests.lab.watched import Cluster
+from tests.lab.environment import lab_or_skip
+from tests.lab.exclusive_resources import exclusive_resources_of
+from tests.lab.instrumented import Cluster
 
 pytestmark = [pytest.mark.timeout(3600), pytest.mark.skipif(not version(), reason="needs PostgreSQL: make setup")]
 

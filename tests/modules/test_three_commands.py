@@ -9,11 +9,11 @@ import pytest
 from hasys.lab import booted
 from hasys.lab.played import missing_packages
 from hasys.lab.shell import until
-from hasys.modules import filling
-from hasys.modules.shelf import builtin_modules
-from hasys.modules.trial import parse_tests
+from hasys.modules import templates
+from hasys.modules.builtin import builtin_modules
+from hasys.modules.test_spec import parse_tests
 from tests.lab.booted import bare
-from tests.lab.stage import lab_or_skip
+from tests.lab.environment import lab_or_skip
 from tests.lab.test_join import JOIN_COMMAND_PATTERN, hasys
 
 ADDRESS = "10.77.0.100"
@@ -44,8 +44,8 @@ def test_three_commands_protect_a_service_on_two_servers_within_five_minutes(nam
         print(f"{name}: protected after {elapsed:.0f} s", flush=True)
 
         variables = {"address": ADDRESS, "group": name}
-        lab.client.run("env", "n=1", "sh", "-c", filling.substitute(module_test.write, variables))
+        lab.client.run("env", "n=1", "sh", "-c", templates.substitute(module_test.write, variables))
         hasys(n1, "switchover", name)
-        read = ("sh", "-c", filling.substitute(module_test.read, variables))
+        read = ("sh", "-c", templates.substitute(module_test.read, variables))
         until(lambda: lab.client.run(*read).split() == ["1"], 30, "the other server to have it")
         assert elapsed < MAX_SECONDS

@@ -18,7 +18,7 @@ import pytest
 import yaml
 
 from hasys.lab.shell import until
-from hasys.telemetry.exporter import Exporter, create_prometheus_reader
+from hasys.node.telemetry.exporter import Exporter, create_prometheus_reader
 from tests.ports import free_port
 from tests.unit.telemetry.test_exporter import populate
 from tests.unit.telemetry.test_metrics import ALERTS, DASHBOARDS, expressions

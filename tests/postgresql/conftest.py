@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from tests.postgresql.stage import SKIP_REASON, Environment, create_environment
+from tests.postgresql.environment import SKIP_REASON, Environment, create_environment
 
 
 @pytest.fixture(scope="package")

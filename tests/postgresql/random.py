@@ -20,13 +20,13 @@ from dataclasses import dataclass, field
 import anyio
 import asyncpg
 
-from hasys.model.copies import Change, Pair, ReplicaRecord
+from hasys.model.database_replicas import Change, Pair, ReplicaRecord
 from hasys.model.errors import Refused
-from hasys.postgresql.leading import PrimaryRole
-from hasys.postgresql.names import SyncStandbyNames
-from hasys.postgresql.pairing import SyncReplication
-from hasys.postgresql.port import ReplicaState
-from tests.postgresql.stage import PORT, Environment, FakeStore, Node, create_environment
+from hasys.resources.postgresql.interfaces import ReplicaState
+from hasys.resources.postgresql.primary import PrimaryRole
+from hasys.resources.postgresql.synchronous_replication import SyncReplication
+from hasys.resources.postgresql.synchronous_standbys import SyncStandbyNames
+from tests.postgresql.environment import PORT, Environment, FakeStore, Node, create_environment
 
 CLIENT_COUNT = 6
 """Every second client stays connected to its server for as long as that server responds."""

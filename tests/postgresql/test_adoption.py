@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from hasys.postgresql import unlogged
-from hasys.postgresql.port import ReplicaState
-from hasys.postgresql.server import find_postmasters
-from tests.postgresql.stage import Environment, Node, create_environment
+from hasys.resources.postgresql import unlogged
+from hasys.resources.postgresql.interfaces import ReplicaState
+from hasys.resources.postgresql.server import find_postmasters
+from tests.postgresql.environment import Environment, Node, create_environment
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 CREATE = "create unlogged table staging as select n, point(n, n) as p from generate_series(1, 1000) n"

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from hasys.postgresql.port import ReplicaState
-from tests.postgresql.quarantined import clear_quarantine, only_entry
-from tests.postgresql.stage import Environment, Node
+from hasys.resources.postgresql.interfaces import ReplicaState
+from tests.postgresql.environment import Environment, Node
+from tests.postgresql.quarantine_helpers import clear_quarantine, only_entry
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import anyio
 import pytest
 
-from tests.postgresql.stage import BIN_DIR, Environment, Node
+from tests.postgresql.environment import BIN_DIR, Environment, Node
 
 FAKETIME_LIBRARY = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
 pytestmark = [

@@ -9,10 +9,16 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
-from hasys.postgresql import disk, divergence, following, names
-from hasys.postgresql.port import ReplicaState
-from tests.postgresql.quarantined import AS_POSTGRES, clear_quarantine, only_entry, query_data_dir, replaced_program
-from tests.postgresql.stage import BIN_DIR, PORT, Environment, Node, create_environment
+from hasys.resources.postgresql import control_data, divergence, standby, synchronous_standbys
+from hasys.resources.postgresql.interfaces import ReplicaState
+from tests.postgresql.environment import BIN_DIR, PORT, Environment, Node, create_environment
+from tests.postgresql.quarantine_helpers import (
+    AS_POSTGRES,
+    clear_quarantine,
+    only_entry,
+    query_data_dir,
+    replaced_program,
+)
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 STREAMING = (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC)
@@ -53,7 +59,7 @@ async def test_yielding_site_quarantines_a_startable_database_with_wal_and_table
         await loser.start_standby()
         await env.wait_for_sync_standby(survivor, loser)
         # The node has recorded that its clone is complete.
-        await env.wait_until(lambda: disk.read_marker(loser.cluster).note is disk.MarkerKind.NONE)
+        await env.wait_until(lambda: control_data.read_marker(loser.cluster).note is control_data.MarkerKind.NONE)
         await loser.power_off()
         await survivor.query("insert into r values (0)", timeout=60)  # The survivor drops its standby.
         await survivor.detach()
@@ -90,7 +96,9 @@ async def test_commits_lost_in_a_forced_failover_are_quarantined_on_every_replic
     env.store.record = env.store.record.force_primary("n9").force_primary(async_standby.name)
     await env.promote(async_standby)
     with monkeypatch.context() as patch:
-        patch.setattr("hasys.quarantine.shutil", SimpleNamespace(disk_usage=lambda _: SimpleNamespace(total=0, free=0)))
+        patch.setattr(
+            "hasys.util.quarantine.shutil", SimpleNamespace(disk_usage=lambda _: SimpleNamespace(total=0, free=0))
+        )
         await primary.start_standby()
         await env.wait_until(lambda: primary.state is ReplicaState.BROKEN)
         assert "cannot quarantine" in primary.copy.status.message
@@ -112,9 +120,9 @@ async def test_diverged_standby_is_not_reported_as_following_while_the_primary_r
         await node.power_off()
     env.store.record = env.store.record.force_primary("n9").force_primary(async_standby.name)
     await env.promote(async_standby)
-    assert "r.status = 'streaming'" in following._STANDBY_STATUS_QUERY
+    assert "r.status = 'streaming'" in standby._STANDBY_STATUS_QUERY
     monkeypatch.setattr(
-        following, "_STANDBY_STATUS_QUERY", following._STANDBY_STATUS_QUERY.replace("r.status = 'streaming'", "true")
+        standby, "_STANDBY_STATUS_QUERY", standby._STANDBY_STATUS_QUERY.replace("r.status = 'streaming'", "true")
     )
     sync_standby.disconnect()
     await rejoin(sync_standby)
@@ -130,7 +138,7 @@ async def _first_confirmed_position(primary: Node) -> int:
         begin
           loop
             perform pg_stat_clear_snapshot();
-            select max(flushed) into confirmed from ({names._STANDBYS_QUERY}) standbys;
+            select max(flushed) into confirmed from ({synchronous_standbys._STANDBYS_QUERY}) standbys;
             if confirmed > 0 then return confirmed; end if;
           end loop;
         end $$"""
@@ -158,7 +166,7 @@ async def test_the_wal_of_a_diverged_standby_does_not_count_as_confirmation(
     env.store.record = env.store.record.force_primary("n9").force_primary(async_standby.name)
     await env.promote(async_standby)
     min_position = env.store.record.floor
-    monkeypatch.setattr(following, "is_ancestor", lambda *_: True)  # The standby keeps trying to stream.
+    monkeypatch.setattr(standby, "is_ancestor", lambda *_: True)  # The standby keeps trying to stream.
     await sync_standby.start_standby()
     position = await _first_confirmed_position(async_standby)
     await sync_standby.power_off()
@@ -268,7 +276,7 @@ async def test_commits_are_counted_although_pg_wal_has_preallocated_segments() -
     """Without a file name, pg_waldump takes the segment size from any file, and fails on one that is all zeros."""
     async with create_environment(1) as env:
         cluster, size = env.nodes[0].cluster, 1 << 20
-        control = disk.read_control(cluster)
+        control = control_data.read_control(cluster)
         assert control is not None
         for number in range(0x100, 0x140):
             (cluster.data / f"pg_wal/00000001{0:08X}{number:08X}").write_bytes(bytes(8192))

@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
+from tests.postgresql.environment import SKIP_REASON
 from tests.postgresql.random import RULE_VIOLATIONS
-from tests.postgresql.stage import SKIP_REASON
 
 MINUTES = 4
 MAX_FAULTS = 60

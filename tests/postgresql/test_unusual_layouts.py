@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from hasys.postgresql import disk
-from hasys.postgresql.port import ReplicaState
-from tests.postgresql.quarantined import only_entry, query_data_dir
-from tests.postgresql.stage import Environment, Node, create_environment
+from hasys.resources.postgresql import control_data
+from hasys.resources.postgresql.interfaces import ReplicaState
+from tests.postgresql.environment import Environment, Node, create_environment
+from tests.postgresql.quarantine_helpers import only_entry, query_data_dir
 from tests.postgresql.test_quarantine import ROWS_QUERY, fail_over_after, rejoin
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.anyio, pytest.mark.timeout(300)]
@@ -22,7 +22,9 @@ async def pair() -> AsyncIterator[Environment]:
     """Yield two new nodes that both have row 1. Each test gets its own, because the tests change the layout."""
     async with create_environment(2) as env:
         await env.settle()
-        await env.wait_until(lambda: disk.read_marker(env.sync_standby.cluster).note is disk.MarkerKind.NONE)
+        await env.wait_until(
+            lambda: control_data.read_marker(env.sync_standby.cluster).note is control_data.MarkerKind.NONE
+        )
         await env.primary.query("insert into r values (1)")
         yield env
 
@@ -89,7 +91,7 @@ async def test_a_former_primary_without_the_wal_for_a_rewind_is_cloned(pair: Env
     """Its own checkpoints have removed the WAL of the last common checkpoint."""
     await pair.primary.query("alter role postgres set synchronous_commit = local")
     former = await fail_over_after(pair, "insert into r values (2)", *("select pg_switch_wal()", "checkpoint") * 3)
-    redo = disk.read_control_fields(former.cluster)["Latest checkpoint's REDO WAL file"]
+    redo = control_data.read_control_fields(former.cluster)["Latest checkpoint's REDO WAL file"]
     for segment in (former.data / "pg_wal").glob("?" * 24):
         if segment.name < redo:
             segment.unlink()

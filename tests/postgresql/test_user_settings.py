@@ -10,10 +10,10 @@ import anyio
 import asyncpg
 import pytest
 
-from hasys.postgresql import pairing, shutdown, typos
-from hasys.postgresql.port import ReplicaState
-from hasys.postgresql.settings import scram_verifier
-from tests.postgresql.stage import BIN_DIR, PORT, SKIP_REASON, Environment, Node, create_environment
+from hasys.resources.postgresql import config_errors, shutdown, synchronous_replication
+from hasys.resources.postgresql.interfaces import ReplicaState
+from hasys.resources.postgresql.settings import scram_verifier
+from tests.postgresql.environment import BIN_DIR, PORT, SKIP_REASON, Environment, Node, create_environment
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
 
@@ -74,14 +74,14 @@ async def test_a_removed_setting_that_needs_a_restart_is_no_syntax_error() -> No
         configure(first, "")
         assert await first.query_value("select count(*) from pg_file_settings where sourcefile is null") > 0
         await first.detach()
-        assert await typos.bypass_config_errors(first.copy._context.server, first.copy._context.settings) == ""
+        assert await config_errors.bypass_config_errors(first.copy._context.server, first.copy._context.settings) == ""
 
 
 async def test_a_rejected_user_stays_rejected_and_other_clients_are_admitted(monkeypatch: pytest.MonkeyPatch) -> None:
     async with create_environment(1) as env:
         (node,) = env.nodes
         # With clients, hasys would listen on all addresses, which collides with the servers of parallel tests.
-        monkeypatch.setattr("hasys.postgresql.settings._WILDCARD_ADDRESSES", {node.host})
+        monkeypatch.setattr("hasys.resources.postgresql.settings._WILDCARD_ADDRESSES", {node.host})
         context = node.copy._context
         context.settings = dataclasses.replace(context.settings, clients=lambda: ["127.0.0.0/8"])
         node.cluster.hba.write_text("host all blocked all reject\n")
@@ -96,7 +96,7 @@ async def test_a_rejected_user_stays_rejected_and_other_clients_are_admitted(mon
 
 async def test_a_hanging_archive_command_does_not_hold_a_switchover(monkeypatch: pytest.MonkeyPatch) -> None:
     """The stop may take longer than the test, so only the handling of the archiver can end it."""
-    monkeypatch.setattr("hasys.postgresql.copy.STOP_TIMEOUT_SECONDS", 3600)
+    monkeypatch.setattr("hasys.resources.postgresql.replica.STOP_TIMEOUT_SECONDS", 3600)
     monkeypatch.setattr(shutdown, "ARCHIVER_TIMEOUT_SECONDS", 1)
     async with start_pair("archive_command = 'sleep 3600'") as env:
         first, second = env.nodes
@@ -112,7 +112,7 @@ async def test_a_logical_consumer_that_reads_nothing_does_not_hold_a_switchover(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Its sender blocks on a full socket, and PostgreSQL writes no shutdown checkpoint before that sender has ended."""
-    monkeypatch.setattr("hasys.postgresql.copy.STOP_TIMEOUT_SECONDS", 3600)
+    monkeypatch.setattr("hasys.resources.postgresql.replica.STOP_TIMEOUT_SECONDS", 3600)
     async with start_pair("wal_level = logical\nwal_sender_timeout = 0") as env:
         first = env.primary
         await first.query("create table wide (t text)")
@@ -136,7 +136,7 @@ async def test_a_logical_consumer_that_reads_nothing_does_not_hold_a_switchover(
 async def test_slots_are_reported_before_a_switchover_and_recreated_or_lost_after_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(pairing, "SLOT_CHECK_SECONDS", 0)
+    monkeypatch.setattr(synchronous_replication, "SLOT_CHECK_SECONDS", 0)
     async with start_pair("wal_level = logical") as env:
         first, second = env.nodes
         for name in ("backup", "retired"):

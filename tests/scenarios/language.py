@@ -34,13 +34,13 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from hasys.model.copies import ReplicaRecord
+from hasys.model.cluster_view import Candidate, FailoverLimit, Group, Operation, OperationType, Resource, Role
+from hasys.model.database_replicas import ReplicaRecord
 from hasys.model.networks import FaultLevel, InterfaceFault, LostNetworks
 from hasys.model.records import Assignment, GroupRecord, Phase
-from hasys.model.view import Candidate, FailoverLimit, Group, Operation, OperationType, Resource, Role
-from hasys.placement import whatif
-from hasys.placement.conditions import condition_of
+from hasys.placement import what_if
 from hasys.placement.farms import to_percent
+from hasys.placement.node_conditions import condition_of
 from hasys.placement.roles import role_of
 from tests.scenarios.world import World
 
@@ -322,11 +322,11 @@ class Interpreter:
         """Print the leader's prediction for a fault or an operation."""
         world, view = self.world, self.world.view()
         if args[0] == "lose":
-            predictions = whatif.predict_node_loss(args[1], view)
+            predictions = what_if.predict_node_loss(args[1], view)
         elif args[0] == "unplug":
-            predictions = whatif.predict_link_loss((args[1], "eth0"), view)
+            predictions = what_if.predict_link_loss((args[1], "eth0"), view)
         else:
-            record, predictions = whatif.predict_operation(self.parse_operation(line), view)
+            record, predictions = what_if.predict_operation(self.parse_operation(line), view)
             world.log(f"would be {record.state.value}" + (f": {record.message}" if record.message else ""))
         for name, prediction in predictions.items():
             location = (

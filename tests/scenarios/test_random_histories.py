@@ -12,7 +12,7 @@ import pytest
 from hasys.model.records import Phase
 from tests.proofs import proves
 from tests.scenarios.language import Interpreter
-from tests.sim.histories import seed_range
+from tests.sim.seeds import seed_range
 
 pytestmark = proves("S1b", "S5")
 

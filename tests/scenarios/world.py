@@ -11,23 +11,32 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, fields, replace
 
-from hasys.api.schema.outliving import watchdog_deadline
+from hasys.api.schema.lease_overrun import watchdog_deadline
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.effects import Permit, Revoke, SetBuckets, TokenAcquired, TokenDropped
-from hasys.lease.facts import NodeFacts
-from hasys.lease.granting import Grantor
-from hasys.lease.keeping import LeaseHolder
+from hasys.lease.grantor import Grantor
+from hasys.lease.holder import LeaseHolder
+from hasys.lease.node_facts import NodeFacts
 from hasys.lease.wire import GuardHealth
 from hasys.model import events
+from hasys.model.cluster_view import (
+    ClusterView,
+    Group,
+    GroupObservation,
+    Node,
+    Operation,
+    Resource,
+    ResourceState,
+    Role,
+)
 from hasys.model.farms import instance_name
 from hasys.model.networks import InterfaceFault
 from hasys.model.records import Assignment, GroupRecord, NodeRecord, OperationRecord, OperationState, boot_hash
 from hasys.model.timing import PROFILES, Timing
-from hasys.model.view import ClusterView, Group, GroupObservation, Node, Operation, Resource, ResourceState, Role
 from hasys.placement.decide import decide
 from hasys.placement.decision import DecisionStep, Event, RecordWrite
-from hasys.store.port import EngineStatus, LeadershipProof
-from hasys.store.values import observation_of
+from hasys.store.interfaces import EngineStatus, LeadershipProof
+from hasys.store.leader.view_conversion import observation_of
 
 STEP_SECONDS = 0.01
 ELECTION_SECONDS = 0.5

@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from hasys.lab.cluster import address_manifest, group_manifest
-from tests.lab.stage import lab_or_skip, pause
-from tests.lab.watched import Cluster
+from tests.lab.environment import lab_or_skip, pause
+from tests.lab.instrumented import Cluster
 
 pytestmark = [
     pytest.mark.lab,

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from hasys.api.client import load_context
-from hasys.cli.pki import CertificateAuthority
 from hasys.config.reading import load
-from hasys.files import ensure_private_directory
-from hasys.guard.plan import PersistentState, StateFile
+from hasys.guard.state_file import PersistentState, StateFile
 from hasys.model.errors import ConfigRefused
-from hasys.store.raft.disk import LogDirectory
+from hasys.node.pki import CertificateAuthority
+from hasys.store.log.files import LogDirectory
+from hasys.util.files import ensure_private_directory
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run, cluster_dir, hasys  # noqa: F401  (fixtures)
 

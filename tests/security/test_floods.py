@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from hasys.lease.wire import Grant
-from hasys.store.raft.accepting import MAX_HANDSHAKES
+from hasys.store.log.acceptor import MAX_HANDSHAKES
 from tests.proofs import proves
 from tests.unit.api.cluster import Cluster
 from tests.unit.lease.test_lease_server import TIMING, FakeGuard, running_server

@@ -7,7 +7,7 @@ import random
 import secrets
 
 from hasys.lease.effects import Extend, GrantIgnored, Permit
-from hasys.lease.keeping import LeaseHolder
+from hasys.lease.holder import LeaseHolder
 from hasys.lease.wire import Grant, decode, derive_key, encode
 from hasys.model.timing import PROFILES
 from tests.proofs import proves

@@ -13,7 +13,7 @@ from hasys.api.server import maintenance
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.api.cluster import Cluster
-from tests.unit.store.build import group
+from tests.unit.store.builders import group
 
 pytestmark = pytest.mark.anyio
 

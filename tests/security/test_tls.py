@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import pytest
 
-from hasys.store.raft import accepting
+from hasys.store.log import acceptor
 from tests.certs import issue
 from tests.proofs import proves
 from tests.unit.api.cluster import Cluster
@@ -87,7 +87,7 @@ SetTimeout = Callable[[str, float], None]
 
 @pytest.fixture
 def set_timeout(monkeypatch: pytest.MonkeyPatch) -> SetTimeout:
-    return lambda name, value: monkeypatch.setattr(accepting, name, value)
+    return lambda name, value: monkeypatch.setattr(acceptor, name, value)
 
 
 @proves("T21")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.directories.stage import create_environment, wait_until
+from tests.directories.environment import create_environment, wait_until
 from tests.proofs import proves
 from tests.shares.nfs import NetworkNamespace, NfsServer, start_client
 

@@ -10,9 +10,9 @@ import pytest
 from hasys.lab.cluster import group_manifest
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
-from tests.lab.copied import PATH, VIP, DirectoryWorkload, mount_node_disks
-from tests.lab.stage import lab_or_skip
-from tests.lab.watched import Cluster
+from tests.lab.environment import lab_or_skip
+from tests.lab.instrumented import Cluster
+from tests.lab.replicated_directory import PATH, VIP, DirectoryWorkload, mount_node_disks
 from tests.proofs import proves
 
 pytestmark = [

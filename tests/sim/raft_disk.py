@@ -19,7 +19,7 @@ class _File:
 
 
 class SimulatedDisk:
-    """A stand-in for ``hasys.store.raft.disk.LogDirectory``.
+    """A stand-in for ``hasys.store.log.files.LogDirectory``.
 
     ``operations_until_crash`` is the number of operations that succeed before the machine loses power.
     """

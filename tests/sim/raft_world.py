@@ -12,13 +12,13 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from hasys.model.timing import PROFILES, RHO, Timing, with_drift
-from hasys.store.port import ApplyResult
+from hasys.store.interfaces import ApplyResult
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.journal import WriteJob, open_journal
 from hasys.store.raft.log import ProposalFailure
 from hasys.store.raft.state import OutgoingMessage
 from hasys.v1 import raft_pb2 as pb
-from tests.memory import voters
+from tests.memory_engine import voters
 from tests.sim.raft_disk import PowerCut, SimulatedDisk
 
 TIMING = PROFILES["default"]

@@ -11,10 +11,10 @@ import pytest
 from hasys.lease.buckets import BucketTracker
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.timing import with_drift
-from hasys.placement.shares import distribute_buckets
+from hasys.placement.bucket_distribution import distribute_buckets
 from tests.proofs import proves
 from tests.sim.grants.world import Clock, NetworkConditions, Violation, World
-from tests.sim.histories import assert_caught, seed_range
+from tests.sim.seeds import assert_caught, seed_range
 
 pytestmark = proves("E1", "E2")
 

@@ -8,17 +8,17 @@ from stat import S_IFREG
 
 import pytest
 
-from hasys.replication import disputes, ids
-from hasys.replication.changes import ROOT, STAGING, Renamed
-from hasys.replication.look import Verifier
-from hasys.replication.messages import StartResync
-from hasys.replication.mixture import BACKUP_PREFIX
-from hasys.replication.outside import Callback, IntentRecord
-from hasys.replication.session import ReceiverSession
-from tests.sim.directories.files import Inode
-from tests.sim.directories.stage import ScriptedWorld
+from hasys.directories.protocol import mismatches, object_ids
+from hasys.directories.protocol.changes import ROOT, STAGING, Renamed
+from hasys.directories.protocol.environment import Callback, IntentRecord
+from hasys.directories.protocol.messages import StartResync
+from hasys.directories.protocol.receiver_session import ReceiverSession
+from hasys.directories.protocol.resync_receiver import BACKUP_PREFIX
+from hasys.directories.protocol.verification import Verifier
+from tests.sim.directories.filesystem import Inode
+from tests.sim.directories.scripted import ScriptedWorld
 from tests.sim.directories.world import World, run_simulation
-from tests.sim.histories import seed_range
+from tests.sim.seeds import seed_range
 
 SMALL_TEXT, LARGE_TEXT = "the same", "the same text in many blocks"
 
@@ -118,7 +118,7 @@ def test_checkpoint_during_a_comparison_does_not_erase_the_difference(
 ) -> None:
     """The replica gets a checkpoint that is newer than the primary's records before the primary disconnects it."""
     if not replica_records_it:  # Behave like an earlier release.
-        monkeypatch.setattr(disputes, "records_for_listing", lambda *_: [])
+        monkeypatch.setattr(mismatches, "records_for_listing", lambda *_: [])
     world = _cluster()
     _corrupt(world, "n2")
     primary = world.app().primary
@@ -185,7 +185,7 @@ def test_in_sync_replica_keeps_a_file_that_replaced_a_replicated_one() -> None:
     _plant(world, "n2", b"f", b"mine")
     disk = world.nodes["n2"].disk
     # The real object store assigns an ID to every file that it examines.
-    disk.apply("set", _inode(world, "n2", "d/f"), {"id": ids.preexisting_id(bytes(11))})
+    disk.apply("set", _inode(world, "n2", "d/f"), {"id": object_ids.preexisting_id(bytes(11))})
     world.write("d/f", "new!")
     _recover(world)
     assert world.backup_text("n2") == "mine"

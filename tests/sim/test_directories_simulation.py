@@ -10,18 +10,18 @@ from stat import S_IFDIR, S_IFREG
 import pytest
 
 from hasys.config import TAKEOVER_POLICIES
-from hasys.replication.changes import ROOT, Created, Linked
-from hasys.replication.join import ResyncSender
-from hasys.replication.messages import Listing, ListingReply, ListingStep, PutObject, ToReceiver
-from hasys.replication.outside import Checkpoint, IntentRecord
-from hasys.replication.places import ObjectLocations
-from hasys.replication.work import ALL_EXTENTS
+from hasys.directories.protocol.changes import ROOT, Created, Linked
+from hasys.directories.protocol.environment import Checkpoint, IntentRecord
+from hasys.directories.protocol.messages import Listing, ListingReply, ListingStep, PutObject, ToReceiver
+from hasys.directories.protocol.object_locations import ObjectLocations
+from hasys.directories.protocol.resync_queue import ALL_EXTENTS
+from hasys.directories.protocol.resync_sender import ResyncSender
 from tests.proofs import proves
-from tests.sim.directories.broken import MUTATIONS, SCRIPTED_MUTATIONS, SEEDS, TAKEOVER_MUTATIONS
-from tests.sim.directories.files import Disk, FakeObjectStore
+from tests.sim.directories.filesystem import Disk, FakeObjectStore
 from tests.sim.directories.history import Violation
+from tests.sim.directories.mutations import MUTATIONS, SCRIPTED_MUTATIONS, SEEDS, TAKEOVER_MUTATIONS
 from tests.sim.directories.world import World, run_simulation
-from tests.sim.histories import seed_range
+from tests.sim.seeds import seed_range
 
 
 @proves("D2")

@@ -6,9 +6,9 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.replication.company import SLOW_DISK_REASON
-from hasys.replication.stalls import StallMeter
-from tests.sim.directories.stage import ScriptedWorld
+from hasys.directories.protocol.replica_set import SLOW_DISK_REASON
+from hasys.directories.protocol.stalls import StallMeter
+from tests.sim.directories.scripted import ScriptedWorld
 
 
 def _commit_for(world: ScriptedWorld, seconds: float, pause: float) -> None:

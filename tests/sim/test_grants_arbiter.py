@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from hasys.lease.ballots import DiskRound, LockClaim
-from hasys.lease.granting import Grantor
+from hasys.lease.disk_lock import DiskRound, LockClaim
+from hasys.lease.grantor import Grantor
 from tests.proofs import proves
 from tests.sim.grants.arbiter import (
     ARBITER_PROFILES,
@@ -19,10 +19,10 @@ from tests.sim.grants.arbiter import (
     LeaderIgnoringHolder,
     aggressive_components,
 )
-from tests.sim.grants.history import Components
-from tests.sim.grants.rows import ArbiterScenario
+from tests.sim.grants.simulation import Components
+from tests.sim.grants.two_node_scenarios import ArbiterScenario
 from tests.sim.grants.world import Violation
-from tests.sim.histories import seed_range
+from tests.sim.seeds import seed_range
 
 SEEDS_PER_PROFILE = 8
 """``make histories`` runs thirty times as many."""

@@ -6,11 +6,11 @@ from collections.abc import Mapping
 
 import pytest
 
-from hasys.store.etcd.leading import Election, ElectionTxn
+from hasys.store.etcd.election import Election, ElectionTxn
 from tests.proofs import proves
 from tests.sim.grants.etcd import ETCD_PROFILES, EtcdSimulation, EtcdStore
-from tests.sim.grants.history import Components
-from tests.sim.histories import assert_caught, seed_range
+from tests.sim.grants.simulation import Components
+from tests.sim.seeds import assert_caught, seed_range
 
 SEEDS_PER_PROFILE = 4
 """``make histories`` runs thirty times as many."""

@@ -11,15 +11,14 @@ from functools import partial
 
 import pytest
 
+from hasys.lease.arbiter_locks import ArbiterLocks
 from hasys.lease.buckets import BucketTracker
-from hasys.lease.granting import Grantor
-from hasys.lease.keeping import LeaseHolder
-from hasys.lease.locks import ArbiterLocks
+from hasys.lease.grantor import Grantor
+from hasys.lease.holder import LeaseHolder
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.timing import with_drift
 from tests.proofs import proves
 from tests.sim.grants.arbiter import FastArbiterHolder
-from tests.sim.grants.byhand import HIGH_BUCKETS, LOW_BUCKETS, ManualFarm
 from tests.sim.grants.farms import (
     MUTATIONS,
     AcceptsStaleGrants,
@@ -33,10 +32,11 @@ from tests.sim.grants.farms import (
     holder_factory,
     run_simulation,
 )
-from tests.sim.grants.history import FAULT_PROFILES, TIMINGS, Components
+from tests.sim.grants.manual_farm import HIGH_BUCKETS, LOW_BUCKETS, ManualFarm
+from tests.sim.grants.simulation import FAULT_PROFILES, TIMINGS, Components
 from tests.sim.grants.tokens import TWO_NODE_PROFILES, token_components
 from tests.sim.grants.world import Clock, Violation
-from tests.sim.histories import assert_caught, seed_range
+from tests.sim.seeds import assert_caught, seed_range
 
 pytestmark = proves("E1", "E2")
 

@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from hasys.lease.keeping import LeaseHolder
+from hasys.lease.holder import LeaseHolder
 from hasys.lease.rights import RULES_BY_POLICY, ExtendedBy, OnExpiry, OnProbe, Right
 from tests.proofs import proves
 from tests.sim.grants.arbiter import ArbiterSimulation, FastArbiterHolder
-from tests.sim.grants.history import Components, LeaseSimulation
-from tests.sim.grants.oaths import OverrideSimulation
+from tests.sim.grants.overrides import OverrideSimulation
+from tests.sim.grants.simulation import Components, LeaseSimulation
 from tests.sim.grants.world import Violation
 
 pytestmark = proves("S1a")

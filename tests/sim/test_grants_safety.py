@@ -6,9 +6,9 @@ import pytest
 
 from hasys.model.timing import PROFILES
 from tests.proofs import proves
-from tests.sim.grants.history import FAULT_PROFILES, Components, LeaseSimulation, run_simulation
 from tests.sim.grants.scripts import SCRIPTS
-from tests.sim.histories import seed_range
+from tests.sim.grants.simulation import FAULT_PROFILES, Components, LeaseSimulation, run_simulation
+from tests.sim.seeds import seed_range
 
 SEEDS_PER_PROFILE = 8
 """``make histories`` runs thirty times as many."""

@@ -9,18 +9,18 @@ from typing import Any
 import pytest
 
 from hasys.lease.effects import Effect, TokenDropped
-from hasys.lease.granting import Grantor
-from hasys.lease.holders import GrantRecord
-from hasys.lease.keeping import LeaseHolder
+from hasys.lease.grantor import Grantor
+from hasys.lease.holder import LeaseHolder
+from hasys.lease.possible_holders import GrantRecord
 from hasys.lease.rights import FreedBy
 from hasys.lease.wire import Grant
 from tests.proofs import proves
-from tests.sim.grants.history import Components
-from tests.sim.grants.rows import TwoNodeScenario
+from tests.sim.grants.simulation import Components
 from tests.sim.grants.state import Assign
 from tests.sim.grants.tokens import TWO_NODE_PROFILES, FastTokenHolder, TwoNodeSimulation
+from tests.sim.grants.two_node_scenarios import TwoNodeScenario
 from tests.sim.grants.world import Violation
-from tests.sim.histories import assert_caught, seed_range
+from tests.sim.seeds import assert_caught, seed_range
 
 SEEDS_PER_PROFILE = 8
 """``make histories`` runs thirty times as many."""

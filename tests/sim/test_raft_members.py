@@ -9,21 +9,21 @@ from typing import cast
 
 import pytest
 
-from hasys.api.server.calls import CallContext, CommandWriter
+from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.api.server.maintenance import MaintenanceService
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import NotFound, Refused, Unavailable
-from hasys.store.directory import MemberDirectory
-from hasys.store.machine import ClusterStateMachine
-from hasys.store.port import ReconfigurableEngine
+from hasys.store.interfaces import ReconfigurableEngine
+from hasys.store.log.membership import Membership, pack_snapshot, unpack_snapshot
+from hasys.store.member_directory import MemberDirectory
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.journal import open_journal
-from hasys.store.raft.membership import Membership, pack_snapshot, unpack_snapshot
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2
-from tests.memory import voters
+from tests.memory_engine import voters
 from tests.proofs import proves
-from tests.sim.histories import seed_range
 from tests.sim.raft_world import Machine, RecordingStateMachine, World
+from tests.sim.seeds import seed_range
 
 pytestmark = proves("S2")
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from hasys.store.raft.core import RaftCore
-from tests.sim.histories import seed_range
 from tests.sim.raft_world import World
+from tests.sim.seeds import seed_range
 
 ENTRY_BYTES = 64 * 1024
 """The size of one unreplicated entry."""

@@ -12,12 +12,12 @@ from itertools import pairwise
 import pytest
 
 from hasys.model.timing import PROFILES, Timing
-from hasys.store.port import ApplyResult
+from hasys.store.interfaces import ApplyResult
+from hasys.store.log.transport import PATH_TIMEOUT_SECONDS
 from hasys.store.raft.core import RaftCore
-from hasys.store.raft.leading import ALL_NETWORKS_SECONDS
+from hasys.store.raft.leader import ALL_NETWORKS_SECONDS
 from hasys.store.raft.log import ProposalFailure
 from hasys.store.raft.state import OutgoingMessage
-from hasys.store.raft.transport import PATH_TIMEOUT_SECONDS
 from hasys.v1 import raft_pb2 as pb
 from tests.proofs import proves
 from tests.sim.raft_world import TIMING, World
@@ -711,7 +711,7 @@ def test_member_with_corrupt_journal_requests_admission() -> None:
 @proves("bounds")
 def test_leader_limits_uncommitted_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the memory of a leader without followers would grow for as long as clients write."""
-    monkeypatch.setattr("hasys.store.raft.leading.MAX_UNCOMMITTED_BYTES", 10_000)
+    monkeypatch.setattr("hasys.store.raft.leader.MAX_UNCOMMITTED_BYTES", 10_000)
     world = start_cluster()
     leader = leader_of(world)
     core, now = core_of(world, leader), world.machines[leader].to_local(world.now)

@@ -12,8 +12,8 @@ from collections.abc import Callable
 import pytest
 
 from tests.proofs import proves
-from tests.sim.histories import seed_range
 from tests.sim.raft_world import World
+from tests.sim.seeds import seed_range
 
 
 def stop_or_start(world: World, name: str, power: bool) -> None:

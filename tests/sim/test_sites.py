@@ -7,10 +7,10 @@ from __future__ import annotations
 import pytest
 
 from hasys.config import Member
-from hasys.store.raft.rivals import CHECK_VALID_SECONDS, must_yield
+from hasys.store.raft.competing_sites import CHECK_VALID_SECONDS, must_yield
 from hasys.store.raft.state import OutgoingMessage
 from tests.proofs import proves
-from tests.sim.histories import SEED_MULTIPLIER
+from tests.sim.seeds import SEED_MULTIPLIER
 from tests.sim.test_raft_members import MembershipWorld, commit_write, core_of, start_cluster
 
 pytestmark = proves("A25")

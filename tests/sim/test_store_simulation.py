@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.sim.histories import seed_range
-from tests.sim.store.faults import MUTATIONS
-from tests.sim.store.history import HistoryStats, find_failure, run_plan, shrink
+from tests.sim.seeds import seed_range
+from tests.sim.store.mutations import MUTATIONS
+from tests.sim.store.runner import HistoryStats, find_failure, run_plan, shrink
 from tests.sim.store.schedule import STEP_KINDS, generate_plan
 
 SEED_COUNT = 2

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from hasys.config import Member
+from hasys.store.log.membership import Membership
+from hasys.store.raft.competing_sites import SITE_MAJORITY_WAIT_SECONDS, STARTUP_GRACE_SECONDS
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.journal import open_journal
-from hasys.store.raft.membership import Membership
-from hasys.store.raft.rivals import SITE_MAJORITY_WAIT_SECONDS, STARTUP_GRACE_SECONDS
 from hasys.v1 import raft_pb2 as pb
 from tests.proofs import proves
 from tests.sim.raft_world import Machine, RecordingStateMachine

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from blockbuster import BlockingError
 
-from hasys.store.raft.disk import LogDirectory
+from hasys.store.log.files import LogDirectory
 
 
 @pytest.mark.anyio

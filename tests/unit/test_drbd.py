@@ -13,11 +13,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hasys import drbd as drbd_status
+from hasys.linux import drbd as drbd_status
 from hasys.model import drbd
 from hasys.model.drbd import Peer, StatusParseError, Volume
 from hasys.model.errors import HasysError
-from hasys.resources.drbd import DrbdAdmin
+from hasys.resources.volume.drbd import DrbdAdmin
 from tests.lab.fake_drbd import FakeDrbd
 from tests.proofs import proves
 

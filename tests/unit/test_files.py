@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from hasys.files import read_text, replace_file, replace_files
-from tests.unit.fulldisk import limit_file_size
+from hasys.util.files import read_text, replace_file, replace_files
+from tests.unit.full_disk import limit_file_size
 
 
 def test_replace_file_sets_content_and_mode(tmp_path: Path) -> None:

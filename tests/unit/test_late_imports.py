@@ -22,8 +22,8 @@ LONG_RUNNING_PACKAGES = (
 )
 STARTUP_IMPORTERS = {
     "__main__.py": "it chooses the entry point before any process runs",
-    "resources/ipvs.py": "pyroute2 is there since the agent has read its interfaces",
-    "resources/links.py": "the agent reads its interfaces before anything else",
+    "resources/load_balancer/ipvs.py": "pyroute2 is there since the agent has read its interfaces",
+    "resources/virtual_ip/links.py": "the agent reads its interfaces before anything else",
 }
 
 

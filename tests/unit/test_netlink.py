@@ -10,7 +10,7 @@ from threading import Thread
 
 import pytest
 
-from hasys.netlink import (
+from hasys.linux.netlink import (
     HEADER,
     MAX_DUMP_ATTEMPTS,
     NLM_F_ACK,

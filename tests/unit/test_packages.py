@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from hasys.cli.main import COMMANDS
-from hasys.model.level import LEVEL
-from tools.packages import Release, client, manual, smaller, tree
+from hasys.model.cluster_level import LEVEL
+from tools.packages import Release, client, manpages, shrink, tree
 
 RELEASE = Release("1.2.3", "x86_64", 0)
 SCRIPTS = ["debian/preinst", "debian/postinst", "debian/prerm", "debian/postrm", "home/package", "home/choose-python"]
@@ -38,7 +38,7 @@ def test_files_shared_between_python_versions_are_packaged_once(tmp_path: Path) 
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)
     assert tree.size_kib(tmp_path) == 9
-    smaller.link_duplicates(tmp_path)
+    shrink.link_duplicates(tmp_path)
     assert tree.size_kib(tmp_path) == 6
     assert {name: (tmp_path / name).read_text() for name in texts} == texts
 
@@ -131,7 +131,7 @@ def test_purge_removes_state_directory_without_data(fake_root: FakeRoot) -> None
 
 
 def test_every_command_has_man_page_and_every_shell_has_completion(tmp_path: Path) -> None:
-    manual.write(tmp_path, "1.2.3", 0)
+    manpages.write(tmp_path, "1.2.3", 0)
     pages = {page.stem: page.read_text("utf-8") for page in (tmp_path / "man/man1").iterdir()}
     assert set(pages) == {"hasys", *(f"hasys-{name}" for name in COMMANDS)}
     assert "\\-\\-force" in pages["hasys-failover"]

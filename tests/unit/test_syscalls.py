@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys import syscalls
+from hasys.linux import syscalls
 
 PACKAGE = Path(syscalls.__file__).parent
 NEEDS_NEW_HEADERS = {"posix_spawn", "pidfd_open", "pidfd_send_signal", "P_PIDFD", "memfd_create", "TCP_NOTSENT_LOWAT"}

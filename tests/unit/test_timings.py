@@ -14,7 +14,7 @@ from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.model.errors import ConfigRefused
 from hasys.model.timing import LEGACY_PROFILES, PROFILES, Timing
-from hasys.store.machine import ClusterStateMachine
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 
 ORIGINAL_PROFILES = {

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli import machine
-from hasys.cli.machine import BAD, GOOD, WARN
 from hasys.config import WatchdogConfig
 from hasys.config.reading import load
 from hasys.model.errors import ConfigRefused
+from hasys.node.doctor import host_checks
+from hasys.node.doctor.host_checks import BAD, GOOD, WARN
 
 BASE_CONFIG = "cluster: c\nclusterId: c1\nnode: n1\nmembers:\n- {name: n1, addresses: [127.0.0.1]}\n"
 
@@ -76,27 +76,27 @@ def test_default_timeout_grows_with_lease_ttl(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("mode", "state"), [("off", GOOD), ("auto", WARN), ("required", BAD)])
 def test_doctor_reports_missing_device(tmp_path: Path, mode: str, state: str) -> None:
-    finding = machine.check_watchdog(WatchdogConfig(mode, tmp_path / "watchdog"))
+    finding = host_checks.check_watchdog(WatchdogConfig(mode, tmp_path / "watchdog"))
     assert finding.state == state
     assert state == GOOD or "modprobe" in finding.fix
 
 
 def test_doctor_accepts_missing_device_when_guard_loads_driver(tmp_path: Path) -> None:
-    finding = machine.check_watchdog(WatchdogConfig("required", tmp_path / "watchdog", driver="softdog"))
+    finding = host_checks.check_watchdog(WatchdogConfig("required", tmp_path / "watchdog", driver="softdog"))
     assert (finding.state, "softdog" in finding.detail) == (GOOD, True)
 
 
 @pytest.mark.parametrize(("holder", "state"), [("systemd", BAD), ("hasys", GOOD)])
 def test_doctor_names_process_that_holds_device(monkeypatch: pytest.MonkeyPatch, holder: str, state: str) -> None:
-    monkeypatch.setattr(machine, "_WATCHDOG_CLASS_DIR", Path("/dev"))  # This directory has a "null" entry.
-    monkeypatch.setattr(machine, "_device_holders", lambda _device: [f"{holder} (process 1)"])
-    finding = machine.check_watchdog(WatchdogConfig("required", Path("/dev/null")))
+    monkeypatch.setattr(host_checks, "_WATCHDOG_CLASS_DIR", Path("/dev"))  # This directory has a "null" entry.
+    monkeypatch.setattr(host_checks, "_device_holders", lambda _device: [f"{holder} (process 1)"])
+    finding = host_checks.check_watchdog(WatchdogConfig("required", Path("/dev/null")))
     assert finding.state == state
     assert state == GOOD or finding.detail == "systemd (process 1) has /dev/null"
 
 
 def test_doctor_does_not_arm_existing_watchdog() -> None:
     """Any device works for this test, because the check inspects the device but never opens it."""
-    finding = machine.check_watchdog(WatchdogConfig("required", Path("/dev/null")))
+    finding = host_checks.check_watchdog(WatchdogConfig("required", Path("/dev/null")))
     assert finding.state == GOOD
     assert finding.detail == "required: a watchdog at /dev/null, 10 s"

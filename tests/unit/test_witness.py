@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli.folders import write_cluster
-from hasys.cli.seed import parse_member, plan_cluster
 from hasys.cli.witness import USAGE, main
+from hasys.node.cluster_plan import parse_member, plan_cluster
+from hasys.node.member_directories import write_cluster
 
 
 def test_non_witness_config_is_refused_with_hint_to_use_node_run(

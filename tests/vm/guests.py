@@ -29,9 +29,9 @@ from typing import Any
 from hasys.lab.cluster import hasys_command
 from hasys.lab.frames import ARP_TAGS, Asker
 from hasys.lab.shell import run, until
-from tests.etcds import EtcdServer
-from tests.lab.stage import USE_ETCD
-from tests.vm import gating, uml
+from tests.etcd_server import EtcdServer
+from tests.lab.environment import USE_ETCD
+from tests.vm import uml, uml_nftables
 from tests.vm.steps import SOCKET
 from tests.vm.vmlab import image, qemu
 
@@ -92,8 +92,8 @@ def missing_prerequisite() -> str:
         return "QEMU is missing: apt-get install --no-install-recommends qemu-system-x86 mmdebstrap"
     if shadowed := next((path for path in ("/tmp", "/var") if ROOT.is_relative_to(path)), None):
         return f"guests have a {shadowed} of their own, and would not see {ROOT}: clone it elsewhere"
-    if absent := [program for program in gating.TOOLS if not shutil.which(program)]:
-        return f"{absent[0]} is missing: apt-get install {' '.join(gating.TOOLS)}"
+    if absent := [program for program in uml_nftables.TOOLS if not shutil.which(program)]:
+        return f"{absent[0]} is missing: apt-get install {' '.join(uml_nftables.TOOLS)}"
     if not (shutil.which("mmdebstrap") or (IMAGE_DIR / "contents").exists()):
         return "mmdebstrap is missing: apt-get install --no-install-recommends mmdebstrap"
     return ""

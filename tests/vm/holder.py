@@ -12,11 +12,11 @@ import sys
 import time
 from pathlib import Path
 
-from hasys.cli.supervisor import RoleSpec, Supervisor, SupervisorConfig
 from hasys.config import WatchdogConfig
-from hasys.guard.loop import EventLoop
+from hasys.guard.event_loop import EventLoop
 from hasys.guard.watchdog import WatchdogManager
-from hasys.notify import READY, Notifier, inherited_fds
+from hasys.linux.sd_notify import READY, Notifier, inherited_fds
+from hasys.node.supervisor import RoleSpec, Supervisor, SupervisorConfig
 
 WATCHDOG_SECONDS = int(os.environ.get("HASYS_VM_WATCHDOG", "30"))
 """The watchdog timeout. It spans several incarnations of the guard even under emulation; raise it on a busy host."""

@@ -10,11 +10,11 @@ import yaml
 
 from hasys.lab import booted
 from hasys.lab.cluster import hasys_command
+from tests.lab.commands import CommandResult, run_hasys
 from tests.lab.lifecycle.topologies import Topology
 from tests.lab.lifecycle.workloads import Volume
 from tests.lab.lifecycle.world import World
 from tests.lab.manager import Manager
-from tests.lab.typist import CommandResult, run_hasys
 from tests.vm.guests import build_image
 from tests.vm.servers import GuestCluster, GuestLab
 

@@ -9,12 +9,12 @@ from __future__ import annotations
 import os
 import sys
 
-from tests import warm
+from tests import fork_server
 from tests.vm.patient import extend_timeouts
 
 if __name__ == "__main__":
-    warm.preload()
+    fork_server.preload()
     if "patient" in sys.argv:
         extend_timeouts()
     os.chdir("/")
-    warm.boot(["node", "run", "--config", sys.argv[1]])
+    fork_server.boot(["node", "run", "--config", sys.argv[1]])

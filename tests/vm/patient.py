@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 
-from hasys.store.raft import accepting, transport
+from hasys.store.log import acceptor, transport
 
 TIMEOUT_SECONDS = 60.0
 CLIENT_FACTOR = 10.0
@@ -16,11 +16,11 @@ CLIENT_FACTOR = 10.0
 
 
 def extend_timeouts() -> None:
-    accepting.HANDSHAKE_TIMEOUT_SECONDS = transport.CONNECT_TIMEOUT_SECONDS = TIMEOUT_SECONDS
+    acceptor.HANDSHAKE_TIMEOUT_SECONDS = transport.CONNECT_TIMEOUT_SECONDS = TIMEOUT_SECONDS
 
 
 if __name__ == "__main__":
-    from hasys.api.client.calling import ServerPool
+    from hasys.api.client.rpc_caller import ServerPool
     from hasys.cli.main import app
 
     extend_timeouts()

@@ -19,8 +19,8 @@ from hasys.lab.lab import Lab  # noqa: TID251  # The process tracker cannot see 
 from hasys.lab.machine import Spec
 from hasys.lab.shell import LabError, enter_netns, run
 from hasys.lab.switch import NETWORKS, port_name
-from tests.vm.booted import INIT_PROGRAM, install_systemd_init
 from tests.vm.guests import BOOT_TIMEOUT, IMAGE_DIR, NODES, accelerator, build_image, create_guest, restore_netns
+from tests.vm.systemd_guests import INIT_PROGRAM, install_systemd_init
 
 STATE_DISK_BYTES = 1 << 30
 """The size of the disk that holds the persistent state of a server. Little of it is written."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 import anyio
 from anyio.lowlevel import checkpoint
 
-from hasys.resources.port import DriverContext, ResourceInstance, State
+from hasys.resources.driver import DriverContext, ResourceInstance, State
 from hasys.resources.share import ShareDriver, create_share_driver
 from hasys.v1 import objects_pb2 as pb
 

@@ -13,8 +13,8 @@ from dataclasses import replace
 import pytest
 
 from hasys.lab.played import FAULTS, Play, missing_packages
-from hasys.modules.shelf import builtin_modules
-from hasys.modules.trial import parse_tests
+from hasys.modules.builtin import builtin_modules
+from hasys.modules.test_spec import parse_tests
 from tests.proofs import proves
 from tests.vm.guests import missing_prerequisite
 from tests.vm.servers import GuestCluster, GuestLab, install_packages

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from hasys.lab.shell import run, until
-from hasys.modules.shelf import LIBRARY_DIR
+from hasys.modules.builtin import LIBRARY_DIR
 from tests.proofs import proves
 from tests.vm.guests import (
     BOOT_TIMEOUT,

@@ -1,6 +1,6 @@
 """D1: ``hasys volume`` creates a replicated volume from bare disks, grows it and verifies it.
 
-Run with ``make vm-test``. tests/vm/wired.py describes the setup.
+Run with ``make vm-test``. tests/vm/volume_harness.py describes the setup.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.cli.volume.plan import from_resource_file, render_resource_file
+from hasys.node.volumes.plan import from_resource_file, render_resource_file
 from tests.proofs import proves
 from tests.vm.guests import NODES
 from tests.vm.test_drbd import DrbdEnv
-from tests.vm.wired import append_line, create_volume, run_volume_command, two_guests
+from tests.vm.volume_harness import append_line, create_volume, run_volume_command, two_guests
 
 pytestmark = [
     pytest.mark.long,

@@ -1,6 +1,6 @@
 """D1: the systemd service that brings a volume up at boot, on one node whose peer is off.
 
-Run with ``make vm-test``. tests/vm/booted.py describes the setup.
+Run with ``make vm-test``. tests/vm/systemd_guests.py describes the setup.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from hasys.cli.volume.plan import ReplicaPlan, VolumePlan
+from hasys.node.volumes.plan import ReplicaPlan, VolumePlan
 from tests.proofs import proves
-from tests.vm.booted import SystemdEnv
 from tests.vm.guests import NET, missing_prerequisite
+from tests.vm.systemd_guests import SystemdEnv
 from tests.vm.test_drbd import PORT
 
 pytestmark = [

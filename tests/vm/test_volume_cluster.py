@@ -16,7 +16,7 @@ from hasys.lab.shell import until
 from tests.proofs import proves
 from tests.vm.guests import NODES, READY_TIMEOUT, SLOW_TIMEOUT, VmEnv, missing_prerequisite
 from tests.vm.test_drbd import DrbdEnv
-from tests.vm.wired import bring_up_volume
+from tests.vm.volume_harness import bring_up_volume
 
 pytestmark = [
     pytest.mark.long,

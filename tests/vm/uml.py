@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from hasys.lab.shell import run, until
-from tests.vm import gating
+from tests.vm import uml_nftables
 from tests.vm.vmlab.qemu import mac
 
 PACKAGE, KERNEL = "user-mode-linux", "linux.uml"
@@ -54,7 +54,7 @@ def build(image_dir: Path) -> None:
     if not (image_dir / KERNEL).exists():
         _unpack(image_dir)
     if not (image_dir / "gating").exists():
-        gating.build(image_dir / KERNEL, image_dir / "root")
+        uml_nftables.build(image_dir / KERNEL, image_dir / "root")
         (image_dir / "gating").touch()
 
 

@@ -12,15 +12,15 @@ from pathlib import Path
 import anyio
 from anyio.lowlevel import checkpoint
 
-from hasys.resources.cgroup import Cgroup, node_cgroup_path
-from hasys.resources.drbd import DrbdAdmin
-from hasys.resources.mounts import MountManager
-from hasys.resources.output import OutputFiles
-from hasys.resources.port import DriverContext, ResourceInstance, State
-from hasys.resources.records import RuntimeRecords
-from hasys.resources.replicated_volume import DrbdReplica
-from hasys.resources.service import ServicePaths
-from hasys.resources.shared_disk import SharedDiskDriver
+from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.application.service import ServicePaths
+from hasys.resources.driver import DriverContext, ResourceInstance, State
+from hasys.resources.runtime_records import RuntimeRecords
+from hasys.resources.volume.drbd import DrbdAdmin
+from hasys.resources.volume.mounts import MountManager
+from hasys.resources.volume.replicated_volume import DrbdReplica
+from hasys.resources.volume.shared_disk import SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb
 
 RESOURCE, DEVICE, MOUNT_POINT = "r0", "/dev/drbd0", "/srv/data"

@@ -8,7 +8,7 @@ import platform
 import subprocess
 import tomllib
 
-from tools.packages import ROOT, Release, client, deb, manual, rpm, source, tree, wheels
+from tools.packages import ROOT, Release, client, deb, manpages, rpm, source, tree, wheels
 
 
 def main() -> None:
@@ -24,7 +24,7 @@ def main() -> None:
     dist.mkdir(exist_ok=True)
     formats = arguments.only or ["wheel", "deb", "rpm"]
 
-    manual.write(ROOT / "share", version, release.epoch)
+    manpages.write(ROOT / "share", version, release.epoch)
     wheel, sdist = source.build(release, dist)
     packages = [wheel, sdist, client.build(release, work, dist)]
     if {"deb", "rpm"} & set(formats):

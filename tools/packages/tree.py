@@ -15,7 +15,7 @@ import zipfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from tools.packages import PACKAGING_DIR, smaller
+from tools.packages import PACKAGING_DIR, shrink
 from tools.packages.wheels import ANY_PYTHON
 
 INSTALL_DIR = Path("usr/lib/hasys")
@@ -49,8 +49,8 @@ def build(root: Path, hasys_wheel: Path, wheels: Mapping[str, list[Path]], epoch
             _unpack(wheel, site, root / "usr")
         if python != ANY_PYTHON:
             (site / "hasys.pth").write_text("/usr/lib/hasys/lib/all\n")
-    smaller.strip_debug_symbols(root / INSTALL_DIR / "lib")
-    smaller.link_duplicates(root / INSTALL_DIR / "lib")
+    shrink.strip_debug_symbols(root / INSTALL_DIR / "lib")
+    shrink.link_duplicates(root / INSTALL_DIR / "lib")
     (root / INSTALL_DIR / "pyvenv.cfg").write_text(_PYVENV_CFG)
     shutil.copytree(
         PACKAGING_DIR / "home", root / INSTALL_DIR, ignore=shutil.ignore_patterns("__pycache__"), dirs_exist_ok=True

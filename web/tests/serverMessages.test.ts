@@ -24,7 +24,7 @@ test('program output is not translated', () => {
 })
 
 test('the catalog of the command line can be parsed', () => {
-  const texts = parseCatalog(readFileSync('../hasys/cli/ko.po', 'utf8'))
+  const texts = parseCatalog(readFileSync('../hasys/locale/ko.po', 'utf8'))
   expect(Object.keys(texts).length).toBeGreaterThan(1000)
   expect(texts.Running).toBe('실행 중')
 })

@@ -1,7 +1,7 @@
 """The API client, used by the CLI, the agents and the tests.
 
 Any server of the cluster can handle a request. The client finds one that responds, retries where that is safe until the
-deadline (:mod:`hasys.api.client.calling`), and raises the errors of ``hasys.model.errors``.
+deadline (:mod:`hasys.api.client.rpc_caller`), and raises the errors of ``hasys.model.errors``.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from typing import Self
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.client.behalf import ON_BEHALF_KEY, validated_user
-from hasys.api.client.calling import ServerPool
 from hasys.api.client.context import TIMEOUT, Context, from_node_config, load_context
-from hasys.api.client.managers import join_manager, keep_servers
-from hasys.api.client.statuses import StatusMerger
-from hasys.api.client.watching import WatchMerger
+from hasys.api.client.impersonation import ON_BEHALF_KEY, validated_user
+from hasys.api.client.manager_enrollment import join_manager, keep_servers
+from hasys.api.client.resumable_watch import WatchMerger
+from hasys.api.client.rpc_caller import ServerPool
+from hasys.api.client.status_stream import StatusMerger
 from hasys.api.schema.convert import duration
-from hasys.api.schema.eventfilter import compile_filter
+from hasys.api.schema.event_filter import compile_filter
 from hasys.api.schema.kinds import Ref
 from hasys.v1 import api_pb2
 from hasys.v1 import monitors_pb2 as mpb

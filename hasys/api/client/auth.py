@@ -13,7 +13,7 @@ from functools import lru_cache
 from hashlib import sha256
 from urllib.parse import quote, unquote
 
-from hasys.api.client.behalf import ON_BEHALF_KEY, UserIdentity, decode_user
+from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity, decode_user
 from hasys.api.schema import formats
 from hasys.api.schema.errors import NO_ROLE, Denied, Invalid
 from hasys.v1 import objects_pb2 as pb
@@ -67,7 +67,7 @@ class Caller:
     certificate: str = ""
     """The fingerprint of the certificate, if the caller is a manager."""
     authorized: bool = False
-    """Whether the authorizer (:mod:`hasys.api.server.gate`) has checked the caller's permissions and allowed this
+    """Whether the authorizer (:mod:`hasys.api.server.authorization`) has checked the caller's permissions and allowed this
     call.
     """
 

@@ -11,10 +11,10 @@ import grpc
 from google.protobuf.message import Message
 from grpc_health.v1 import health_pb2
 
-from hasys import cancelled
 from hasys.api.client.auth import LEADER_HEALTH_SERVICE
 from hasys.api.client.tls import CHANNEL_OPTIONS, TlsIdentity
 from hasys.model.errors import HasysError, NoMajority, Unknown
+from hasys.util import cancellation
 
 CONNECT_TIMEOUT = 1.0
 """The seconds that a server may take to accept a connection before it counts as down."""
@@ -147,7 +147,7 @@ async def await_response(call: Any) -> Any:
         call.cancel()
         # If the call has just failed, asyncio would log its error as never retrieved.
         future.add_done_callback(lambda done: done.cancelled() or done.exception())
-        if cancelled.is_task_cancelling():
+        if cancellation.is_task_cancelling():
             raise
         raise Unknown("the connection was closed before the answer") from None
 

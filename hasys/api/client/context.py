@@ -11,8 +11,8 @@ import yaml
 
 from hasys.config import Member, NodeConfig
 from hasys.config.reading import read_yaml
-from hasys.files import check_private, read_text
 from hasys.model.errors import ConfigRefused
+from hasys.util.files import check_private, read_text
 
 TIMEOUT = 5.0
 """The default timeout of a call in seconds, including all retries."""

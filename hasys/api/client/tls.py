@@ -9,8 +9,8 @@ from pathlib import Path
 
 import grpc
 
-from hasys.files import signature
 from hasys.model.errors import ConfigRefused
+from hasys.util.files import signature
 
 log = logging.getLogger(__name__)
 
@@ -139,7 +139,7 @@ CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", 1_000),  # also the timeout of one connection attempt
     ("grpc.max_reconnect_backoff_ms", 1_000),
-    ("grpc.enable_retries", 0),  # retries are decided in hasys/api/client/calling.py
+    ("grpc.enable_retries", 0),  # retries are decided in hasys/api/client/rpc_caller.py
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.enable_http_proxy", 0),  # $https_proxy is for the web and cannot reach the members
 )

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from hasys.api.schema import farms, needs
-from hasys.api.schema.claims import StateReader
+from hasys.api.schema import farms, group_dependencies
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import KINDS, Ref, resource_in
+from hasys.api.schema.resource_claims import StateReader
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -17,7 +17,7 @@ def check_deletion(ref: Ref, view: StateReader) -> list[Fault]:
     if farm := farms.owning_farm(ref, pb.Metadata()):
         return [Fault(ref, "", f"belongs to farm {farm}: change that")]
     if not KINDS[ref.kind].grouped:
-        return needs.check_not_needed(ref, view) if ref.kind == "Group" else []
+        return group_dependencies.check_not_needed(ref, view) if ref.kind == "Group" else []
     dependents = [
         other.name
         for other, obj in sorted(view.members_of(ref.group).items())

@@ -11,7 +11,7 @@ from google.protobuf.message import DecodeError
 
 from hasys.api.schema.kinds import Ref
 from hasys.model.errors import Conflict, HasysError, NoMajority, NotFound, Refused, TimedOut, Unavailable, Unknown
-from hasys.model.lines import one_line
+from hasys.model.log_format import one_line
 from hasys.v1 import api_pb2
 
 FAULTS = "hasys-faults-bin"

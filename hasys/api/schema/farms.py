@@ -8,8 +8,8 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from hasys.api.schema.kinds import Ref, Resource, copy_object, kind_name, ref_of, resource_in, unwrap
 from hasys.api.schema.rules import Problem, fields_of
+from hasys.model.cluster_level import FARM_STICKY_CHANGES
 from hasys.model.farms import MAX_INSTANCES_PER_NODE, farm_of, instance_name, is_instance
-from hasys.model.level import FARM_STICKY_CHANGES
 from hasys.model.records import Phase
 from hasys.v1 import objects_pb2 as pb
 

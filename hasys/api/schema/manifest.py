@@ -16,16 +16,16 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from hasys.api.schema import rules, yamltree
+from hasys.api.schema import rules, yaml_tree
 from hasys.api.schema.convert import parse_duration
 from hasys.api.schema.errors import Fault
-from hasys.api.schema.hints import suggest_list, suggest_name
 from hasys.api.schema.kinds import API_VERSION, KINDS, Kind, Ref, ref_of, wrap
+from hasys.api.schema.manifest_hints import suggest_list, suggest_name
 from hasys.api.schema.render import to_json, to_yaml
 from hasys.api.schema.validation import check_object
-from hasys.api.schema.yamltree import Scalar, YamlList, YamlMapping, YamlSyntaxError, YamlValue, scalar_type
+from hasys.api.schema.yaml_tree import Scalar, YamlList, YamlMapping, YamlSyntaxError, YamlValue, scalar_type
 from hasys.model.errors import Refused
-from hasys.model.lines import one_line
+from hasys.model.log_format import one_line
 from hasys.v1 import objects_pb2 as pb
 
 __all__ = ["InvalidManifest", "ManifestFault", "Manifests", "load", "to_json", "to_yaml"]
@@ -149,7 +149,7 @@ class _Parser:
     def parse_objects(self, text: str) -> Iterator[tuple[pb.Object, _Origin]]:
         """Yield the objects that have no faults, each with its source location."""
         try:
-            for document in yamltree.parse(text):
+            for document in yaml_tree.parse(text):
                 if not (isinstance(document, Scalar) and _is_null(document)):
                     yield from self._parse_document(document)
         except YamlSyntaxError as e:

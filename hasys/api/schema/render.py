@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 from hasys.api.schema.convert import format_duration, format_time
 from hasys.api.schema.kinds import API_VERSION, copy_object, kind_of, unwrap
 from hasys.api.schema.rules import FieldInfo, fields_of, fill_defaults, shorthand_of
-from hasys.api.schema.yamltree import scalar_type
+from hasys.api.schema.yaml_tree import scalar_type
 from hasys.v1 import objects_pb2 as pb
 
 _Dumper: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)

@@ -9,20 +9,9 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Collection, Iterator, Sequence
 
-from hasys.api.schema import access, addresses, balancing, farms, monitors, needs, rules
-from hasys.api.schema.claims import (
-    Disk,
-    StateReader,
-    claims_of,
-    is_going_away,
-    is_same_address,
-    mount_point_of,
-    mount_points_overlap,
-    share_a_node,
-)
+from hasys.api.schema import access, addresses, farms, group_dependencies, load_balancer_rules, monitor_rules, rules
 from hasys.api.schema.convert import requested_timing
 from hasys.api.schema.errors import Fault
-from hasys.api.schema.flow import find_cycle
 from hasys.api.schema.kinds import (
     KINDS,
     MEMBER_KINDS,
@@ -34,6 +23,17 @@ from hasys.api.schema.kinds import (
     resource_in,
     unwrap,
 )
+from hasys.api.schema.resource_claims import (
+    Disk,
+    StateReader,
+    claims_of,
+    is_going_away,
+    is_same_address,
+    mount_point_of,
+    mount_points_overlap,
+    share_a_node,
+)
+from hasys.api.schema.start_order import find_cycle
 from hasys.model.farms import is_instance
 from hasys.model.timing import InvalidTiming
 from hasys.v1 import monitors_pb2 as mpb
@@ -77,7 +77,7 @@ def check_object(obj: pb.Object) -> list[Fault]:
 def _cross_field_problems(message: ObjectMessage) -> Iterator[rules.Problem]:
     """Yield the contradictions between fields that are individually valid."""
     if isinstance(message, pb.Monitor):
-        yield from monitors.check(message.spec)
+        yield from monitor_rules.check(message.spec)
     elif isinstance(message, pb.Cluster):
         try:
             requested_timing(message.spec)
@@ -87,7 +87,7 @@ def _cross_field_problems(message: ObjectMessage) -> Iterator[rules.Problem]:
     elif isinstance(message, pb.Access | pb.Manager):
         yield from access.check(message)
     elif isinstance(message, pb.LoadBalancer):
-        yield from balancing.check(message.spec)
+        yield from load_balancer_rules.check(message.spec)
     elif isinstance(message, pb.Fencing):
         for option in message.spec.options:
             if option == "action":
@@ -135,7 +135,8 @@ class _Validator:
         balancer_groups = {ref.group for ref, _ in self._objects_after_apply("LoadBalancer")}
         for group in sorted(balancer_groups & {ref.group for ref, _ in valid}):
             yield from (
-                Fault(*problems) for problems in balancing.check_start_order(self._resources_after_apply(group))
+                Fault(*problems)
+                for problems in load_balancer_rules.check_start_order(self._resources_after_apply(group))
             )
         changed = [ref.group for ref, obj in valid if self._changes_start_order(ref, obj)]
         for group in dict.fromkeys([*changed, *(ref.group for ref in self._removed)]):
@@ -180,7 +181,10 @@ class _Validator:
             groups = {ref_of(obj): obj for obj in (*self._view.list("Group"), *self._applied.values())}
             others = [obj.group for other, obj in groups.items() if other not in (ref, *self._removed)]
             yield from (Fault(ref, field, message) for field, message in farms.check_instance_limit(group, others))
-        yield from (*self._check_preconditions(ref, group), *needs.check_needs(ref, group, self._view, self._applied))
+        yield from (
+            *self._check_preconditions(ref, group),
+            *group_dependencies.check_needs(ref, group, self._view, self._applied),
+        )
 
     def _check_preconditions(self, ref: Ref, group: pb.Group) -> Iterator[Fault]:
         """Check that each entry of ``failover.gates`` names a monitor of the group that also runs on Standby nodes."""
@@ -226,13 +230,13 @@ class _Validator:
         elif isinstance(member, pb.LoadBalancer) and group is not None:
             yield from self._check_exclusive(ref, member, group)
             nodes = [obj.node for obj in self._view.list("Node")]
-            faults = balancing.check_in_group(member, group, self._resources_after_apply(ref.group), nodes)
+            faults = load_balancer_rules.check_in_group(member, group, self._resources_after_apply(ref.group), nodes)
             yield from (Fault(ref, field, message) for field, message in faults)
 
     def _check_monitor(self, ref: Ref, monitor: pb.Monitor) -> Iterator[Fault]:
         yield from self._check_member(ref)
         resources = {member.name: member.kind for member in self._resources_after_apply(ref.group)}
-        for field, message in monitors.check_references(monitor.spec, resources):
+        for field, message in monitor_rules.check_references(monitor.spec, resources):
             yield Fault(ref, field, message)
         for field, other in (("group.name", monitor.spec.group.name), ("copy.group", monitor.spec.copy.group)):
             if other and self._group_of(Ref("Monitor", other, "")) is None:

@@ -12,13 +12,13 @@ from typing import Any
 
 import grpc
 
-from hasys import cancelled
 from hasys.api.client.auth import REQUEST_ID_KEY, Caller, get_request_id
 from hasys.api.client.tls import CHANNEL_OPTIONS, MAX_CALLS_PER_CONNECTION, TlsIdentity
 from hasys.api.schema.errors import FAULTS, NO_MAJORITY, NOTHING_CHANGED
 from hasys.config import Member, NodeConfig, endpoint
 from hasys.model.errors import NoMajority, Unavailable
-from hasys.store.port import ConsensusEngine, site_recovery_hint
+from hasys.store.interfaces import ConsensusEngine, site_recovery_hint
+from hasys.util import cancellation
 
 LEADER_KEY = "hasys-leader"
 """The trailing metadata key for the leader's addresses, as comma-separated ``IP:PORT``.
@@ -143,7 +143,7 @@ class Forwarder:
             await _relay_error(context, e)
             raise AssertionError("unreachable") from None
         except asyncio.CancelledError:
-            if cancelled.is_task_cancelling():
+            if cancellation.is_task_cancelling():
                 raise
             await context.abort(grpc.StatusCode.UNAVAILABLE, "the leader changed while it worked on this")
             raise AssertionError("unreachable") from None
@@ -168,7 +168,7 @@ class Forwarder:
         except grpc.aio.AioRpcError as e:
             await _relay_error(context, e)
         except asyncio.CancelledError:
-            if cancelled.is_task_cancelling():
+            if cancellation.is_task_cancelling():
                 raise
             await context.abort(grpc.StatusCode.UNAVAILABLE, "the leader changed", ((NOTHING_CHANGED, "1"),))
 

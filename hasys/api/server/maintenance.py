@@ -10,16 +10,16 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from hasys.api.schema.convert import now
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import wrap
-from hasys.api.server.calls import CallContext, CommandWriter
+from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.config import API_PORT, DNS_LABEL, LEASE_PORT, MAX_MEMBERS, MAX_VOTERS, RAFT_PORT, Member, NodeConfig
 from hasys.config.members import member_from, spec_of
-from hasys.model import level
+from hasys.model import cluster_level
+from hasys.model.cluster_view import ClusterView
 from hasys.model.errors import NotFound, Refused, Unavailable
-from hasys.model.view import ClusterView
-from hasys.store import handover
-from hasys.store.directory import MemberDirectory
-from hasys.store.machine import ClusterStateMachine
-from hasys.store.port import ReconfigurableEngine
+from hasys.store.interfaces import ReconfigurableEngine
+from hasys.store.member_directory import MemberDirectory
+from hasys.store.sites import switchover
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 
@@ -56,8 +56,8 @@ class MaintenanceService:
         member = self._validated_member(request)
         if self._directory.get(member.name) is None:
             self._check_no_two_node_policy()
-        if member.site and self._machine.level < level.SITES:
-            raise Refused(level.unsupported_message("another site", level.SITES))
+        if member.site and self._machine.level < cluster_level.SITES:
+            raise Refused(cluster_level.unsupported_message("another site", cluster_level.SITES))
         if member.has_store:
             await self._engine.add_member(member, timeout=MEMBER_CHANGE_TIMEOUT)
             call.committed = True
@@ -206,15 +206,15 @@ class MaintenanceService:
     async def yield_site(self, request: api_pb2.YieldSiteRequest, call: CallContext) -> api_pb2.YieldSiteResponse:
         """Make this site yield to another one. Raise ``Refused`` if no other site is serving."""
         call.caller.require_admin("end a site")
-        if self._machine.level < level.SITE_TAKEOVER:
-            raise Refused(level.unsupported_message("the end of a site", level.SITE_TAKEOVER))
+        if self._machine.level < cluster_level.SITE_TAKEOVER:
+            raise Refused(cluster_level.unsupported_message("the end of a site", cluster_level.SITE_TAKEOVER))
         return api_pb2.YieldSiteResponse(to=self._engine.yield_to_site())
 
     async def move_site(self, request: api_pb2.MoveSiteRequest, call: CallContext) -> api_pb2.MoveSiteResponse:
         """Switch over to the site of the given member. Raise ``Refused`` if the member cannot lead there."""
         call.caller.require_admin("move everything to another site")
-        if self._machine.level < level.SITE_SWITCHOVER:
-            raise Refused(level.unsupported_message("a move to another site", level.SITE_SWITCHOVER))
+        if self._machine.level < cluster_level.SITE_SWITCHOVER:
+            raise Refused(cluster_level.unsupported_message("a move to another site", cluster_level.SITE_SWITCHOVER))
         if self._machine.successor == request.to and not request.check:
             return api_pb2.MoveSiteResponse()  # a retry after a lost response
         member, view = self._directory.get(request.to), self._view()
@@ -230,20 +230,22 @@ class MaintenanceService:
         if view is None:
             raise Unavailable("this server does not lead any more: ask again")
         assume_prepared = request.check and request.plan
-        obstacles = list(handover.list_blockers(member.site, view, groups_run=request.check, prepared=assume_prepared))
+        obstacles = list(
+            switchover.list_blockers(member.site, view, groups_run=request.check, prepared=assume_prepared)
+        )
         if member.name not in (self._config.name, *engine_status.connected):
             obstacles.insert(0, f"the store of {member.name} is not reached")
         if engine_status.competitor:  # after the switchover, this site would serve nothing and yield to it
             obstacles.insert(0, f"{engine_status.competitor} has taken over and serves too: hasys site yield")
         if request.check:
             response = api_pb2.MoveSiteResponse(
-                waits=obstacles, destinations=handover.destinations_at(member.site, view)
+                waits=obstacles, destinations=switchover.destinations_at(member.site, view)
             )
-            if request.prepare and (mutations := handover.prepare_destinations(self._machine, member.site, view)):
+            if request.prepare and (mutations := switchover.prepare_destinations(self._machine, member.site, view)):
                 await self._writer.write(call, mutations)
             return response
         if not obstacles:
-            final_entry = handover.build_final_entry(
+            final_entry = switchover.build_final_entry(
                 self._machine, member.name, call.caller.actor, engine_status.generations_behind
             )
             await self._writer.write(call, final_entry)

@@ -20,16 +20,16 @@ from hasys.api.client.tls import CHANNEL_OPTIONS, TlsIdentity
 from hasys.api.schema.errors import Invalid, from_status, to_status
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.validation import check_objects
-from hasys.api.server.calls import CallContext, RpcMethod
+from hasys.api.server.call_context import CallContext, RpcMethod
 from hasys.api.server.forwarding import Forwarder, grpc_target
-from hasys.api.server.streams import StreamLimiter
+from hasys.api.server.stream_limits import StreamLimiter
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
-from hasys.store.machine import ClusterStateMachine
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-HELPER_COMMAND = (sys.executable, "-P", "-m", "hasys.cli.tell")
+HELPER_COMMAND = (sys.executable, "-P", "-m", "hasys.node.diagnostics_helper")
 """The helper program that inspects the machine."""
 MAX_PATHS = 100
 """The maximum number of paths in one inventory request."""
@@ -132,7 +132,7 @@ class NodesService:
 
     @contextlib.asynccontextmanager
     async def _run_helper(self, *args: str, with_stdin: bool = False) -> AsyncIterator[asyncio.subprocess.Process]:
-        """Run ``hasys.cli.tell`` for the duration of the context. With ``with_stdin``, its input is a pipe."""
+        """Run ``hasys.node.diagnostics_helper`` for the duration of the context. With ``with_stdin``, its input is a pipe."""
         devnull, pipe = asyncio.subprocess.DEVNULL, asyncio.subprocess.PIPE
         child = await asyncio.create_subprocess_exec(
             *HELPER_COMMAND, *args, stdin=pipe if with_stdin else devnull, stdout=pipe, stderr=devnull

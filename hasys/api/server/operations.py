@@ -5,14 +5,14 @@ from __future__ import annotations
 import hashlib
 import secrets
 
-from hasys.api.schema.asked import check_operation
 from hasys.api.schema.convert import format_time, now
 from hasys.api.schema.errors import Denied, Fault, Invalid
 from hasys.api.schema.kinds import Ref
-from hasys.api.server.calls import CallContext, CommandWriter
-from hasys.model import level
+from hasys.api.schema.operation_validation import check_operation
+from hasys.api.server.call_context import CallContext, CommandWriter
+from hasys.model import cluster_level
 from hasys.model.errors import Conflict, NotFound
-from hasys.store.machine import ClusterStateMachine
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 
@@ -105,12 +105,16 @@ def validate_operation(ref: Ref, spec: pb.OperationSpec, machine: ClusterStateMa
     faults = check_operation(ref, spec, machine)
     if not faults:
         kind = pb.OperationSpec.Type.Name(spec.type)
-        required_level = level.operation_level(kind)
+        required_level = cluster_level.operation_level(kind)
         if spec.HasField("at") or spec.HasField("until") or spec.HasField("lasts"):
-            schedule_level = level.SITE_SWITCHOVER if spec.type == pb.OperationSpec.Stop else level.SCHEDULED_OPERATIONS
+            schedule_level = (
+                cluster_level.SITE_SWITCHOVER
+                if spec.type == pb.OperationSpec.Stop
+                else cluster_level.SCHEDULED_OPERATIONS
+            )
             kind, required_level = f"{kind} for a time", max(required_level, schedule_level)
         faults = (
-            [Fault(ref, "spec.type", level.unsupported_message(kind, required_level))]
+            [Fault(ref, "spec.type", cluster_level.unsupported_message(kind, required_level))]
             if required_level > machine.level
             else []
         )

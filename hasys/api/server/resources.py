@@ -7,30 +7,30 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from typing import TypeVar
 
-from hasys.api.schema.claims import find_blockers, find_replaced, without_waiting
 from hasys.api.schema.convert import expand_timing, seconds
 from hasys.api.schema.deletion import check_deletion
 from hasys.api.schema.errors import Fault, Invalid, Relist, TooLarge
-from hasys.api.schema.eventfilter import compile_filter
+from hasys.api.schema.event_filter import compile_filter
 from hasys.api.schema.kinds import KINDS, Ref, has_labels, ref_of, unwrap
+from hasys.api.schema.quorum_rules import check_etcd, check_voters
+from hasys.api.schema.resource_claims import find_blockers, find_replaced, without_waiting
 from hasys.api.schema.rules import fill_defaults
 from hasys.api.schema.validation import check_objects
-from hasys.api.schema.voters import check_etcd, check_voters
-from hasys.api.server.calls import CallContext, CommandWriter, check_outcome
-from hasys.api.server.changes import change_events, has_same_spec
-from hasys.api.server.clocks import DelayEstimator
-from hasys.api.server.copies import plan_record_change
-from hasys.api.server.copyset import plan_set_change
-from hasys.api.server.eventlist import count_missed, select_events
-from hasys.api.server.files import keep_stored_content, with_edited_content
-from hasys.api.server.interfaces import check_address_conflicts, infer_interfaces, unreported_nodes
-from hasys.api.server.reports import MAX_AGE_SECONDS, Receipt, plan_report
-from hasys.api.server.streams import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT, StreamLimiter
-from hasys.model import level
+from hasys.api.server.address_conflicts import check_address_conflicts, infer_interfaces, unreported_nodes
+from hasys.api.server.agent_reports import MAX_AGE_SECONDS, Receipt, plan_report
+from hasys.api.server.call_context import CallContext, CommandWriter, check_outcome
+from hasys.api.server.change_events import change_events, has_same_spec
+from hasys.api.server.config_files import keep_stored_content, with_edited_content
+from hasys.api.server.database_replicas import plan_record_change
+from hasys.api.server.directory_replicas import plan_set_change
+from hasys.api.server.event_list import count_missed, select_events
+from hasys.api.server.report_delay import DelayEstimator
+from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT, StreamLimiter
+from hasys.model import cluster_level
 from hasys.model.errors import Conflict, HasysError, NotFound
-from hasys.store.figures import MAX_REPORTS_PER_SECOND, StoreMetrics
-from hasys.store.machine import ClusterStateMachine
-from hasys.store.neighbourhoods import NodeWatches
+from hasys.store.metrics import MAX_REPORTS_PER_SECOND, StoreMetrics
+from hasys.store.node_watches import NodeWatches
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import monitors_pb2 as mpb
@@ -190,7 +190,7 @@ class ResourcesService:
         faults = faults or list(check_etcd(request.objects if self._in_etcd else ()))
         faults = faults or list(check_address_conflicts(request.objects, self._machine, self._metrics))
         faults = faults or [
-            Fault(ref_of(obj), "kind", level.unsupported_message(feature, required_level))
+            Fault(ref_of(obj), "kind", cluster_level.unsupported_message(feature, required_level))
             for obj in request.objects
             for feature, required_level in (_required_level(obj),)
             if required_level > self._machine.level
@@ -373,17 +373,17 @@ def _required_level(obj: pb.Object) -> tuple[str, int]:
     kind = ref_of(obj).kind
     match kind:
         case "Monitor" if obj.monitor.spec.HasField("copy") or obj.monitor.spec.action == mpb.MonitorSpec.Prefer:
-            return "this monitor", level.PREFERENCES
+            return "this monitor", cluster_level.PREFERENCES
         case "ConfigFile" if obj.config_file.spec.HasField("check"):
-            return "the check of a file", level.CONFIG_FILE_CHECKS
+            return "the check of a file", cluster_level.CONFIG_FILE_CHECKS
         case "VirtualIP" if obj.virtual_ip.spec.nodes:
-            return "an address of some nodes", level.SITE_TAKEOVER
+            return "an address of some nodes", cluster_level.SITE_TAKEOVER
         case "Group" if obj.group.spec.HasField("drill"):
-            return "a schedule of drills", level.DRILLS
+            return "a schedule of drills", cluster_level.DRILLS
         case "Group" if obj.group.spec.mode == pb.GroupSpec.Farm:
-            return "mode Farm", level.FARMS
+            return "mode Farm", cluster_level.FARMS
         case "Group" if any(node.HasField("takeover") for node in obj.group.spec.nodes):
-            return "takeover of a group's node", level.SITES
+            return "takeover of a group's node", cluster_level.SITES
         case "Group" if obj.group.spec.needs:
-            return "a group that needs others", level.FARMS
-    return f"kind {kind}", level.kind_level(kind)
+            return "a group that needs others", cluster_level.FARMS
+    return f"kind {kind}", cluster_level.kind_level(kind)

@@ -7,12 +7,12 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from dataclasses import dataclass
 
-from hasys.api.server.calls import CallContext
-from hasys.api.server.looks import StatusDiffer, StatusSnapshot, requested_groups, select_groups
-from hasys.api.server.streams import StreamLimiter
+from hasys.api.server.call_context import CallContext
+from hasys.api.server.status_snapshot import StatusDiffer, StatusSnapshot, requested_groups, select_groups
+from hasys.api.server.stream_limits import StreamLimiter
 from hasys.model.errors import NotFound, Unavailable
 from hasys.model.farms import is_instance
-from hasys.store.machine import ClusterStateMachine
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2
 
 StatusBuilder = Callable[[api_pb2.StatusResponse, str], Iterator[None]]

@@ -11,15 +11,15 @@ from textual.binding import Binding
 from textual.coordinate import Coordinate
 from textual.widgets import DataTable, Footer, Input, Static
 
+from hasys.cli.commands.operations import describe_operation, format_outcome, operation_errors, run_operation
 from hasys.cli.language import translate
-from hasys.cli.operate import describe_operation, format_outcome, operation_errors, run_operation
-from hasys.cli.output import styled_state
+from hasys.cli.output.printing import styled_state
 from hasys.cli.session import ClusterClient
+from hasys.cli.top.actions import KEY_ACTIONS, ActionPrompt, prompt_for_key
+from hasys.cli.top.cluster_state import COLUMNS, Row, Subject, build_rows, format_headline
 from hasys.cli.top.details import render_details
-from hasys.cli.top.feed import SnapshotFeed
-from hasys.cli.top.offers import KEY_ACTIONS, ActionPrompt, prompt_for_key
-from hasys.cli.top.picture import COLUMNS, Row, Subject, build_rows, format_headline
 from hasys.cli.top.screens import AskScreen, DetailScreen
+from hasys.cli.top.status_feed import SnapshotFeed
 from hasys.model.errors import HasysError
 from hasys.v1 import objects_pb2 as pb
 

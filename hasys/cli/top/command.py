@@ -11,7 +11,7 @@ import sys
 import click
 
 from hasys.cli.context import context_option
-from hasys.cli.extras import requires_extra
+from hasys.cli.optional_dependencies import requires_extra
 from hasys.cli.session import ClusterClient, run_with_client
 from hasys.model.errors import Refused
 

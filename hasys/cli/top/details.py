@@ -9,10 +9,10 @@ from rich.cells import cell_len, set_cell_size
 from hasys.api.schema.convert import format_duration, format_time, nanoseconds
 from hasys.api.schema.kinds import Resource, kind_name, resource_in
 from hasys.cli.language import translate
-from hasys.cli.output import format_elapsed, format_role
-from hasys.cli.statusview import PROCESS_COLUMNS, process_row
-from hasys.cli.top.picture import ClusterSnapshot, Subject
-from hasys.placement import flow
+from hasys.cli.output.printing import format_elapsed, format_role
+from hasys.cli.output.status import PROCESS_COLUMNS, process_row
+from hasys.cli.top.cluster_state import ClusterSnapshot, Subject
+from hasys.placement import start_order
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -75,9 +75,9 @@ def _flow_lines(snapshot: ClusterSnapshot, view: api.GroupView) -> Iterator[str]
 
 
 def _start_order(steps: dict[str, Resource]) -> list[str]:
-    graph = [flow.Step(name, after=frozenset(step.spec.after)) for name, step in steps.items()]
+    graph = [start_order.Step(name, after=frozenset(step.spec.after)) for name, step in steps.items()]
     try:
-        return [name for layer in flow.topological_layers(graph) for name in layer]
+        return [name for layer in start_order.topological_layers(graph) for name in layer]
     except ValueError:  # a partly received change can look like a cycle
         return sorted(steps)
 

@@ -11,8 +11,8 @@ from textual.screen import ModalScreen, Screen
 from textual.widgets import Footer, Input, OptionList, Static
 
 from hasys.cli.language import translate
-from hasys.cli.output import wrap_lines
-from hasys.cli.top.offers import ActionPrompt
+from hasys.cli.output.printing import wrap_lines
+from hasys.cli.top.actions import ActionPrompt
 from hasys.v1 import objects_pb2 as pb
 
 

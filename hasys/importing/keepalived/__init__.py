@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hasys.importing.keepalived import director, lines
-from hasys.importing.keepalived.balancing import VirtualServerTranslator
-from hasys.importing.keepalived.blocks import parse
+from hasys.importing.keepalived import director, preprocessor
 from hasys.importing.keepalived.groups import GroupTranslator, find_failover_units
-from hasys.importing.keepalived.ledger import SettingTracker
+from hasys.importing.keepalived.parser import parse
+from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.keepalived.shutdown import ScriptReader, read_nothing
+from hasys.importing.keepalived.virtual_servers import VirtualServerTranslator
 from hasys.importing.result import ImportResult
 
 __all__ = ["translate"]
@@ -25,11 +25,11 @@ def translate(text: str, nodes: Sequence[str], read_script: ScriptReader = read_
     """
     result = ImportResult()
     names = [node.partition("=")[0] for node in nodes]
-    preprocessed = lines.preprocess(text, names[0])
+    preprocessed = preprocessor.preprocess(text, names[0])
     entries, faults = parse(preprocessed.effective)
     settings = SettingTracker(entries)
     other_settings = {
-        name: SettingTracker(parse(lines.preprocess(text, name).effective)[0])
+        name: SettingTracker(parse(preprocessor.preprocess(text, name).effective)[0])
         for name in names[1:]
         if preprocessed.has_conditions
     }

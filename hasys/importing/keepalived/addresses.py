@@ -6,9 +6,9 @@ import ipaddress
 from collections.abc import Callable, Sequence
 
 from hasys.api.schema import formats
-from hasys.importing.keepalived import reasons
-from hasys.importing.keepalived.blocks import ConfigEntry
-from hasys.importing.keepalived.ledger import SettingTracker
+from hasys.importing.keepalived import unsupported_settings
+from hasys.importing.keepalived.parser import ConfigEntry
+from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.result import ImportResult, to_label
 
 _OPTIONS_WITH_VALUE = ("dev", "label", "scope", "brd", "broadcast", "peer", "preferred_lft", "track_group")
@@ -57,7 +57,7 @@ class AddressTranslator:
         try:
             address = ipaddress.ip_interface(entry.name)
         except ValueError:
-            self._settings.skip(entry, reasons.placeholder_reason(entry) or "is no address")
+            self._settings.skip(entry, unsupported_settings.placeholder_reason(entry) or "is no address")
             return None
         error = formats.check_ip_prefix(str(address))
         line = self._line_by_address.get(str(address.ip))
@@ -107,7 +107,7 @@ def add_ip_command(
     """
     ignored = ("no_track", "to") if kind == "route" else ("no_track",)
     words = ["via" if word == "gw" else word for word in entry.words if word not in ignored]
-    error = reasons.placeholder_reason(entry)
+    error = unsupported_settings.placeholder_reason(entry)
     if not error and set(_UNSUPPORTED_ROUTE_WORDS) & set(words):
         error = f"write it as a Command that runs 'ip {kind} ...', with an undo"
     if error:

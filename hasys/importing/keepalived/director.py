@@ -9,8 +9,8 @@ from contextlib import suppress
 from hasys.api.schema import formats
 from hasys.importing.keepalived.addresses import explicit_device as device_of
 from hasys.importing.keepalived.addresses import interface_fault
-from hasys.importing.keepalived.blocks import ConfigEntry
-from hasys.importing.keepalived.ledger import SettingTracker
+from hasys.importing.keepalived.parser import ConfigEntry
+from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.result import ImportResult, parse_nodes, to_label
 
 _GROUP_NAME = "load-balancer"

@@ -8,12 +8,12 @@ from difflib import get_close_matches
 
 from hasys.importing.keepalived import addresses
 from hasys.importing.keepalived.addresses import AddressTranslator
-from hasys.importing.keepalived.blocks import ConfigEntry
-from hasys.importing.keepalived.ledger import SettingTracker, find_same_instance
-from hasys.importing.keepalived.notifying import NotifyTranslator
-from hasys.importing.keepalived.preference import PriorityTranslator
+from hasys.importing.keepalived.notify_scripts import NotifyTranslator
+from hasys.importing.keepalived.parser import ConfigEntry
+from hasys.importing.keepalived.priorities import PriorityTranslator
+from hasys.importing.keepalived.setting_tracker import SettingTracker, find_same_instance
 from hasys.importing.keepalived.shutdown import ScriptReader
-from hasys.importing.keepalived.tracking import TrackTranslator, clamped_duration
+from hasys.importing.keepalived.track_rules import TrackTranslator, clamped_duration
 from hasys.importing.result import ImportResult, to_label
 
 _DEFAULT_INTERFACE = "eth0"

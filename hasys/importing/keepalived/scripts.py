@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from hasys.api.schema import formats
-from hasys.importing.keepalived import reasons
-from hasys.importing.keepalived.blocks import ConfigEntry
+from hasys.importing.keepalived import unsupported_settings
+from hasys.importing.keepalived.parser import ConfigEntry
 
 _WORD = re.compile(r""" (?: "(?:[^"\\]|\\.)*"? | '(?:[^'\\]|\\.)*'? | \\. | [^\s"'\\]+ )+ """, re.VERBOSE)
 _QUOTES = re.compile(r""" "((?:[^"\\]|\\.)*)"? | '((?:[^'\\]|\\.)*)'? | (\\.) """, re.VERBOSE)
@@ -49,7 +49,9 @@ def parse_script(setting: ConfigEntry, default_user: str = "", *, accepts_user: 
     quoting_hint = "put script and arguments in quotes"
     if not accepts_user:
         ignored_hint = (
-            reasons.same_line_reason(setting) or f"keepalived runs its first word alone: {quoting_hint}" if rest else ""
+            unsupported_settings.same_line_reason(setting) or f"keepalived runs its first word alone: {quoting_hint}"
+            if rest
+            else ""
         )
         return _build_script(text, default_user, (), ignored_hint)
     user, group = (*rest, "", "")[:2]

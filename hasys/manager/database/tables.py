@@ -65,7 +65,7 @@ EVENTS = sa.Table(
     sa.Column("grade", sa.SmallInteger, nullable=False),
     sa.Column("gap", sa.BigInteger),  # if events are missing before this one, the start of the gap
     sa.Column("event", sa.LargeBinary, nullable=False),  # serialized hasys.v1.Event
-    sa.Column("story", sa.Text),  # the group, if this is a lifecycle event (hasys/manager/past/moves.py)
+    sa.Column("story", sa.Text),  # the group, if this is a lifecycle event (hasys/manager/history/moves.py)
     sa.Index("events_of_story", "cluster", "story", "id"),
     sa.Index("events_by_time", "cluster", "id"),
     sa.Index(
@@ -79,7 +79,7 @@ EVENTS = sa.Table(
     sa.Index("events_by_grade", "grade", "id"),
 )
 
-# The full-text index of the events (hasys/manager/past/words.py): FTS5 in SQLite, tsvector in PostgreSQL. Migration
+# The full-text index of the events (hasys/manager/history/search_terms.py): FTS5 in SQLite, tsvector in PostgreSQL. Migration
 # 0002 creates it.
 EVENT_TERMS = sa.table("event_words", sa.column("rowid", sa.BigInteger), sa.column("words", sa.Text))
 
@@ -116,7 +116,7 @@ NODE_METRICS = sa.Table(
     sa.Column("cluster", sa.Text, nullable=False),
     sa.Column("node", sa.Text, nullable=False),
     sa.Column("begin", sa.BigInteger, nullable=False),  # seconds since 1970
-    sa.Column("body", sa.LargeBinary, nullable=False),  # array of floats (hasys/manager/past/figures.py)
+    sa.Column("body", sa.LargeBinary, nullable=False),  # array of floats (hasys/manager/history/node_metrics.py)
     sa.Index("figures_of_node", "cluster", "node", "begin"),
     sa.Index("figures_by_time", "begin"),
 )

@@ -12,10 +12,10 @@ import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from hasys.manager.clusters import WatchedCluster
-from hasys.manager.telling import observed
-from hasys.manager.telling.incidents import RESOLVES
-from hasys.manager.telling.outbox import OutboxEntry, SendDecision
-from hasys.manager.telling.teller import Dispatcher
+from hasys.manager.notifications import observed_events
+from hasys.manager.notifications.dispatcher import Dispatcher
+from hasys.manager.notifications.incidents import RESOLVES
+from hasys.manager.notifications.outbox import OutboxEntry, SendDecision
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.events import Severity
 from hasys.v1 import objects_pb2 as objects
@@ -110,7 +110,9 @@ class Coordinator:
             if requested_at >= queued_at + GRACE_SECONDS and not state.undecided and subjects.isdisjoint(state.pending):
                 # An earlier attempt means that no superior could send at that time. A superior that was absent has not
                 # observed the outage, so it will never report it.
-                is_unseen = entry.attempts and any(item.reason in observed.SEVERITIES for item in incident.events)
+                is_unseen = entry.attempts and any(
+                    item.reason in observed_events.SEVERITIES for item in incident.events
+                )
                 return SendDecision.SEND if is_unseen else SendDecision.DISCARD
         return SendDecision.WAIT
 
@@ -125,9 +127,9 @@ class Coordinator:
                 }
             )
             for event in events:
-                if event.reason in observed.RECOVERIES:
+                if event.reason in observed_events.RECOVERIES:
                     self._open_alerts.discard(subject)
-                elif event.reason in observed.SEVERITIES:
+                elif event.reason in observed_events.SEVERITIES:
                     self._open_alerts.add(subject)
 
     def _clears_own_alert(self, entry: OutboxEntry) -> bool:
@@ -135,7 +137,7 @@ class Coordinator:
 
         A superior that was down during the outage never observed it, so it would not report the recovery.
         """
-        recovers = any(event.reason in observed.RECOVERIES for event in entry.incident.events)
+        recovers = any(event.reason in observed_events.RECOVERIES for event in entry.incident.events)
         return recovers and _subject_digest(entry.contact, entry.incident) in self._open_alerts
 
     def _was_delivered(self, entry: OutboxEntry) -> bool:
@@ -174,7 +176,7 @@ class Coordinator:
 
 
 def _can_send(state: pb.SenderState, entry: OutboxEntry, *, has_majority: bool) -> bool:
-    if state.name == MANAGER_SENDER and entry.incident.node == observed.MANAGER_SUBJECT:
+    if state.name == MANAGER_SENDER and entry.incident.node == observed_events.MANAGER_SUBJECT:
         return False  # the manager does not report its own absence
     return state.working and entry.contact not in state.failing and (state.has_majority or not has_majority)
 

@@ -15,7 +15,7 @@ from google.protobuf.message import DecodeError
 from hasys.manager.notifier.protocol import MAX_RESPONSE_BYTES, Invitation, seal, unseal
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unavailable
-from hasys.model.lines import one_line
+from hasys.model.log_format import one_line
 
 TIMEOUT_SECONDS = 3.0
 """The timeout for one exchange."""

@@ -12,10 +12,10 @@ from pathlib import Path
 from cryptography.fernet import Fernet
 
 from hasys.config import DNS_LABEL
-from hasys.files import replace_file
-from hasys.manager.home import DataDirectory
+from hasys.manager.data_directory import DataDirectory
 from hasys.manager.notifier.protocol import Invitation, ca_digest
 from hasys.model.errors import NotFound, Refused
+from hasys.util.files import replace_file
 
 
 @dataclass(frozen=True, slots=True)

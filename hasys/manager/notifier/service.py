@@ -7,12 +7,12 @@ import time
 from collections.abc import Iterable
 
 from hasys.api.schema.errors import Denied
-from hasys.manager.calls import Requester
 from hasys.manager.clusters import WatchedCluster
+from hasys.manager.notifications.state import NotificationState
 from hasys.manager.notifier.coordinator import Coordinator
 from hasys.manager.notifier.protocol import seal, unseal
 from hasys.manager.notifier.registry import NotifierEntry, NotifierRegistry, derive_peer_key
-from hasys.manager.telling.book import NotificationState
+from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 
 _CONTACT_RECORD_SECONDS = 30.0

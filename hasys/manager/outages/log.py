@@ -12,9 +12,9 @@ import sqlalchemy as sa
 from hasys.manager.clusters import WatchedCluster
 from hasys.manager.database import Database
 from hasys.manager.database.tables import OUTAGE_CHECKPOINTS, OUTAGE_PERIODS
+from hasys.manager.history.event_store import TimeSpan
+from hasys.manager.notifications.state_writer import StateWriter
 from hasys.manager.outages.tracker import GroupState, Period
-from hasys.manager.past.events import TimeSpan
-from hasys.manager.telling.ledger import StateWriter
 from hasys.model.errors import Unavailable
 
 SAVE_INTERVAL_SECONDS = 5.0

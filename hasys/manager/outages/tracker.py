@@ -10,7 +10,7 @@ back and proves otherwise. There are two proofs:
 
 - The leader and its term are unchanged. The majority was never lost, so the events are complete.
 - The group serves, and no event reports that it started. The events arrive later than the status, so the periods are
-  stored as provisional and :mod:`hasys.manager.past.observations` applies this proof.
+  stored as provisional and :mod:`hasys.manager.history.observations` applies this proof.
 """
 
 from __future__ import annotations

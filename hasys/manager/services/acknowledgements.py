@@ -6,13 +6,13 @@ from collections.abc import Iterator
 
 from hasys.api.schema.access import Role
 from hasys.api.schema.errors import Denied
-from hasys.manager.accounts import AccountStore
-from hasys.manager.acknowledging import AcknowledgementStore
-from hasys.manager.calls import Requester
+from hasys.manager.acknowledgements import AcknowledgementStore
+from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.clusters import ClusterRegistry, WatchedCluster
-from hasys.manager.past.events import ALL_TIME, EventStore, StoredEvent
-from hasys.manager.past.history import group_terms
-from hasys.manager.past.words import SearchQuery, SearchTerm, event_group, field_term
+from hasys.manager.history.event_store import ALL_TIME, EventStore, StoredEvent
+from hasys.manager.history.group_history import group_terms
+from hasys.manager.history.search_terms import SearchQuery, SearchTerm, event_group, field_term
+from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound, Refused
 from hasys.model.events import Severity

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from hasys.manager.accounts import AccountStore
-from hasys.manager.calls import Requester
+from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.clusters import ClusterRegistry
+from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 

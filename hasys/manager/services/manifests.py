@@ -12,7 +12,7 @@ from hasys.api.schema.render import dump_yaml, to_json
 from hasys.api.schema.validation import check_object
 from hasys.importing import hasys_v5, keepalived
 from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_fault
-from hasys.manager.calls import Requester
+from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2

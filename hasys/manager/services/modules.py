@@ -7,12 +7,12 @@ import shlex
 from collections.abc import Mapping
 
 from hasys.api.schema.formats import check_label
-from hasys.manager.calls import Requester
+from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
-from hasys.modules import filling
-from hasys.modules.module import Module, Parameter, is_condition_met
-from hasys.modules.shelf import builtin_modules
+from hasys.modules import templates
+from hasys.modules.builtin import builtin_modules
+from hasys.modules.definition import Module, Parameter, is_condition_met
 
 
 def module_message(module: Module) -> pb.Module:
@@ -70,16 +70,18 @@ def render_module(module: Module, request: pb.MakeRequest) -> pb.Made:
                 faults[parameter.name] = str(error)
     if faults:
         return pb.Made(faults=faults)
-    is_complete = is_complete and not filling.needs_new_volume(answers)  # only the install command can create a volume
+    is_complete = is_complete and not templates.needs_new_volume(
+        answers
+    )  # only the install command can create a volume
     variables = {**answers, "group": request.group}
     steps = [step.run for step in module.prepare if is_condition_met(step.when, answers)]
     return pb.Made(
         command=_install_command(module, request, answers),
-        text=filling.render_manifest(module, answers, request.group, request.nodes) if is_complete else "",
-        before=[shlex.join(filling.substitute(argument, variables) for argument in argv) for argv in steps]
+        text=templates.render_manifest(module, answers, request.group, request.nodes) if is_complete else "",
+        before=[shlex.join(templates.substitute(argument, variables) for argument in argv) for argv in steps]
         if is_complete
         else (),
-        notes=filling.render_notes(module, answers, request.group),
+        notes=templates.render_notes(module, answers, request.group),
     )
 
 

@@ -6,17 +6,17 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import TypeVar
 
 from hasys.api.schema.errors import Denied
-from hasys.manager.accounts import AccountStore
-from hasys.manager.calls import Requester
+from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.clusters import ClusterRegistry
-from hasys.manager.live import GroupFilter
-from hasys.manager.telling.book import new_id
-from hasys.manager.telling.contacts import check_contact, restore_secrets, without_secrets
-from hasys.manager.telling.outbox import MACHINE_CHANNELS
-from hasys.manager.telling.rules import check_rule as check_rule
-from hasys.manager.telling.rules import is_expired
-from hasys.manager.telling.teller import Dispatcher, daily_report_date
-from hasys.manager.telling.threads import run_in_thread
+from hasys.manager.live_updates import GroupFilter
+from hasys.manager.notifications.contacts import check_contact, restore_secrets, without_secrets
+from hasys.manager.notifications.dispatcher import Dispatcher, daily_report_date
+from hasys.manager.notifications.outbox import MACHINE_CHANNELS
+from hasys.manager.notifications.rules import check_rule as check_rule
+from hasys.manager.notifications.rules import is_expired
+from hasys.manager.notifications.send_threads import run_in_thread
+from hasys.manager.notifications.state import new_id
+from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound, Refused
 from hasys.model.events import Severity

@@ -13,10 +13,9 @@ from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
 from hasys.model.records import RECOVERY_JUMP
 from hasys.model.timing import Timing, format_seconds
 from hasys.store.etcd import snapshots
-from hasys.store.etcd.appending import Appender
+from hasys.store.etcd.appender import Appender
 from hasys.store.etcd.client import EtcdClient, QuotaExceeded, TlsFiles
-from hasys.store.etcd.company import PeerMonitor, quorum_critical_members, server_errors
-from hasys.store.etcd.former import retire_local_log
+from hasys.store.etcd.election import Election, ElectionTxn, LeaderRecord, TxnKind
 from hasys.store.etcd.keys import (
     KeyLayout,
     build_election_txn,
@@ -27,22 +26,23 @@ from hasys.store.etcd.keys import (
     revision_equals,
     value_equals,
 )
-from hasys.store.etcd.leading import Election, ElectionTxn, LeaderRecord, TxnKind
 from hasys.store.etcd.log import TXN_TIMEOUT_SECONDS, EtcdLog, LogCallbacks
-from hasys.store.etcd.roster import EtcdMembership
-from hasys.store.etcd.upkeep import MaintenanceMonitor
+from hasys.store.etcd.maintenance import MaintenanceMonitor
+from hasys.store.etcd.membership import EtcdMembership
+from hasys.store.etcd.peer_monitor import PeerMonitor, quorum_critical_members, server_errors
+from hasys.store.etcd.retired_log import retire_local_log
 from hasys.store.etcd.v3 import rpc_pb2 as pb
-from hasys.store.hearing import merge_faults
-from hasys.store.listeners import Listeners
-from hasys.store.port import ApplyResult, EngineStatus, LeadershipProof, StateMachine
-from hasys.store.raft.membership import Membership
-from hasys.store.raft.proposals import ProposalQueue
+from hasys.store.interfaces import ApplyResult, EngineStatus, LeadershipProof, StateMachine
+from hasys.store.leader.reachability import merge_faults
+from hasys.store.log.listeners import Listeners
+from hasys.store.log.membership import Membership
+from hasys.store.log.proposals import ProposalQueue
 
 log = logging.getLogger(__name__)
 
 
 class EtcdEngine:
-    """An implementation of ``hasys.store.port.ReconfigurableEngine`` on top of etcd.
+    """An implementation of ``hasys.store.interfaces.ReconfigurableEngine`` on top of etcd.
 
     Use it in one event loop only. :meth:`run` serves until it is cancelled.
     """

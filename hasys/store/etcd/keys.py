@@ -8,7 +8,7 @@ import zlib
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass
 
-from hasys.store.etcd.leading import ElectionTxn, LeaderRecord, TxnKind
+from hasys.store.etcd.election import ElectionTxn, LeaderRecord, TxnKind
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 
 MAX_VALUE_BYTES = 1024 * 1024

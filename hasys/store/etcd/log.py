@@ -7,14 +7,14 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 
-from hasys.cancelled import is_task_cancelling
 from hasys.model.errors import HasysError
 from hasys.store.etcd.client import EtcdClient, RevisionCompacted
+from hasys.store.etcd.election import NO_LEADER, Election, LeaderRecord
 from hasys.store.etcd.keys import NO_SNAPSHOT, KeyLayout, LogCorrupt, SnapshotManifest, get, prefix_end
-from hasys.store.etcd.leading import NO_LEADER, Election, LeaderRecord
 from hasys.store.etcd.replay import LoadedLog, LogReplayer
 from hasys.store.etcd.v3 import rpc_pb2 as pb
-from hasys.store.port import ApplyResult, StateMachine
+from hasys.store.interfaces import ApplyResult, StateMachine
+from hasys.util.cancellation import is_task_cancelling
 
 PAGE_KEYS = 64
 """Number of keys per response while the log is loaded."""

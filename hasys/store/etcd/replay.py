@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from hasys.store.etcd.keys import KeyLayout, LogCorrupt, SnapshotManifest, unpack_commands
 from hasys.store.etcd.v3 import rpc_pb2 as pb
-from hasys.store.port import ApplyResult, StateMachine
+from hasys.store.interfaces import ApplyResult, StateMachine
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,7 +30,7 @@ WARN_AFTER_SECONDS = 2.0
 
 
 class Admission:
-    """The joining member's side of admission. The leader's side is in :mod:`hasys.store.raft.changing`.
+    """The joining member's side of admission. The leader's side is in :mod:`hasys.store.raft.membership_changes`.
 
     ``loss_reason`` says why the journal was lost, if it was. ``on_admitted`` is called when the member may vote.
     """

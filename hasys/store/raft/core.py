@@ -15,13 +15,14 @@ from collections.abc import Callable
 
 from hasys.config import Member
 from hasys.model.timing import Timing
-from hasys.store.port import ApplyResult, LeadershipProof, StateMachine
+from hasys.store.interfaces import ApplyResult, LeadershipProof, StateMachine
+from hasys.store.log.membership import Membership
 from hasys.store.raft.admission import Admission
-from hasys.store.raft.changing import MembershipChanger
+from hasys.store.raft.competing_sites import CompetingSites
 from hasys.store.raft.elections import Elections
-from hasys.store.raft.following import Follower, ProposalForwarder
+from hasys.store.raft.follower import Follower, ProposalForwarder
 from hasys.store.raft.journal import FIRST_INDEX, OpenedJournal, WriteJob
-from hasys.store.raft.leading import ConfirmCallback, Heartbeats, LeadershipTransfer, LogReplicator
+from hasys.store.raft.leader import ConfirmCallback, Heartbeats, LeadershipTransfer, LogReplicator
 from hasys.store.raft.log import (
     ENTRY_ADMISSION,
     ENTRY_COMMAND,
@@ -31,9 +32,8 @@ from hasys.store.raft.log import (
     ProposalFailure,
     SafetyViolation,
 )
-from hasys.store.raft.membership import Membership
+from hasys.store.raft.membership_changes import MembershipChanger
 from hasys.store.raft.progress import Progress, ProgressTracker
-from hasys.store.raft.rivals import CompetingSites
 from hasys.store.raft.state import RaftState
 from hasys.v1 import raft_pb2 as pb
 

@@ -18,19 +18,19 @@ from typing import TypeVar
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import Refused, Unavailable, Unknown
 from hasys.model.timing import Timing, format_seconds
-from hasys.store.alone import TakeoverCheck
-from hasys.store.listeners import Listeners, wait_for_call
-from hasys.store.port import ApplyResult, EngineStatus, LeadershipProof, StateMachine
-from hasys.store.raft.alarm import DeadlineTimer
+from hasys.store.interfaces import ApplyResult, EngineStatus, LeadershipProof, StateMachine
+from hasys.store.log.connections import TlsContexts
+from hasys.store.log.files import LogDirectory
+from hasys.store.log.listeners import Listeners, wait_for_call
+from hasys.store.log.membership import Membership, StartupInfo
+from hasys.store.log.proposals import ProposalQueue
+from hasys.store.log.shutdown_reasons import DiskFailed, YieldToSite
+from hasys.store.log.timer import DeadlineTimer
+from hasys.store.log.transport import Transport, TransportCallbacks
 from hasys.store.raft.core import RaftCore
-from hasys.store.raft.disk import LogDirectory
-from hasys.store.raft.endings import DiskFailed, YieldToSite
+from hasys.store.raft.engine_status import build_status
 from hasys.store.raft.journal import OpenedJournal, WriteJob, open_journal
-from hasys.store.raft.links import TlsContexts
-from hasys.store.raft.membership import Membership, StartupInfo
-from hasys.store.raft.proposals import ProposalQueue
-from hasys.store.raft.standing import build_status
-from hasys.store.raft.transport import Transport, TransportCallbacks
+from hasys.store.sites.takeover_check import TakeoverCheck
 from hasys.v1 import raft_pb2 as pb
 
 _Result = TypeVar("_Result")
@@ -39,7 +39,7 @@ log = logging.getLogger(__name__)
 
 
 class RaftEngine:
-    """An implementation of ``hasys.store.port.ReconfigurableEngine`` with embedded Raft.
+    """An implementation of ``hasys.store.interfaces.ReconfigurableEngine`` with embedded Raft.
 
     Use it in one event loop only. :meth:`run` serves until it is cancelled.
     """

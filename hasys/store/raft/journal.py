@@ -23,9 +23,9 @@ from dataclasses import dataclass
 
 from google.protobuf.message import DecodeError
 
-from hasys.store.raft import frames
-from hasys.store.raft.disk import LogDirectory, replace_atomically
-from hasys.store.raft.frames import CorruptData, SnapshotFile, SyncMarker
+from hasys.store.log import file_format
+from hasys.store.log.file_format import CorruptData, SnapshotFile, SyncMarker
+from hasys.store.log.files import LogDirectory, replace_atomically
 from hasys.v1 import raft_pb2 as pb
 
 JOURNAL_FILE = "journal"
@@ -71,7 +71,7 @@ class Journal:
         """The sequence number of the latest record of the term, vote or voting status."""
         self.bytes_written = 0
         """The bytes of commands that were appended since the file was last replaced."""
-        self._salt = frames.new_salt()
+        self._salt = file_format.new_salt()
         self._serial = 0
         self._marker_pair: int | None = None
         """The pair of marker slots that belongs to the current journal file, or None if there are no markers yet."""
@@ -193,7 +193,7 @@ class Journal:
         else:
             self._serial += 1
             payload = pb.Batch(records=self._pending).SerializeToString()
-            data = frames.encode_batch(self._salt, self._serial, payload)
+            data = file_format.encode_batch(self._salt, self._serial, payload)
             self._job = WriteJob(self.seq, _AppendBatch(self._directory, data, self._current_marker()))
         self._pending = []
         return self._job
@@ -207,9 +207,9 @@ class Journal:
             pb.Record(ballot=pb.Ballot(term=self.term, voted_for=self.voted_for)),
         ]
         records += [pb.Record(entry=pb.LogEntry(index=i, term=t, command=c)) for c, i, t in self.items[1:]]
-        self._salt, self._serial = frames.new_salt(), 1
-        data = frames.encode_header(self._salt)
-        data += frames.encode_batch(self._salt, 1, pb.Batch(records=records).SerializeToString())
+        self._salt, self._serial = file_format.new_salt(), 1
+        data = file_format.encode_header(self._salt)
+        data += file_format.encode_batch(self._salt, 1, pb.Batch(records=records).SerializeToString())
         snapshot = self.snapshot if self._snapshot_due else None
         self._rewrite_due = self._snapshot_due = False
         is_first, self._marker_pair = (
@@ -255,7 +255,7 @@ class Journal:
 
 def _write_marker(directory: LogDirectory, marker: SyncMarker) -> None:
     directory.overwrite(
-        MARKERS_FILE, marker.slot * frames.MARKER_SLOT_BYTES, frames.encode_marker(marker.salt, marker.serial)
+        MARKERS_FILE, marker.slot * file_format.MARKER_SLOT_BYTES, file_format.encode_marker(marker.salt, marker.serial)
     )
 
 
@@ -288,9 +288,9 @@ class _RewriteJournal:
     def __call__(self) -> None:
         """Write the snapshot first, because a journal whose base has no snapshot would have lost its entries."""
         if self.snapshot is not None:
-            replace_atomically(self.disk, SNAPSHOT_FILE, frames.encode_snapshot(self.snapshot))
+            replace_atomically(self.disk, SNAPSHOT_FILE, file_format.encode_snapshot(self.snapshot))
         if self.is_first:
-            replace_atomically(self.disk, MARKERS_FILE, frames.new_marker_file(self.marker_before.salt))
+            replace_atomically(self.disk, MARKERS_FILE, file_format.new_marker_file(self.marker_before.salt))
         else:
             self.disk.sync_directory()  # or a power failure could restore a journal without its marker
             _write_marker(self.disk, self.marker_before)
@@ -333,12 +333,12 @@ def load_journal(directory: LogDirectory) -> Journal | None:
     """Read the journal without changing any file. Return None if there never was one. Raises :class:`CorruptData`."""
     data = directory.read(JOURNAL_FILE)
     raw_snapshot = directory.read(SNAPSHOT_FILE)
-    markers = frames.decode_markers(directory.read(MARKERS_FILE) or b"")
+    markers = file_format.decode_markers(directory.read(MARKERS_FILE) or b"")
     if data is None:
         _check_never_written(raw_snapshot is not None, markers)
         return None
     return _rebuild(
-        directory, data, frames.decode_snapshot(raw_snapshot) if raw_snapshot is not None else None, markers
+        directory, data, file_format.decode_snapshot(raw_snapshot) if raw_snapshot is not None else None, markers
     )
 
 
@@ -366,8 +366,8 @@ def _quarantine(directory: LogDirectory) -> None:
 
 def _rebuild(directory: LogDirectory, data: bytes, snapshot: SnapshotFile | None, markers: list[SyncMarker]) -> Journal:
     journal = Journal(directory, 0, voting=False)
-    payloads = frames.decode_journal(data)
-    _check_length(journal, len(payloads), [marker for marker in markers if marker.salt == frames.salt_of(data)])
+    payloads = file_format.decode_journal(data)
+    _check_length(journal, len(payloads), [marker for marker in markers if marker.salt == file_format.salt_of(data)])
     for payload in payloads:
         for record in _decode_records(payload):
             _replay(journal, record)

@@ -8,10 +8,10 @@ from itertools import islice
 
 from google.protobuf.message import DecodeError
 
-from hasys.store.port import ApplyResult, StateMachine
-from hasys.store.raft.frames import SnapshotFile
+from hasys.store.interfaces import ApplyResult, StateMachine
+from hasys.store.log.file_format import SnapshotFile
+from hasys.store.log.membership import Membership, MembershipTracker, pack_snapshot, unpack_snapshot
 from hasys.store.raft.journal import FIRST_INDEX, Journal
-from hasys.store.raft.membership import Membership, MembershipTracker, pack_snapshot, unpack_snapshot
 from hasys.v1 import raft_pb2 as pb
 
 ENTRY_COMMAND, ENTRY_ADMISSION, ENTRY_MEMBERSHIP, ENTRY_END = bytes([0]), bytes([16]), bytes([17]), bytes([18])

@@ -13,9 +13,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from hasys.store.raft.frames import SnapshotFile
+from hasys.store.log.file_format import SnapshotFile
+from hasys.store.log.membership import MembershipTracker
 from hasys.store.raft.journal import FIRST_INDEX, Journal
-from hasys.store.raft.membership import MembershipTracker
 from hasys.v1 import raft_pb2 as pb
 
 Number = TypeVar("Number", bound=float)

@@ -8,11 +8,11 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from hasys.model.timing import Timing
-from hasys.store.port import ApplyResult, StateMachine
+from hasys.store.interfaces import ApplyResult, StateMachine
+from hasys.store.log.membership import Membership, MembershipTracker
 from hasys.store.raft.journal import FIRST_INDEX, Journal
-from hasys.store.raft.library import PySyncObjAdapter
 from hasys.store.raft.log import RaftLog
-from hasys.store.raft.membership import Membership, MembershipTracker
+from hasys.store.raft.pysyncobj_adapter import PySyncObjAdapter
 from hasys.v1 import raft_pb2 as pb
 
 MAX_HELD_MESSAGES = 4096
@@ -121,7 +121,7 @@ class RaftState:
 
         The message is held until the current term, vote and voting status are on disk, because a member must still know
         after a power failure what it has told others. Entries have their own durability rule; see
-        :mod:`hasys.store.raft.following` and :mod:`hasys.store.raft.leading`.
+        :mod:`hasys.store.raft.follower` and :mod:`hasys.store.raft.leader`.
         """
         journal = self.journal
         message = pb.Message(term=self.term, incarnation=journal.incarnation, voting=journal.voting, **body)

@@ -14,10 +14,10 @@ import time
 from pathlib import Path
 
 from hasys.lab.shell import LabError
-from tests.lab.apart import unshare_mounts
+from tests.lab.disasters.environment import DisasterEnv, disaster_env
 from tests.lab.disasters.round import run_round
 from tests.lab.disasters.schedule import generate_schedule
-from tests.lab.disasters.stage import DisasterEnv, disaster_env
+from tests.lab.mount_namespace import unshare_mounts
 
 
 def main() -> int:

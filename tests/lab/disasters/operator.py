@@ -11,9 +11,9 @@ import time
 
 from hasys.lab.cluster import group_of
 from hasys.lab.feed import Status
+from tests.lab.disasters.environment import GROUP, DisasterEnv
 from tests.lab.disasters.schedule import PRIMARY_SITE_MEMBERS, REMOTE_NODE
-from tests.lab.disasters.stage import GROUP, DisasterEnv
-from tests.lab.faraway import REMOTE_SITE
+from tests.lab.remote_site import REMOTE_SITE
 
 AWAITING_CONFIRMATION = "may have taken over and does not answer"
 

@@ -9,8 +9,8 @@ from contextlib import suppress
 from hasys.lab.shell import LabError, until
 from hasys.lab.switch import Direction
 from tests.lab.disasters import operator
+from tests.lab.disasters.environment import DisasterEnv, Violation
 from tests.lab.disasters.schedule import Action
-from tests.lab.disasters.stage import DisasterEnv, Violation
 
 RECOVERY_TIMEOUT_SECONDS = 240.0
 """The time within which the cluster must be healthy after all machines have power and can reach each other."""

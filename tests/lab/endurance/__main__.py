@@ -14,11 +14,11 @@ from pathlib import Path
 
 from hasys.lab.lab import missing
 from hasys.lab.shell import LabError
-from tests.lab.endurance.judged import run_load
 from tests.lab.endurance.loads import LOADS, leave_cgroup, memory_cgroup
-from tests.lab.faraway import SLOW_WAN, start_two_sites
-from tests.lab.stage import GROUP, MANIFEST, PORT, VIP, VIP6, FailoverEnv
-from tests.lab.watched import Cluster, Lab
+from tests.lab.endurance.runner import run_load
+from tests.lab.environment import GROUP, MANIFEST, PORT, VIP, VIP6, FailoverEnv
+from tests.lab.instrumented import Cluster, Lab
+from tests.lab.remote_site import SLOW_WAN, start_two_sites
 from tests.matrix.clocks import build_clock_library
 
 

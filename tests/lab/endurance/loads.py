@@ -20,8 +20,8 @@ from pathlib import Path
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from tests.lab.endurance import writer
-from tests.lab.faraway import start_shop
-from tests.lab.stage import GROUP, FailoverEnv
+from tests.lab.environment import GROUP, FailoverEnv
+from tests.lab.remote_site import start_shop
 
 MEMORY_CONTROLLER = Path("/sys/fs/cgroup/memory")
 """The memory controller of cgroup v1. The memory load is skipped on hosts without it."""

@@ -11,12 +11,12 @@ import time
 from pathlib import Path
 
 from hasys.lab.shell import LabError
-from tests.lab.apart import unshare_mounts
 from tests.lab.lifecycle.runner import run
 from tests.lab.lifecycle.steps import STEPS
 from tests.lab.lifecycle.topologies import TOPOLOGIES
 from tests.lab.lifecycle.workloads import WORKLOADS
 from tests.lab.lifecycle.world import running_world
+from tests.lab.mount_namespace import unshare_mounts
 
 
 def main() -> int:

@@ -17,9 +17,9 @@ from hasys.lab.feed import Status
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, run, until
 from tests.lab import disks
+from tests.lab.instrumented import Cluster
 from tests.lab.lifecycle import client, fileserver
 from tests.lab.lifecycle.topologies import DR_NODE, Topology
-from tests.lab.watched import Cluster
 
 INITIAL = range(1, 301)
 """The numbers that each service holds before hasys manages it."""

@@ -13,11 +13,11 @@ from pathlib import Path
 from hasys.lab.cluster import group_of
 from hasys.lab.feed import Status
 from hasys.lab.shell import LabError
+from tests.lab.commands import CommandResult, run_hasys
+from tests.lab.instrumented import Cluster, Lab
 from tests.lab.lifecycle.topologies import Topology
 from tests.lab.lifecycle.workloads import WORKLOADS, Workload, is_supported
 from tests.lab.manager import Manager
-from tests.lab.typist import CommandResult, run_hasys
-from tests.lab.watched import Cluster, Lab
 
 EXPORTS = Path("/run/exports")
 """Where a node exports its quarantine entries. Each machine of the lab has its own /run."""

@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.lab.shell import LabError
-from tests.lab.stage import FailoverEnv
+from tests.lab.environment import FailoverEnv
 from tests.lab.storm.round import chaos_env, run_round
 from tests.lab.storm.schedule import generate_schedule
 

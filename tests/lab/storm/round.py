@@ -10,14 +10,14 @@ from pathlib import Path
 
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from hasys.lab.shell import until
-from tests.lab import copied
+from tests.lab import replicated_directory
 from tests.lab.disks import TwoKernelDisk
-from tests.lab.stage import GROUP, PORT, VIP, VIP6, FailoverEnv
-from tests.lab.storm import app, judge
-from tests.lab.storm.damage import FaultState
+from tests.lab.environment import GROUP, PORT, VIP, VIP6, FailoverEnv
+from tests.lab.instrumented import Cluster, Lab, disk_manifest
+from tests.lab.storm import app, checks
+from tests.lab.storm.fault_state import FaultState
+from tests.lab.storm.injector import NOTES_GROUP, FaultInjector
 from tests.lab.storm.schedule import SETTLE_SECONDS, ScheduledFault
-from tests.lab.storm.strikes import NOTES_GROUP, FaultInjector
-from tests.lab.watched import Cluster, Lab, disk_manifest
 
 RECOVERY_TIMEOUT_SECONDS = 45.0
 """The time after the repair within which every group must run and have a Standby (L4)."""
@@ -42,7 +42,7 @@ def chaos_env(profile: str = "default") -> Iterator[tuple[FailoverEnv, Path]]:
         heartbeat_dir.mkdir()
         cluster = Cluster(lab, profile=profile)
         cluster.start()
-        copied.mount_node_disks(cluster)
+        replicated_directory.mount_node_disks(cluster)
         cluster.wait_ready()
         disk = TwoKernelDisk(lab.record.data / "disk.img", [cluster.machine(n) for n in cluster.nodes])
         lab.on_close(disk.close)
@@ -55,7 +55,7 @@ def chaos_env(profile: str = "default") -> Iterator[tuple[FailoverEnv, Path]]:
             + group_manifest(NOTES_GROUP)
             + group_manifest(DISK_GROUP)
             + disk_manifest(disk.device, str(lab.record.data / DISK_GROUP), group=DISK_GROUP, extra=SLOW_UNMOUNT)
-            + copied.manifest(SHOP_ADDRESS, exclude=["local"])
+            + replicated_directory.manifest(SHOP_ADDRESS, exclude=["local"])
         )
         cluster.wait_running(DISK_GROUP)
         cluster.wait_running(GROUP)
@@ -67,15 +67,15 @@ def chaos_env(profile: str = "default") -> Iterator[tuple[FailoverEnv, Path]]:
         yield env, heartbeat_dir
 
 
-def shop_workload(cluster: Cluster) -> copied.DirectoryWorkload:
+def shop_workload(cluster: Cluster) -> replicated_directory.DirectoryWorkload:
     """Return the workload of the group that has the replicated directory."""
-    return copied.DirectoryWorkload(cluster, cluster.lab.record.data / "answered")
+    return replicated_directory.DirectoryWorkload(cluster, cluster.lab.record.data / "answered")
 
 
 def run_round(env: FailoverEnv, heartbeat_dir: Path, faults: list[ScheduledFault], log: Log) -> float:
     """Run one round, and return the longest outage that the client saw, in seconds.
 
-    Raises :class:`tests.lab.storm.judge.Violation`, or :class:`TimeoutError` if the repaired cluster does not recover
+    Raises :class:`tests.lab.storm.checks.Violation`, or :class:`TimeoutError` if the repaired cluster does not recover
     (L4).
     """
     since = time.monotonic()
@@ -85,21 +85,21 @@ def run_round(env: FailoverEnv, heartbeat_dir: Path, faults: list[ScheduledFault
             _sleep(fault.delay)
             log(f"  {time.monotonic() - since:6.2f} s  {injector.inject(fault)}")
         _sleep(SETTLE_SECONDS)
-        judge.check_single_holder(env, heartbeat_dir, since, guarded=not injector.state.unguarded)
-        if injector.state.must_serve() and not judge.is_served(env, since):
-            raise judge.Violation(
-                f"L1: not served {SETTLE_SECONDS:g} s after the last fault: {judge.check_status(env)}"
+        checks.check_single_holder(env, heartbeat_dir, since, guarded=not injector.state.unguarded)
+        if injector.state.must_serve() and not checks.is_served(env, since):
+            raise checks.Violation(
+                f"L1: not served {SETTLE_SECONDS:g} s after the last fault: {checks.check_status(env)}"
             )
-        if not judge.is_served(env, since):
-            log(f"          not served, as may be; status: {judge.check_status(env)}")
+        if not checks.is_served(env, since):
+            log(f"          not served, as may be; status: {checks.check_status(env)}")
     finally:
         injector.repair()
     active = env.cluster.wait_redundant(GROUP, RECOVERY_TIMEOUT_SECONDS)
     env.wait_holder(active)
     env.probe.wait_answer(10)
-    judge.check_single_holder(env, heartbeat_dir, since, guarded=not injector.state.unguarded)
-    judge.check_store_writes(env, injector.acknowledged)
-    judge.check_replicas(shop_workload(env.cluster), RECOVERY_TIMEOUT_SECONDS)
+    checks.check_single_holder(env, heartbeat_dir, since, guarded=not injector.state.unguarded)
+    checks.check_store_writes(env, injector.acknowledged)
+    checks.check_replicas(shop_workload(env.cluster), RECOVERY_TIMEOUT_SECONDS)
     for group in (NOTES_GROUP, DISK_GROUP):
         env.cluster.wait_running(group, timeout=RECOVERY_TIMEOUT_SECONDS)
     for name in injector.acknowledged:

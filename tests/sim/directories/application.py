@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from functools import partial
 from stat import S_IFDIR, S_IFREG, S_ISDIR, S_ISREG
 
-from hasys.replication.changes import (
+from hasys.directories.protocol.changes import (
     ROOT,
     Allocated,
     Attributes,
@@ -24,9 +24,9 @@ from hasys.replication.changes import (
     Written,
     XattrChanged,
 )
-from hasys.replication.port import ApplyError, Touched, TouchedDirectory, TouchedRange
-from hasys.replication.writer import Primary
-from tests.sim.directories.files import BLOCK_BYTES, PUNCH_HOLE, FakeObjectStore, cells
+from hasys.directories.protocol.interfaces import ApplyError, Touched, TouchedDirectory, TouchedRange
+from hasys.directories.protocol.primary import Primary
+from tests.sim.directories.filesystem import BLOCK_BYTES, PUNCH_HOLE, FakeObjectStore, cells
 from tests.sim.directories.history import Branch, History
 
 NAMES = [b"a", b"b", b"c", b"d"]

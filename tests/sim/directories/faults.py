@@ -6,9 +6,9 @@ from copy import deepcopy
 from functools import partial
 from typing import TYPE_CHECKING
 
-from hasys.model.copyset import initial_set
+from hasys.directories.protocol.primary import Primary
+from hasys.model.directory_replicas import initial_set
 from hasys.model.errors import Refused
-from hasys.replication.writer import Primary
 
 if TYPE_CHECKING:
     from tests.sim.directories.world import Node, World

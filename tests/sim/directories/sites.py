@@ -6,13 +6,13 @@ from collections.abc import Callable
 from contextlib import nullcontext
 from functools import partial
 
-from hasys.model.copyset import SITE_GENERATION_STEP
-from hasys.replication.outside import Checkpoint
-from hasys.replication.writer import Primary
-from tests.sim.directories.apart import FORK_INDEX_STEP, data_blocks
-from tests.sim.directories.files import cells
+from hasys.directories.protocol.environment import Checkpoint
+from hasys.directories.protocol.primary import Primary
+from hasys.model.directory_replicas import SITE_GENERATION_STEP
+from tests.sim.directories.connections import skip_serialization
+from tests.sim.directories.filesystem import cells
 from tests.sim.directories.history import Branch, History, State, Violation
-from tests.sim.directories.links import skip_serialization
+from tests.sim.directories.takeover import FORK_INDEX_STEP, data_blocks
 from tests.sim.directories.world import Node, World
 
 REMOTE_NODE = "dr1"

@@ -10,7 +10,8 @@ from collections.abc import Callable
 from functools import partial
 
 from hasys.config import ARBITER, TAKEOVER_POLICIES
-from hasys.model.copyset import (
+from hasys.directories.protocol.environment import StoreResponse
+from hasys.model.directory_replicas import (
     SUPERSEDE_GENERATION_STEP,
     Add,
     Begin,
@@ -22,7 +23,6 @@ from hasys.model.copyset import (
     apply_change,
 )
 from hasys.model.errors import Refused
-from hasys.replication.outside import StoreResponse
 from tests.sim.directories.clock import Clock, Process
 
 REQUEST_TIMEOUT_SECONDS = 2.0
@@ -105,7 +105,7 @@ class FakeStore:
 
 
 class FakeAgent:
-    """One node's connection to the store in one epoch. It implements :class:`hasys.replication.outside.InSyncStore`."""
+    """One node's connection to the store in one epoch. It implements :class:`hasys.directories.protocol.environment.InSyncStore`."""
 
     def __init__(self, store: FakeStore, process: Process, node: str, epoch: int) -> None:
         self._store = store

@@ -18,24 +18,24 @@ from functools import partial
 from importlib import import_module
 from pkgutil import iter_modules
 
-from hasys import replication
 from hasys.config import ARBITER
-from hasys.model.copyset import Begin, Change, CopySet, Notes
+from hasys.directories import protocol
+from hasys.directories.protocol.environment import LocalReplica
+from hasys.directories.protocol.peer import ReplicationLimits
+from hasys.directories.protocol.primary import Primary
+from hasys.directories.protocol.receiver import Receiver
+from hasys.model.directory_replicas import Begin, Change, CopySet, Notes
 from hasys.model.errors import Refused
-from hasys.replication.outside import LocalReplica
-from hasys.replication.peer import ReplicationLimits
-from hasys.replication.receiver import Receiver
-from hasys.replication.writer import Primary
-from tests.sim.directories.apart import TakeoverModel, data_blocks
 from tests.sim.directories.application import Application
 from tests.sim.directories.clock import Clock, Process
+from tests.sim.directories.connections import Endpoint, connect, skip_serialization
 from tests.sim.directories.faults import FaultInjector
-from tests.sim.directories.files import BLOCK_BYTES, Disk, FakeObjectStore, Tree, cells
+from tests.sim.directories.filesystem import BLOCK_BYTES, Disk, FakeObjectStore, Tree, cells
 from tests.sim.directories.history import Branch, History, Violation
-from tests.sim.directories.keeping import FakeMetadataFiles, MetadataContents, MetadataDirectory
-from tests.sim.directories.links import Endpoint, connect, skip_serialization
-from tests.sim.directories.parcels import FakeSpoolFile, SpoolStorage
+from tests.sim.directories.metadata import FakeMetadataFiles, MetadataContents, MetadataDirectory
+from tests.sim.directories.spool import FakeSpoolFile, SpoolStorage
 from tests.sim.directories.store import FakeAgent, FakeStore
+from tests.sim.directories.takeover import TakeoverModel, data_blocks
 
 LIMITS = ReplicationLimits(
     loss_timeout=1.5, slow_timeout=8.0, initial_backoff=0.5, checkpoint_interval=6.0, idle_delay=0.5, batch_interval=4.0
@@ -45,7 +45,7 @@ SIZES = {
     "GROWING": 2, "TOGETHER": 3, "NAMES": 2, "FEW": 1, "SENT": 1,
     "PAGE": BLOCK_BYTES, "ENTRY": 1, "PAGES": 2, "LITTLE": 4 * BLOCK_BYTES, "QUESTIONS": 4, "MESSAGES": 3,
 }  # fmt: skip
-for module_info in iter_modules(replication.__path__, f"{replication.__name__}."):
+for module_info in iter_modules(protocol.__path__, f"{protocol.__name__}."):
     module = import_module(module_info.name)
     for name, size in SIZES.items():
         if hasattr(module, name):

@@ -14,8 +14,8 @@ from collections.abc import Callable
 
 from tests.sim.grants.arbiter import ArbiterSimulation
 from tests.sim.grants.farms import FarmSimulation, TwoNodeFarmSimulation
-from tests.sim.grants.faults import MUTATIONS
-from tests.sim.grants.history import FAULT_PROFILES, Components, LeaseSimulation
+from tests.sim.grants.mutations import MUTATIONS
+from tests.sim.grants.simulation import FAULT_PROFILES, Components, LeaseSimulation
 from tests.sim.grants.tokens import TwoNodeSimulation
 from tests.sim.grants.world import Violation
 

@@ -13,17 +13,17 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
-from hasys.lease.ballots import ClaimBlock, DiskRound
-from hasys.lease.held import HolderState, QuorumOverride
-from hasys.lease.keeping import LeaseHolder
-from hasys.lease.locks import ArbiterLocks
+from hasys.lease.arbiter_locks import ArbiterLocks
+from hasys.lease.disk_lock import ClaimBlock, DiskRound
+from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_state import HolderState, QuorumOverride
 from hasys.lease.wire import KeepAlive
 from hasys.model.errors import Refused
 from hasys.model.farms import farm_of, is_instance
 from tests.sim.grants import rights
 from tests.sim.grants.consensus import Store
 from tests.sim.grants.guard import Guard
-from tests.sim.grants.history import Components, FaultProfile
+from tests.sim.grants.simulation import Components, FaultProfile
 from tests.sim.grants.state import Assign, Command
 from tests.sim.grants.tokens import TwoNodeSimulation
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 
-from hasys.lease.granting import Grantor
+from hasys.lease.grantor import Grantor
 from hasys.lease.wire import DatagramRefused, Grant, KeepAlive
 from hasys.model.timing import Timing
-from hasys.store.port import LeadershipProof
+from hasys.store.interfaces import LeadershipProof
 from tests.sim.grants.state import ClusterState, Command
 from tests.sim.grants.world import Clock, World
 
@@ -329,7 +329,7 @@ class Store:
 class StoreEnvironment:
     """The environment that all stores share: names, settings, delivery to the guards, and the controller.
 
-    ``tests/sim/grants/history.py`` implements it.
+    ``tests/sim/grants/simulation.py`` implements it.
     """
 
     timing: Timing

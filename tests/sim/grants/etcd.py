@@ -1,6 +1,6 @@
 """Simulate stores that elect their leader through an etcd key.
 
-The election rules of ``hasys.store.etcd.leading``, the ``Grantor`` and the ``LeaseHolder`` are real. The model of etcd
+The election rules of ``hasys.store.etcd.election``, the ``Grantor`` and the ``LeaseHolder`` are real. The model of etcd
 provides what its documentation guarantees: a total order of transactions, and watches that deliver every event in that
 order, however late. It can be unreachable, stall with requests pending, or be full. Requests and responses can be lost
 or delayed.
@@ -10,10 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hasys.store.etcd.leading import NO_LEADER, Election, ElectionTxn, LeaderRecord, TxnKind
-from hasys.store.port import LeadershipProof
+from hasys.store.etcd.election import NO_LEADER, Election, ElectionTxn, LeaderRecord, TxnKind
+from hasys.store.interfaces import LeadershipProof
 from tests.sim.grants.consensus import DurableState, Store, StoreEnvironment
-from tests.sim.grants.history import FAULT_PROFILES, Components, FaultProfile, LeaseSimulation
+from tests.sim.grants.simulation import FAULT_PROFILES, Components, FaultProfile, LeaseSimulation
 from tests.sim.grants.state import Command
 from tests.sim.grants.world import Clock, Violation, World
 

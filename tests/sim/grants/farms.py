@@ -6,19 +6,19 @@ from collections.abc import Callable, Iterable, Mapping
 
 from hasys.lease.buckets import BucketTracker
 from hasys.lease.effects import SetBuckets
-from hasys.lease.facts import LeadershipProof
+from hasys.lease.farm_instances import FarmInstances
 from hasys.lease.farms import FarmGrantor
-from hasys.lease.granting import Grantor
-from hasys.lease.keeping import LeaseHolder
-from hasys.lease.seats import FarmInstances
+from hasys.lease.grantor import Grantor
+from hasys.lease.holder import LeaseHolder
+from hasys.lease.node_facts import LeadershipProof
 from hasys.lease.wire import Grant, KeepAlive
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.farms import instance_name, is_instance
-from hasys.placement.shares import distribute_buckets
+from hasys.placement.bucket_distribution import distribute_buckets
 from tests.sim.grants.arbiter import ArbiterSimulation
 from tests.sim.grants.consensus import Store
 from tests.sim.grants.guard import Guard
-from tests.sim.grants.history import Components, LeaseSimulation
+from tests.sim.grants.simulation import Components, LeaseSimulation
 from tests.sim.grants.state import Assign, Command, SetShares
 from tests.sim.grants.tokens import TwoNodeSimulation
 from tests.sim.grants.world import Violation

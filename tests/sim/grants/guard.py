@@ -21,8 +21,8 @@ from hasys.lease.effects import (
     TokenAcquired,
     TokenDropped,
 )
-from hasys.lease.held import HolderState, PlannedGroup, QuorumOverride
-from hasys.lease.keeping import LeaseHolder
+from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_state import HolderState, PlannedGroup, QuorumOverride
 from hasys.lease.rights import Right
 from hasys.lease.wire import Grant, KeepAlive
 from hasys.model.errors import Refused
@@ -359,7 +359,7 @@ class Guard:
                 yield from self.apply_effects([*instances.set_ready(group, ready=ready)])
 
     def set_buckets(self, effect: SetBuckets) -> Iterator[None]:
-        """Open and close buckets in the kernel, as hasys/guard/sharing.py does."""
+        """Open and close buckets in the kernel, as hasys/guard/farm/bucket_controller.py does."""
         buckets = effect.owned & self.holder.instances.allowed_buckets(effect.group)[0]
         yield
         self.kernel.set_buckets(effect.group, buckets)

@@ -1,4 +1,4 @@
-"""Model the kernel's side of an address lease, as hasys/guard/gate.py uses it.
+"""Model the kernel's side of an address lease, as hasys/guard/address_filter.py uses it.
 
 Set elements have relative timeouts. A transaction fails as a whole if it deletes an element that has expired (the fuse,
 see docs/decisions/0004).

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from hasys.lease.effects import Effect, Revoke
-from hasys.lease.held import HeldGroup
+from hasys.lease.holder_state import HeldGroup
 from hasys.lease.rights import RULES_BY_POLICY, ExtendedBy, OnExpiry, OnProbe
 from tests.sim.grants.world import Violation
 

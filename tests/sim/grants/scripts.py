@@ -12,7 +12,7 @@ from functools import partial
 
 from hasys.lease.wire import Grant
 from tests.sim.grants.consensus import Store
-from tests.sim.grants.history import TIMINGS, Components, LeaseSimulation
+from tests.sim.grants.simulation import TIMINGS, Components, LeaseSimulation
 from tests.sim.grants.state import Assign, Command, SetTiming
 from tests.sim.grants.world import Clock
 

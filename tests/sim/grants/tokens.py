@@ -12,11 +12,11 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-from hasys.lease.held import HolderState
-from hasys.lease.keeping import LeaseHolder
+from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_state import HolderState
 from tests.sim.grants.consensus import Store
 from tests.sim.grants.guard import TokenDisk
-from tests.sim.grants.history import TIMINGS, Components, FaultProfile, LeaseSimulation
+from tests.sim.grants.simulation import TIMINGS, Components, FaultProfile, LeaseSimulation
 from tests.sim.grants.state import Assign, ClusterState, Command, RevokePrevious
 from tests.sim.grants.world import Violation
 

@@ -14,8 +14,8 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import FIRST_COMPLETED, ProcessPoolExecutor, wait
 
-from tests.sim.store.faults import MUTATIONS
-from tests.sim.store.history import HistoryFailed, HistoryStats, find_failure, run_plan, shrink
+from tests.sim.store.mutations import MUTATIONS
+from tests.sim.store.runner import HistoryFailed, HistoryStats, find_failure, run_plan, shrink
 from tests.sim.store.schedule import Plan, generate_plan
 from tests.sim.store.world import Components
 

@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
 from hasys.api.schema.kinds import Ref
-from hasys.store.machine import ClusterStateMachine, ObjectChange
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.journal import Journal, OpenedJournal
 from hasys.store.raft.state import OutgoingMessage
+from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.v1.api_pb2 import WatchResponse
 
 CHECKED_ENTRIES = 60

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import Ref, copy_object, unwrap
-from hasys.store.port import ApplyResult
+from hasys.store.interfaces import ApplyResult
 from hasys.store.raft.log import ProposalFailure
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Command, Mutation

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from hasys.lease.effects import Effect, Extend, Permit, Revoke, StaleEpoch
-from hasys.lease.held import HolderState, PlannedGroup
+from hasys.lease.holder_state import HolderState, PlannedGroup
 from hasys.lease.wire import DatagramRefused, Grant, KeepAlive
 
 if TYPE_CHECKING:

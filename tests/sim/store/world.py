@@ -7,27 +7,27 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from hasys.lease.granting import Grantor
-from hasys.lease.keeping import LeaseHolder
+from hasys.lease.grantor import Grantor
+from hasys.lease.holder import LeaseHolder
 from hasys.lease.wire import KeepAlive
 from hasys.model.errors import Refused, Unavailable
 from hasys.model.timing import RHO
-from hasys.store.assigned import AssignmentCache
-from hasys.store.machine import ClusterStateMachine
-from hasys.store.port import ApplyResult
-from hasys.store.raft import leading
+from hasys.store.interfaces import ApplyResult
+from hasys.store.leader.assignments import AssignmentCache
+from hasys.store.raft import leader
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.journal import OpenedJournal, WriteJob, open_journal
 from hasys.store.raft.log import ProposalFailure
 from hasys.store.raft.state import OutgoingMessage
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
-from tests.memory import voters
+from tests.memory_engine import voters
 from tests.sim.raft_world import Machine, RecordingStateMachine, World
 from tests.sim.store import leases
 from tests.sim.store.checks import LeaseChecker, LogView, RaftChecker, Violation
 from tests.sim.store.clients import Clients, read_confirmed
-from tests.sim.store.dialects import WireVersion
 from tests.sim.store.disk import FailingDisk
+from tests.sim.store.versions import WireVersion
 from tests.sim.store.watchers import VirtualLoop, Watcher
 
 WATCH_HISTORY_SIZE = 60
@@ -486,11 +486,11 @@ class StoreWorld(World):
 def small_messages(rng: random.Random) -> Iterator[None]:
     """Limit requests and snapshot chunks to a few hundred bytes in most histories, so that they are often split."""
     sizes = rng.choice(((65536, 262_144), (400, 700), (100, 300)))
-    before = [getattr(leading, name) for name in SIZE_CONSTANTS]
+    before = [getattr(leader, name) for name in SIZE_CONSTANTS]
     try:
         for name, size in zip(SIZE_CONSTANTS, sizes, strict=True):
-            setattr(leading, name, size)
+            setattr(leader, name, size)
         yield
     finally:
         for name, size in zip(SIZE_CONSTANTS, before, strict=True):
-            setattr(leading, name, size)
+            setattr(leader, name, size)

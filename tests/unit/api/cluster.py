@@ -14,12 +14,12 @@ from hasys.api.schema.kinds import Ref, copy_object
 from hasys.api.server import ApiServer
 from hasys.config import Member
 from hasys.config.members import spec_of
-from hasys.model.level import LEVEL
-from hasys.store.machine import ClusterStateMachine
+from hasys.model.cluster_level import LEVEL
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
-from tests.memory import MemoryEngine
+from tests.memory_engine import MemoryEngine
 from tests.ports import free_port
 from tests.unit.api.pki import CertificateAuthority, TlsFiles, node_config
 

@@ -15,21 +15,21 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from hasys.api.client import Client
 from hasys.api.client.auth import CERTIFICATE_KEY, FORWARDED_KEY, MANAGER, USER, Caller
-from hasys.api.client.behalf import ON_BEHALF_KEY, UserIdentity
+from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity
 from hasys.api.schema.access import Role
 from hasys.api.schema.errors import Denied, Invalid, Relist
 from hasys.api.schema.kinds import KINDS, Ref
 from hasys.api.schema.validation import check_objects
-from hasys.api.server.calls import CallContext, RpcMethod, service_methods
-from hasys.api.server.gate import Authorizer
-from hasys.api.server.rights import DRILL, FORCED, PERMISSION_TABLE, UNSTORED_MONITOR, NodeAccess
-from hasys.model import level
+from hasys.api.server.authorization import Authorizer
+from hasys.api.server.call_context import CallContext, RpcMethod, service_methods
+from hasys.api.server.permissions import DRILL, FORCED, PERMISSION_TABLE, UNSTORED_MONITOR, NodeAccess
+from hasys.model import cluster_level
 from hasys.model.errors import HasysError, NotFound
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.api.cluster import Cluster
-from tests.unit.store.build import CommandLog, group, vip
+from tests.unit.store.builders import CommandLog, group, vip
 
 pytestmark = pytest.mark.anyio
 
@@ -91,7 +91,7 @@ def request_for(call: str, subject: str) -> Any:
 
 def make_authorizer(log: CommandLog) -> Authorizer:
     cluster = pb.Object()
-    cluster.cluster.metadata.name, cluster.cluster.status.level = "demo", level.LEVEL
+    cluster.cluster.metadata.name, cluster.cluster.status.level = "demo", cluster_level.LEVEL
     log.must_put(cluster)
     return Authorizer(log.machine, Any, lambda: False)  # type: ignore[arg-type]
 
@@ -496,7 +496,7 @@ async def test_user_certificate_gets_permissions_of_its_access_object(
 
 async def test_manager_has_read_only_access_to_everything_during_upgrade(two_groups: Cluster) -> None:
     files = two_groups.authority.issue("office", MANAGER)
-    two_groups.set_feature_level(level.kind_level("Access") - 1)
+    two_groups.set_feature_level(cluster_level.kind_level("Access") - 1)
     for server in ("n1", "n2"):
         async with Client(two_groups.context(files, server)) as office:
             assert len((await office.on_behalf("kim").list("Group")).objects) == 2

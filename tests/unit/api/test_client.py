@@ -25,7 +25,7 @@ from tests.ports import free_port
 from tests.proofs import proves
 from tests.unit.api.cluster import Cluster
 from tests.unit.api.relay import running_relay
-from tests.unit.store.build import group
+from tests.unit.store.builders import group
 
 pytestmark = pytest.mark.anyio
 

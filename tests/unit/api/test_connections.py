@@ -12,11 +12,11 @@ from types import SimpleNamespace
 import psutil
 import pytest
 
-from hasys.api.client import repeating
+from hasys.api.client import retry
 from hasys.api.client.tls import MAX_CONNECTION_AGE_MS, SERVER_OPTIONS
-from hasys.api.server import forwarding, resources, serving
-from hasys.reconciler.cluster import AgentReport, StoreClient
-from hasys.store import neighbourhoods
+from hasys.api.server import forwarding, grpc_server, resources
+from hasys.reconciler.store_client import AgentReport, StoreClient
+from hasys.store import node_watches
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
 from tests.unit.api.cluster import running_cluster
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.anyio
 async def test_calls_and_open_watch_survive_max_connection_age(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert dict(SERVER_OPTIONS)["grpc.max_connection_age_ms"] == MAX_CONNECTION_AGE_MS
     options = {**dict(SERVER_OPTIONS), "grpc.max_connection_age_ms": 300}
-    monkeypatch.setattr(serving, "SERVER_OPTIONS", tuple(options.items()))
+    monkeypatch.setattr(grpc_server, "SERVER_OPTIONS", tuple(options.items()))
     async with running_cluster(tmp_path, ("n1",)) as cluster, asyncio.timeout(20):
         client, (spec,) = await cluster.client(), cluster.specs
         names, synced = asyncio.Queue[str](), asyncio.Event()
@@ -64,7 +64,7 @@ async def test_follower_forwards_more_watches_than_one_connection_carries(
     """With a single connection to the leader, the next forwarded call would block forever."""
     monkeypatch.setattr(forwarding, "MAX_CALLS_PER_CONNECTION", 2)
     options = {**dict(SERVER_OPTIONS), "grpc.max_concurrent_streams": 2}
-    monkeypatch.setattr(serving, "SERVER_OPTIONS", tuple(options.items()))
+    monkeypatch.setattr(grpc_server, "SERVER_OPTIONS", tuple(options.items()))
     async with running_cluster(tmp_path, ("n1", "n2")) as cluster, asyncio.timeout(20):
         clients = [await cluster.client("admin", "admin", "n2", follow_leader=False) for _ in range(5)]
         watches = [client.watch(["Group"]) for client in clients]
@@ -88,15 +88,13 @@ async def test_agent_watch_narrows_in_large_cluster_and_widens_in_small_one(
         await agent.report("n2", events=[pb.Event(type="Normal", reason="X", message="m")])
         assert (await anext(watch)).changes[0].object.event.reason == "X"  # each relist names this event as known
         for threshold, change in ((2, DELETED), (3, ADDED)):
-            monkeypatch.setattr(neighbourhoods, "SMALL_CLUSTER_MEMBERS", threshold)
+            monkeypatch.setattr(node_watches, "SMALL_CLUSTER_MEMBERS", threshold)
             cluster.elect(None)
             cluster.elect("n1")
             assert change_summary(await anext(watch)) == [(change, "other"), (SYNCED, "")]
 
 
-@pytest.mark.parametrize(
-    ("rate", "max_delay"), [(80, repeating.INITIAL_BACKOFF_SECONDS), (1, 3)], ids=["small", "large"]
-)
+@pytest.mark.parametrize(("rate", "max_delay"), [(80, retry.INITIAL_BACKOFF_SECONDS), (1, 3)], ids=["small", "large"])
 async def test_agent_reconnects_are_spread_out_in_large_cluster(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rate: int, max_delay: float
 ) -> None:
@@ -111,7 +109,7 @@ async def test_agent_reconnects_are_spread_out_in_large_cluster(
     async with running_cluster(tmp_path) as cluster, asyncio.timeout(20):
         agent = StoreClient(await cluster.client("node", "n2"), "n2")
         await agent.report(AgentReport({}))
-        monkeypatch.setattr(repeating, "random", SimpleNamespace(uniform=uniform))
+        monkeypatch.setattr(retry, "random", SimpleNamespace(uniform=uniform))
         async with aclosing(agent.watch()) as watch:
             for request in (partial(anext, watch), partial(agent.report, AgentReport({}))):
                 cluster.elect(None)

@@ -6,15 +6,15 @@ from typing import Any
 
 import pytest
 
-from hasys.api.schema.outliving import can_outlive_lease
+from hasys.api.schema.lease_overrun import can_outlive_lease
 from hasys.api.schema.validation import check_objects
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.cluster import WatchBatch
-from hasys.reconciler.leads import find_dns_target
+from hasys.reconciler.dns_targets import find_dns_target
+from hasys.reconciler.store_client import WatchBatch
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.api.test_validation import node
-from tests.unit.store.build import CommandLog, group, vip
+from tests.unit.store.builders import CommandLog, group, vip
 
 pytestmark = proves("A29")
 

@@ -10,11 +10,11 @@ import asyncio
 import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.client.watching import WatchMerger
+from hasys.api.client.resumable_watch import WatchMerger
 from hasys.api.schema.errors import Invalid
-from hasys.api.schema.eventfilter import compile_filter
+from hasys.api.schema.event_filter import compile_filter
 from hasys.api.schema.kinds import wrap
-from hasys.store import machine
+from hasys.store import state_machine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.api.cluster import Cluster
@@ -108,7 +108,7 @@ async def test_cursor_returns_missed_events_and_counts_discarded_ones(
     await report_events(cluster, "A", "A")
     client = await cluster.client()
     last = event_names(list((await client.list("Event")).objects))[-1]
-    monkeypatch.setattr(machine, "MAX_EVENTS", 3)
+    monkeypatch.setattr(state_machine, "MAX_EVENTS", 3)
     await report_events(cluster, "B", "C", "D", "E", "F")
     since = api.EventFilter(after=last, reasons=["C", "E", "F"])
     listed = await client.list("Event", events=since)

@@ -10,11 +10,11 @@ from hasys.api.schema.kinds import KINDS
 from hasys.api.schema.manifest import load
 from hasys.api.schema.rules import fill_defaults
 from hasys.api.schema.validation import check_objects
-from hasys.api.server.interfaces import infer_interfaces
-from hasys.store.figures import StoreMetrics
+from hasys.api.server.address_conflicts import infer_interfaces
+from hasys.store.metrics import StoreMetrics
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.store.build import CommandLog
+from tests.unit.store.builders import CommandLog
 
 EXAMPLES = sorted((Path(__file__).parents[3] / "examples").glob("*.yaml"))
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.api.schema.asked import check_operation
 from hasys.api.schema.deletion import check_deletion
 from hasys.api.schema.kinds import Ref, copy_object, ref_of
+from hasys.api.schema.operation_validation import check_operation
 from hasys.api.schema.validation import check_objects
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
 from tests.proofs import proves
-from tests.unit.store.build import CommandLog, delay, group, vip
+from tests.unit.store.builders import CommandLog, delay, group, vip
 
 pytestmark = proves("E1")
 

@@ -24,7 +24,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.api.cluster import Cluster, running_cluster
 from tests.unit.api.pki import CertificateAuthority, TlsFiles
-from tests.unit.store.build import group
+from tests.unit.store.builders import group
 
 pytestmark = pytest.mark.anyio
 
@@ -134,7 +134,7 @@ async def test_server_survives_garbage_on_its_port(cluster: Cluster, garbage: by
 async def test_concurrent_calls_are_limited_and_ended_call_frees_its_slot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("hasys.api.server.serving.MAX_CONCURRENT_CALLS", 3)
+    monkeypatch.setattr("hasys.api.server.grpc_server.MAX_CONCURRENT_CALLS", 3)
     async with running_cluster(tmp_path, ("n1",)) as cluster:
         client = await cluster.client()
         watches = [client.watch(["Group"]) for _ in range(3)]

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.api.server import serving
+from hasys.api.server import grpc_server
 from hasys.model.errors import Refused
 from tests import waiting
 from tests.unit.api.cluster import running_cluster
@@ -27,13 +27,13 @@ def busy_port() -> Iterator[int]:
 
 
 def test_is_local_address_distinguishes_local_from_foreign_address() -> None:
-    assert serving.is_local_address("127.0.0.1", 0)
-    assert not serving.is_local_address("192.0.2.1", 0)
+    assert grpc_server.is_local_address("127.0.0.1", 0)
+    assert not grpc_server.is_local_address("192.0.2.1", 0)
 
 
 def test_port_in_use_is_refused_and_named_in_error(busy_port: int) -> None:
     with pytest.raises(Refused, match=f"127.0.0.1 port {busy_port} is in use"):
-        serving.is_local_address("127.0.0.1", busy_port)
+        grpc_server.is_local_address("127.0.0.1", busy_port)
 
 
 async def test_address_that_appears_later_is_bound_then(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -43,8 +43,8 @@ async def test_address_that_appears_later_is_bound_then(tmp_path: Path, monkeypa
         attempts.append(address)
         return attempts.count(address) >= 3
 
-    monkeypatch.setattr(serving, "is_local_address", is_local_on_third_check)
-    monkeypatch.setattr(serving, "BIND_RETRY_SECONDS", 0.0)
+    monkeypatch.setattr(grpc_server, "is_local_address", is_local_on_third_check)
+    monkeypatch.setattr(grpc_server, "BIND_RETRY_SECONDS", 0.0)
     async with running_cluster(tmp_path, ("n1",)) as cluster:
         client = await cluster.client()
         assert len((await client.list("Node")).objects) == 1

@@ -8,16 +8,16 @@ from typing import cast
 
 import pytest
 
-from hasys.api.server.calls import CallContext
+from hasys.api.server.call_context import CallContext
 from hasys.api.server.maintenance import MAX_MEMBERS, MAX_VOTERS, MaintenanceService
 from hasys.config import Member, NodeConfig
 from hasys.config.members import spec_of
 from hasys.model.errors import Refused
-from hasys.store.directory import MemberDirectory
+from hasys.store.member_directory import MemberDirectory
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.store.build import CommandLog, group
+from tests.unit.store.builders import CommandLog, group
 
 
 @dataclass(frozen=True)

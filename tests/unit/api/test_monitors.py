@@ -5,22 +5,22 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.client.auth import Caller
-from hasys.api.schema import monitors
+from hasys.api.schema import monitor_rules
 from hasys.api.schema.deletion import check_deletion
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.manifest import load
 from hasys.api.schema.rules import fill_defaults
 from hasys.api.schema.validation import check_objects
-from hasys.api.server.reports import plan_report
+from hasys.api.server.agent_reports import plan_report
 from hasys.model.errors import Refused
-from hasys.model.findings import MonitorAction
-from hasys.store.figures import MAX_AGE_SECONDS, StoreMetrics
-from hasys.store.values import group_of
+from hasys.model.monitor_findings import MonitorAction
+from hasys.store.leader.view_conversion import group_of
+from hasys.store.metrics import MAX_AGE_SECONDS, StoreMetrics
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
-from tests.unit.store.build import CommandLog, group, vip
+from tests.unit.store.builders import CommandLog, group, vip
 
 MONITOR_HEADER = "apiVersion: hasys/v1\nkind: Monitor\nmetadata: {name: m, group: web}\n"
 
@@ -275,6 +275,6 @@ def test_node_metrics_expire_and_are_bounded() -> None:
 
 def test_monitor_type_is_derived_from_spec() -> None:
     spec = mpb.MonitorSpec(virtual_ip=mpb.VirtualIPMonitor())
-    assert monitors.monitor_type(spec) == "virtualIP"
-    assert monitors.monitor_type(mpb.MonitorSpec()) == ""
-    assert len(monitors.MONITOR_TYPES) == 19
+    assert monitor_rules.monitor_type(spec) == "virtualIP"
+    assert monitor_rules.monitor_type(mpb.MonitorSpec()) == ""
+    assert len(monitor_rules.MONITOR_TYPES) == 19

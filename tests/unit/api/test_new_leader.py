@@ -13,7 +13,7 @@ from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from tests.unit.api.cluster import Cluster
-from tests.unit.store.build import group, vip
+from tests.unit.store.builders import group, vip
 
 pytestmark = pytest.mark.anyio
 

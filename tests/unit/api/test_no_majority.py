@@ -16,10 +16,10 @@ from hasys.api.client import Client
 from hasys.api.server.forwarding import no_leader_message
 from hasys.manager.outages.probe import probe_servers
 from hasys.model.errors import NoMajority
-from hasys.store.machine import ClusterStateMachine as StateMachine
+from hasys.store.state_machine import ClusterStateMachine as StateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.memory import MemoryEngine
+from tests.memory_engine import MemoryEngine
 from tests.proofs import proves
 from tests.unit.api.cluster import Cluster, running_cluster
 
@@ -30,7 +30,7 @@ pytestmark = pytest.mark.anyio
 async def leaderless(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Cluster]:
     """Yield a cluster that counts as leaderless at once, with a shortened search for a quorum in its clients."""
     monkeypatch.setattr("hasys.api.server.forwarding.LEADERLESS_SECONDS", 0.0)
-    monkeypatch.setattr("hasys.api.client.calling.QUORUM_SEARCH_SECONDS", 0.05)
+    monkeypatch.setattr("hasys.api.client.rpc_caller.QUORUM_SEARCH_SECONDS", 0.05)
     async with running_cluster(tmp_path) as cluster:
         cluster.elect(None)
         yield cluster
@@ -117,7 +117,7 @@ async def test_server_with_majority_is_preferred(tmp_path: Path, monkeypatch: py
 
 async def test_status_watch_moves_to_server_with_majority(leaderless: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """This happens to a remote site's server when the primary site is back but the WAN link is still down."""
-    monkeypatch.setattr("hasys.api.client.calling.LEADER_POLL_SECONDS", 0.01)
+    monkeypatch.setattr("hasys.api.client.rpc_caller.LEADER_POLL_SECONDS", 0.01)
     client = await leaderless.client("admin", "admin", "n2", "n1")
     watch = client.watch_status()
     await anext(watch)

@@ -12,12 +12,12 @@ import pytest
 
 from hasys.api.schema.errors import Denied, Invalid
 from hasys.api.server import nodes
+from hasys.linux.syscalls import pidfd_open
 from hasys.model.errors import NotFound, Refused
-from hasys.syscalls import pidfd_open
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.api.cluster import Cluster
-from tests.unit.store.build import group, vip
+from tests.unit.store.builders import group, vip
 
 pytestmark = pytest.mark.anyio
 

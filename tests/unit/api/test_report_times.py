@@ -5,8 +5,8 @@ from __future__ import annotations
 from hasys.api.client.auth import NODE, Caller
 from hasys.api.schema import convert
 from hasys.api.schema.convert import EventClock, duration
-from hasys.api.server.reports import Receipt, plan_report
-from hasys.store.machine import ClusterStateMachine
+from hasys.api.server.agent_reports import Receipt, plan_report
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 

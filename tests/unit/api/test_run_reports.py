@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.client.auth import NODE, Caller
-from hasys.api.server.reports import MAX_OUTPUT_CHARS, plan_report
+from hasys.api.server.agent_reports import MAX_OUTPUT_CHARS, plan_report
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
-from tests.unit.store.build import CommandLog
+from tests.unit.store.builders import CommandLog
 
 
 def store_with_operation(state: str, **spec: object) -> CommandLog:

@@ -10,8 +10,8 @@ import pytest
 from hasys.api.schema.convert import duration, timing_of
 from hasys.api.schema.errors import Denied, Invalid
 from hasys.api.schema.kinds import Ref
+from hasys.model.cluster_level import BASE_LEVEL, LEVEL
 from hasys.model.errors import Conflict, NotFound
-from hasys.model.level import BASE_LEVEL, LEVEL
 from hasys.model.timing import PROFILES, Timing
 from hasys.v1 import api_pb2
 from hasys.v1 import monitors_pb2 as mpb

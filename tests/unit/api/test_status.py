@@ -10,12 +10,12 @@ from random import Random
 import pytest
 
 from hasys.api.client.auth import ADMIN, Caller
-from hasys.api.client.statuses import StatusMerger
-from hasys.api.server.calls import CallContext
-from hasys.api.server.looks import StatusDiffer, StatusSnapshot
+from hasys.api.client.status_stream import StatusMerger
+from hasys.api.server.call_context import CallContext
 from hasys.api.server.status import SLICE_SECONDS, StatusService
-from hasys.api.server.streams import StreamLimiter
-from hasys.store.machine import ClusterStateMachine
+from hasys.api.server.status_snapshot import StatusDiffer, StatusSnapshot
+from hasys.api.server.stream_limits import StreamLimiter
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2
 
 pytestmark = pytest.mark.anyio

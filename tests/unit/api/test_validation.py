@@ -11,18 +11,18 @@ from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hasys.api.schema.asked import check_operation
 from hasys.api.schema.deletion import check_deletion
-from hasys.api.schema.flow import find_cycle
 from hasys.api.schema.kinds import Ref, copy_object, ref_of
+from hasys.api.schema.operation_validation import check_operation
+from hasys.api.schema.quorum_rules import check_etcd, check_voters
 from hasys.api.schema.rules import fill_defaults
+from hasys.api.schema.start_order import find_cycle
 from hasys.api.schema.validation import check_objects
-from hasys.api.schema.voters import check_etcd, check_voters
 from hasys.model.farms import MAX_INSTANCES_PER_NODE
-from hasys.store.machine import ClusterStateMachine
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
-from tests.unit.store.build import CommandLog, delay, group, operation, vip
+from tests.unit.store.builders import CommandLog, delay, group, operation, vip
 
 
 def node(name: str, address: str, role: pb.NodeSpec.Role.ValueType = pb.NodeSpec.Voter) -> pb.Object:

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hasys.cli.main import app
-from tests.unit.cli.fake import FakeCluster
+from tests.unit.cli.fake_cluster import FakeCluster
 
 Run = Callable[..., Result]
 

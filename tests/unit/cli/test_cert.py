@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from hasys.cli import pki
-from hasys.cli.pki import CertificateAuthority, common_name, organizational_unit, read_certificate
 from hasys.config import reading as node_config
+from hasys.node import pki
+from hasys.node.pki import CertificateAuthority, common_name, organizational_unit, read_certificate
 from tests.unit.cli.conftest import Run
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from hasys.cli.docs import list_pages
+from hasys.cli.commands.docs import list_pages
 from tests.unit.cli.conftest import Run
 
 ROOT = Path(__file__).parents[3]

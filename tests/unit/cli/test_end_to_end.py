@@ -14,7 +14,7 @@ import pytest
 from tests.ports import free_port
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.pty import Terminal
+from tests.unit.cli.terminal import Terminal
 from tests.unit.cli.test_objects import WEB_MANIFEST
 
 pytestmark = pytest.mark.slow
@@ -28,7 +28,7 @@ def context(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iter
     out = tmp_path / "c"
     node = f"n1=127.0.0.1:{free_port()}"
     assert hasys("init", "--cluster", "demo", "--node", node, "--out", out).exit_code == 0
-    command = [sys.executable, "-m", "tests.unit.cli.serving", str(out / "n1")]
+    command = [sys.executable, "-m", "tests.unit.cli.memory_server", str(out / "n1")]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as server:
         assert server.stdout is not None
         assert server.stdout.readline() == b"serving\n"

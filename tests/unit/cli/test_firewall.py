@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli.firewall import _rule_allows, check_firewall
-from hasys.cli.machine import GOOD, WARN
 from hasys.config import Member
+from hasys.node.doctor.firewall import _rule_allows, check_firewall
+from hasys.node.doctor.host_checks import GOOD, WARN
 
 MEMBER = Member("n1", "Voter", ("10.0.0.1",))
 FIREWALLD = """#!/bin/sh

@@ -7,10 +7,10 @@ import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hasys.importing import hasys_v5, shellvars
+from hasys.importing import hasys_v5, shell_variables
 from hasys.importing.hasys_v5 import ImportOptions
 from hasys.importing.result import ImportResult
-from tests.unit.cli.imported import specs, validation_errors
+from tests.unit.cli.import_results import specs, validation_errors
 
 V5_SETTINGS = """
 #!/bin/bash
@@ -141,13 +141,13 @@ def test_invalid_duration_is_skipped(value: str) -> None:
     ],
 )
 def test_literal_values_are_parsed_like_a_shell_does(text: str, value: str) -> None:
-    (assignment,), other = shellvars.parse_assignments(text)
+    (assignment,), other = shell_variables.parse_assignments(text)
     assert (assignment.name, assignment.value, assignment.error, other) == ("A", value, "", [])
 
 
 @pytest.mark.parametrize("text", ["A=$B", "A=`b`", 'A="$(b)"', "A=b;c", "A=b c", "A='b", "A=\\b", "A=(b)"])
 def test_value_that_needs_shell_evaluation_is_skipped(text: str) -> None:
-    (assignment,), _ = shellvars.parse_assignments(text)
+    (assignment,), _ = shell_variables.parse_assignments(text)
     assert assignment.error
 
 
@@ -167,5 +167,5 @@ def test_every_v5_setting_is_translated_or_reported(pairs: list[tuple[str, str]]
     text = "\n".join(f"{name}={value}" for name, value in pairs) + "\n" + rest
     result = hasys_v5.translate(text, ImportOptions("g", ["n1"], "demo", "/dev/x", "/srv/x"))
     assert list(yaml.safe_load_all(result.render_manifest(text))) == result.objects
-    assignments, other = shellvars.parse_assignments(text)
+    assignments, other = shell_variables.parse_assignments(text)
     assert len(result.skipped) >= len(other) + sum(1 for assignment in assignments if assignment.error)

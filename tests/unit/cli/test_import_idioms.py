@@ -13,7 +13,7 @@ from click.testing import CliRunner, Result
 from hasys.cli.main import app
 from hasys.importing import hasys_v5, keepalived
 from hasys.importing.result import ImportResult
-from tests.unit.cli.imported import specs, validation_errors
+from tests.unit.cli.import_results import specs, validation_errors
 
 NODES = ["n1", "n2"]
 SUCCESS_STATUSES = [*range(200, 209), 226]

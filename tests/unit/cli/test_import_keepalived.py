@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 from hasys.api.schema.manifest import load
 from hasys.cli.main import app
 from hasys.importing import keepalived
-from hasys.importing.keepalived import lines
-from hasys.importing.keepalived.blocks import parse
+from hasys.importing.keepalived import preprocessor
+from hasys.importing.keepalived.parser import parse
 from hasys.importing.result import ImportResult
-from tests.unit.cli.imported import specs, validation_errors
+from tests.unit.cli.import_results import specs, validation_errors
 
 NODES = ["n1", "n2"]
 FULL_CONFIG = """
@@ -79,7 +79,7 @@ def test_instances_become_groups_and_notify_scripts_become_command_with_undo() -
 
 # ---------------------------------------------------------------- Parsing.
 def preprocess(text: str, host: str = "n1") -> list[str]:
-    return [line.text for line in lines.preprocess(text, host).effective]
+    return [line.text for line in preprocessor.preprocess(text, host).effective]
 
 
 @pytest.mark.parametrize(
@@ -106,13 +106,13 @@ def test_comments_definitions_and_conditionals_follow_keepalived(text: str, expe
 
 @pytest.mark.parametrize("text", ["$A=$A\n$A", "$A=${A}${A}\n$A", "$A= \\\n$B \\\n$B\n$B= \\\n$A \\\n$A\n$A"])
 def test_recursive_definitions_terminate(text: str) -> None:
-    preprocessed = lines.preprocess(text, "n1")
+    preprocessed = preprocessor.preprocess(text, "n1")
     assert any("goes on without end" in reason for _, reason in preprocessed.skipped)
     assert len(preprocessed.skipped) < 50_000
 
 
 def test_both_quote_styles_and_braces_without_spaces_are_parsed() -> None:
-    entries, faults = parse(lines.preprocess("""a "b c" 'd e'{f{g}h}i "j {""", "n1").effective)
+    entries, faults = parse(preprocessor.preprocess("""a "b c" 'd e'{f{g}h}i "j {""", "n1").effective)
     assert [(e.words, [i.words for i in e.children]) for e in entries] == [
         (("a", "b c", "d e"), [("f",), ("h",)]), (("i", '"j {'), []),
     ]  # fmt: skip

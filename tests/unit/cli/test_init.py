@@ -12,14 +12,14 @@ import yaml
 from cryptography import x509
 from cryptography.x509.verification import PolicyBuilder, Store
 
-from hasys.cli.folders import write_cluster
-from hasys.cli.pki import CertificateAuthority, common_name, organization, organizational_unit
-from hasys.cli.seed import api_endpoints, parse_member, plan_cluster
 from hasys.config import Member
 from hasys.config import reading as node_config
 from hasys.lease.wire import derive_key, parse_secret
 from hasys.model.errors import ConfigRefused
 from hasys.model.timing import PROFILES, timing_settings
+from hasys.node.cluster_plan import api_endpoints, parse_member, plan_cluster
+from hasys.node.member_directories import write_cluster
+from hasys.node.pki import CertificateAuthority, common_name, organization, organizational_unit
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run
 
@@ -149,7 +149,7 @@ def test_partial_failure_leaves_no_files(tmp_path: Path, monkeypatch: pytest.Mon
     def disk_full(*_: object) -> bytes:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr("hasys.cli.folders.derive_key", disk_full)
+    monkeypatch.setattr("hasys.node.member_directories.derive_key", disk_full)
     plan = plan_cluster("c", [Member("n1", "Voter", ("10.0.0.1",))], "default")
     with pytest.raises(OSError, match="No space left"):
         write_cluster(plan, tmp_path / "out")

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli.install import render_units
+from hasys.cli.commands.install import render_units
 from hasys.config import HealthConfig, NodeCommand
 from hasys.config.reading import load
 from hasys.model.errors import ConfigRefused
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.systemctl import FakeSystemctl
+from tests.unit.cli.fake_systemctl import FakeSystemctl
 
 
 def test_dry_run_prints_every_unit_and_writes_nothing(hasys: Run, cluster_dir: Path, tmp_path: Path) -> None:
@@ -160,7 +160,7 @@ def test_start_failure_reports_systemd_error(
 def test_start_without_systemd_suggests_node_run(
     hasys: Run, cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("hasys.cli.systemd.RUNTIME_DIR", tmp_path / "none")
+    monkeypatch.setattr("hasys.node.systemd.RUNTIME_DIR", tmp_path / "none")
     result = hasys("install", "--config", cluster_dir / "n1", "--unit-dir", tmp_path / "x", "--start")
     assert (result.exit_code, "hasys node run" in result.stderr) == (1, True)
 

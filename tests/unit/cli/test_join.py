@@ -13,14 +13,15 @@ import pytest
 import yaml
 
 from hasys.api.client import load_context
-from hasys.cli import doorlist, join
-from hasys.cli.certkeeping import read_validity
-from hasys.cli.pki import common_name, organizational_unit, read_certificate
+from hasys.cli.commands import join
 from hasys.config import reading as node_config
-from hasys.files import exclusive_lock
+from hasys.node import invitations as node_invitations
+from hasys.node.certificate_renewal import read_validity
+from hasys.node.pki import common_name, organizational_unit, read_certificate
+from hasys.util.files import exclusive_lock
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.doors import JoinableCluster, doors_end, joinable
+from tests.unit.cli.join_servers import JoinableCluster, doors_end, joinable
 
 __all__ = ["doors_end", "joinable"]
 
@@ -155,7 +156,7 @@ def test_large_clock_skew_is_reported_before_download(
 ) -> None:
     [token] = joinable.invite("n2")
     now = time.time()
-    monkeypatch.setattr("hasys.cli.join.time.time", lambda: now + skew)
+    monkeypatch.setattr("hasys.cli.commands.join.time.time", lambda: now + skew)
     result = hasys("join", token, "--home", tmp_path / "second")
     assert (result.exit_code, message in result.stderr) == (1, True), result.output
     assert not (tmp_path / "second").exists()
@@ -176,16 +177,16 @@ def test_token_is_revoked_by_newer_token_and_expires_after_an_hour(
     [first], [second] = joinable.invite("n2"), joinable.invite("n2")
     refused = hasys("join", first, "--home", tmp_path / "second")
     assert (refused.exit_code, "the token is too old, or a newer one was made" in refused.stderr) == (1, True)
-    invitations = doorlist.read(joinable.base_dir)
-    assert 3590 < invitations.all[-1].ends - doorlist.uptime() <= doorlist.TOKEN_LIFETIME_SECONDS
-    monkeypatch.setattr(doorlist, "TOKEN_LIFETIME_SECONDS", 0.0)
+    invitations = node_invitations.read(joinable.base_dir)
+    assert 3590 < invitations.all[-1].ends - node_invitations.uptime() <= node_invitations.TOKEN_LIFETIME_SECONDS
+    monkeypatch.setattr(node_invitations, "TOKEN_LIFETIME_SECONDS", 0.0)
     [third] = joinable.invite("n2")
     for token in (second, third):
         assert "the token is too old" in hasys("join", token, "--home", tmp_path / "second").stderr
 
 
 def test_unknown_token_is_reported(hasys: Run, joinable: JoinableCluster, tmp_path: Path) -> None:
-    from hasys.joining.token import create_token
+    from hasys.api.join.token import create_token
 
     joinable.invite("n2")
     result = hasys("join", create_token("127.0.0.1", joinable.port), "--home", tmp_path / "second")
@@ -195,7 +196,7 @@ def test_unknown_token_is_reported(hasys: Run, joinable: JoinableCluster, tmp_pa
 def test_unreachable_join_server_exits_with_3_and_suggests_fix(
     hasys: Run, joinable: JoinableCluster, tmp_path: Path
 ) -> None:
-    from hasys.joining.token import create_token
+    from hasys.api.join.token import create_token
 
     result = hasys("join", create_token("127.0.0.1", joinable.port), "--home", tmp_path / "second")
     assert (result.exit_code, "'hasys invite NAME' there prints a new token" in result.stderr) == (3, True)

@@ -11,19 +11,19 @@ import pytest
 from babel.messages.mofile import write_mo
 from babel.messages.pofile import read_po
 
-from hasys.api.server.reports import MONITOR_STATES
+from hasys.api.server.agent_reports import MONITOR_STATES
 from hasys.cli.language import is_korean_selected
-from hasys.korean import CATALOG_PATH, Catalog
-from hasys.korean import korean_catalog as catalogue_of_hasys
 from hasys.model import events
+from hasys.model.cluster_view import OperationType, ResourceState, Role
 from hasys.model.records import NodeState, Phase
-from hasys.model.view import OperationType, ResourceState, Role
-from tests.unit.cli import plant
+from hasys.util.i18n import CATALOG_PATH, Catalog
+from hasys.util.i18n import korean_catalog as catalogue_of_hasys
+from tests.unit.cli import degraded_cluster
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake import FakeCluster
-from tests.unit.cli.spoken import SourceMessage, find_error_messages, find_messages
+from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.cli.source_messages import SourceMessage, find_error_messages, find_messages
 
-FIX_HINT = "give it a Korean line in hasys/cli/ko.po, then 'make korean'"
+FIX_HINT = "give it a Korean line in hasys/locale/ko.po, then 'make korean'"
 ENGLISH_WORD = re.compile(
     r"(?<![-=\w'])(the|is|are|was|of|it|its|not|no|this|that|which|and|or|with|by|for|from|there|has|does|in|on|at|to)"
     r"(?![-\w'])"
@@ -33,9 +33,9 @@ MAX_UNTRANSLATED_ERRORS = 20
 """The number of new error messages that may await translation. Reasons, states and events must be translated."""
 PLACEHOLDER = re.compile(r"\{(\w+)\}")
 REASON_SOURCES = (
-    "placement", "monitors", "reconciler", "resources", "store/status.py", "store/gates.py", "guard/core.py",
-    "guard/alone.py",
-    "guard/disks.py", "guard/fence.py", "guard/notes.py", "guard/watchdog.py", "cli/machine.py", "cli/doctor.py",
+    "placement", "monitors", "reconciler", "resources", "store/leader/status.py", "store/leader/preconditions.py", "guard/core.py",
+    "guard/two_node_takeover.py",
+    "guard/disks.py", "guard/fence.py", "guard/crash_log.py", "guard/watchdog.py", "node/doctor/host_checks.py", "cli/commands/doctor.py",
 )  # fmt: skip
 """The source files and directories whose messages explain a state."""
 IGNORED_FRAGMENTS = (
@@ -193,8 +193,8 @@ def test_terminal_without_hangul_gets_english() -> None:
 @pytest.fixture
 def korean_cluster(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     monkeypatch.setenv("HASYS_LANG", "ko")
-    cluster.view = plant.view()
-    cluster.put(*plant.failover_events(), *plant.operations(), plant.failed_group())
+    cluster.view = degraded_cluster.view()
+    cluster.put(*degraded_cluster.failover_events(), *degraded_cluster.operations(), degraded_cluster.failed_group())
     return cluster
 
 

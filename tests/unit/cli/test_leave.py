@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 import yaml
 
-from hasys.cli.leave import check_can_leave
+from hasys.cli.commands.leave import check_can_leave
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.members import RealCluster
+from tests.unit.cli.real_cluster import RealCluster
 
 
 def members(**states: str) -> list[api.MemberView]:
@@ -59,8 +59,8 @@ def test_leave_on_non_member_is_refused(hasys: Run) -> None:
 @pytest.fixture
 def cluster(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RealCluster]:
     """Start a cluster of real stores on a machine without systemd."""
-    monkeypatch.setattr("hasys.cli.systemd.RUNTIME_DIR", tmp_path / "none")
-    monkeypatch.setattr("hasys.cli.install.UNIT_DIR", tmp_path / "none")
+    monkeypatch.setattr("hasys.node.systemd.RUNTIME_DIR", tmp_path / "none")
+    monkeypatch.setattr("hasys.cli.commands.install.UNIT_DIR", tmp_path / "none")
     real_cluster = RealCluster(hasys, tmp_path / "c")
     real_cluster.init()
     yield real_cluster

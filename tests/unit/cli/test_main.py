@@ -10,8 +10,8 @@ from pathlib import Path
 import click
 import pytest
 
-from hasys.cli import exits
-from hasys.cli.lazy import LazyCommand, LazyGroup
+from hasys.cli import exit_codes
+from hasys.cli.lazy_group import LazyCommand, LazyGroup
 from hasys.cli.main import COMMANDS, app
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused, TimedOut, Unavailable, Unknown, Unreached
 from tests.unit.cli.conftest import Run
@@ -65,7 +65,7 @@ def test_ctrl_c_exits_quietly_with_130(capsys: pytest.CaptureFixture[str]) -> No
 def test_usage_error_exits_with_2(hasys: Run) -> None:
     for args in (["nonsense"], ["get"], ["get", "pods"], ["status", "--colour"], ["switchover"], ["init"]):
         result = hasys(*args)
-        assert result.exit_code == exits.USAGE, args
+        assert result.exit_code == exit_codes.USAGE, args
 
 
 def test_mistyped_command_suggests_closest_match(hasys: Run) -> None:
@@ -106,7 +106,7 @@ def test_offline_commands_do_not_import_grpc(args: list[str]) -> None:
 
 def test_supervisor_imports_neither_grpc_nor_asyncio() -> None:
     code = (
-        "import sys, hasys.cli.run, hasys.cli.supervisor\n"
+        "import sys, hasys.cli.commands.processes, hasys.node.supervisor\n"
         "assert not {'grpc', 'google.protobuf', 'asyncio', 'rich', 'cryptography'} & set(sys.modules)"
     )
     process = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
@@ -115,7 +115,7 @@ def test_supervisor_imports_neither_grpc_nor_asyncio() -> None:
 
 def test_textual_is_imported_only_when_top_runs() -> None:
     code = (
-        "import sys, hasys.cli.status, hasys.cli.top.command, hasys.cli.operate, hasys.cli.get\n"
+        "import sys, hasys.cli.commands.status, hasys.cli.top.command, hasys.cli.commands.operations, hasys.cli.commands.get\n"
         "assert 'textual' not in sys.modules"
     )
     process = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
@@ -160,10 +160,13 @@ def test_missing_settings_error_names_expected_file(
 
 
 def test_every_error_class_has_a_status() -> None:
-    statuses = {kind: exits.exit_code_for(kind("x")) for kind in HasysError.__subclasses__()}
-    unknown_outcome = {kind for kind, status in statuses.items() if status == exits.TIMED_OUT}
+    statuses = {kind: exit_codes.exit_code_for(kind("x")) for kind in HasysError.__subclasses__()}
+    unknown_outcome = {kind for kind, status in statuses.items() if status == exit_codes.TIMED_OUT}
     assert unknown_outcome == {Unknown}
-    assert set(statuses.values()) == {exits.REFUSED, exits.TIMED_OUT}  # The third status belongs to a subclass.
+    assert set(statuses.values()) == {
+        exit_codes.REFUSED,
+        exit_codes.TIMED_OUT,
+    }  # The third status belongs to a subclass.
 
 
 def test_root_command_is_lazy() -> None:

@@ -11,7 +11,7 @@ import pytest
 
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.members import RealCluster
+from tests.unit.cli.real_cluster import RealCluster
 
 pytestmark = pytest.mark.slow
 

@@ -10,13 +10,13 @@ import pytest
 
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.manifest import load
-from hasys.cli.apply import ApplyRequest
+from hasys.cli.commands.apply import ApplyRequest
 from hasys.model.errors import Refused
-from hasys.modules.shelf import builtin_modules
-from hasys.modules.trial import parse_tests
+from hasys.modules.builtin import builtin_modules
+from hasys.modules.test_spec import parse_tests
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake import FakeCluster
+from tests.unit.cli.fake_cluster import FakeCluster
 from tests.unit.cli.test_volume import FakeVolumeCluster, respond_ready, use_cluster
 
 INSTALL_MARIADB = ("module", "install", "mariadb", "--set", "address=192.0.2.9/24", "--set", "unit=mariadb.service")
@@ -32,8 +32,8 @@ def server_commands(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> li
     ) -> None:
         commands.extend((node, command) for node in nodes for command in lacks)
 
-    monkeypatch.setattr("hasys.cli.module.commands.check_servers", check_servers)
-    monkeypatch.setattr("hasys.cli.module.commands.local_node_name", lambda: "n2")
+    monkeypatch.setattr("hasys.cli.commands.module.commands.check_servers", check_servers)
+    monkeypatch.setattr("hasys.cli.commands.module.commands.local_node_name", lambda: "n2")
     for name, role in (("n1", pb.NodeSpec.Voter), ("n2", pb.NodeSpec.Voter), ("w", pb.NodeSpec.Witness)):
         node = pb.Node()
         node.metadata.name, node.spec.role = name, role
@@ -141,7 +141,7 @@ def test_invalid_module_test_is_refused_before_it_runs(hasys: Run, tmp_path: Pat
 
 
 def test_module_test_that_cannot_run_is_a_failure(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hasys.cli.module.playing.missing", lambda: "needs root")
+    monkeypatch.setattr("hasys.cli.commands.module.module_test.missing", lambda: "needs root")
     hasys("module", "new", tmp_path / "own")
     result = hasys("module", "check", tmp_path / "own")
     assert (result.exit_code, "its test was not played: the lab needs root" in result.stderr) == (1, True)

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from hasys.api.schema.manifest import load
-from hasys.cli.new import directory
-from hasys.cli.new.sites import GroupAddresses, resolve_addresses
+from hasys.cli.commands.new import directory
+from hasys.cli.commands.new.sites import GroupAddresses, resolve_addresses
 from hasys.model.errors import Refused
 from tests.proofs import proves
-from tests.unit.cli.fake import FakeCluster
+from tests.unit.cli.fake_cluster import FakeCluster
 
 
 @proves("D3")

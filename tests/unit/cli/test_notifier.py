@@ -7,7 +7,7 @@ import json
 import socket
 from pathlib import Path
 
-from hasys.manager.home import DataDirectory
+from hasys.manager.data_directory import DataDirectory
 from hasys.manager.notifier.process import open_state
 from hasys.manager.notifier.protocol import parse_token
 from hasys.manager.v1 import manager_pb2 as pb

@@ -15,9 +15,9 @@ from hasys.model.errors import Unreached
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
-from tests.conformance.recorded import MessageFiller, filled_object
+from tests.conformance.golden_store import MessageFiller, filled_object
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake import FakeCluster, contract_view, deleted, modified, web_group, web_ip
+from tests.unit.cli.fake_cluster import FakeCluster, contract_view, deleted, modified, web_group, web_ip
 
 WEB_MANIFEST = """\
 apiVersion: hasys/v1
@@ -227,7 +227,9 @@ def test_last_report_of_lost_node_is_not_shown_as_current(hasys: Run, cluster: F
 @pytest.mark.parametrize("kind", KINDS)
 def test_every_kind_has_its_columns(hasys: Run, cluster: FakeCluster, kind: str) -> None:
     cluster.put(unwrap(filled_object(MessageFiller(), kind)))
-    assert len(hasys("get", kind, "-o", "wide").stdout.splitlines()) == 2, "a row of COLUMNS in hasys/cli/columns.py"
+    assert len(hasys("get", kind, "-o", "wide").stdout.splitlines()) == 2, (
+        "a row of COLUMNS in hasys/cli/output/columns.py"
+    )
 
 
 @pytest.mark.parametrize("args", ["vip web-ip", "VirtualIP web-ip", "virtualips/web-ip", "vip/web-ip -g web"])
@@ -372,7 +374,7 @@ def test_delete_of_several_exits_with_3_only_when_nothing_was_deleted(
     second_manifest = manifest.parent / "more.yaml"
     second_manifest.write_text(WEB_MANIFEST.split("---\n")[0].replace("web", "mail"))
     monkeypatch.setattr("hasys.api.client.load_context", lambda _: None)
-    monkeypatch.setattr("hasys.cli.reach.diagnose_unreachable", lambda _: "")
+    monkeypatch.setattr("hasys.cli.connection_diagnosis.diagnose_unreachable", lambda _: "")
     deleted_refs: list[Ref] = []
 
     async def delete(ref: Ref) -> api.DeleteResponse:

@@ -12,8 +12,8 @@ from rich.cells import cell_len
 from rich.console import Console
 from rich.text import Text
 
-from hasys.cli.output import RowPrinter, format_short_time, make_table, print_table, render_to_text
-from hasys.cli.tables import wrap_text
+from hasys.cli.output.printing import RowPrinter, format_short_time, make_table, print_table, render_to_text
+from hasys.cli.output.tables import wrap_text
 
 COLUMNS = ("TIME", "TYPE", "REASON", "OBJECT", "NODE", "MESSAGE")
 ROW = (

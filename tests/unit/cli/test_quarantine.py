@@ -7,11 +7,11 @@ import shutil
 
 import pytest
 
-from hasys.cli.doctor import _check_quarantine
-from hasys.cli.machine import WARN
+from hasys.cli.commands.doctor import _check_quarantine
 from hasys.config import CONFIG_VARIABLE
 from hasys.config.reading import load
-from hasys.quarantine import Origin, Quarantine
+from hasys.node.doctor.host_checks import WARN
+from hasys.util.quarantine import Origin, Quarantine
 
 
 @pytest.fixture

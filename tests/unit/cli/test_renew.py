@@ -12,8 +12,8 @@ from pathlib import Path
 import click
 import pytest
 
-from hasys.cli import renew
-from hasys.cli.renew import (
+from hasys.cli.commands import renew
+from hasys.cli.commands.renew import (
     TURN_SECONDS,
     RestartPreconditions,
     describe_degradation,
@@ -22,13 +22,13 @@ from hasys.cli.renew import (
 )
 from hasys.config import NodeConfig
 from hasys.config.reading import load
-from hasys.files import exclusive_lock
 from hasys.model.errors import Refused, TimedOut, Unreached
-from hasys.processes import RoleLock
+from hasys.util.files import exclusive_lock
+from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.systemctl import FakeSystemctl
+from tests.unit.cli.fake_systemctl import FakeSystemctl
 
 
 def _status(**states: str) -> api.StatusResponse:

@@ -9,11 +9,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.cli import handover
 from hasys.config.reading import load
 from hasys.model.errors import HasysError
+from hasys.node import shutdown_handover
 from tests.unit.cli import virtual_time
-from tests.unit.cli.fake import FakeCluster, web_group
+from tests.unit.cli.fake_cluster import FakeCluster, web_group
 
 
 def shutdown_time(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, *, majority: bool, lease_until: float) -> float:
@@ -29,13 +29,13 @@ def shutdown_time(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, *, majorit
 
         yield SimpleNamespace(status=status)
 
-    monkeypatch.setattr("hasys.cli.handover._create_client", lambda _config: cluster)
-    monkeypatch.setattr("hasys.cli.handover._extend_shutdown_timeout", lambda _seconds: None)
+    monkeypatch.setattr("hasys.node.shutdown_handover._create_client", lambda _config: cluster)
+    monkeypatch.setattr("hasys.node.shutdown_handover._extend_shutdown_timeout", lambda _seconds: None)
     monkeypatch.setattr("hasys.guard.client.connect", connect)
 
     async def shut_down() -> float:
         with pytest.raises(HasysError):
-            await handover._drain_node(load(cluster_dir / "n1"))
+            await shutdown_handover._drain_node(load(cluster_dir / "n1"))
         return virtual_time.now()
 
     return virtual_time.run(shut_down())

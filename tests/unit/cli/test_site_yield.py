@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from hasys.api.client import Context
-from hasys.cli import site
+from hasys.cli.commands import site
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

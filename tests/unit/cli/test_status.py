@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 from google.protobuf.duration_pb2 import Duration
 
-from hasys.cli.output import format_elapsed
+from hasys.cli.output.printing import format_elapsed
+from hasys.model.cluster_view import ResourceState
 from hasys.model.records import NodeState, Phase
-from hasys.model.view import ResourceState
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake import FakeCluster, contract_view
+from tests.unit.cli.fake_cluster import FakeCluster, contract_view
 
 JSON_REFERENCE = (Path(__file__).parents[3] / "docs/reference/json.md").read_text("utf-8")
 CONTRACT = JSON_REFERENCE[

@@ -18,10 +18,10 @@ from pathlib import Path
 
 import pytest
 
-from hasys import syscalls
-from hasys.cli.ears import WATCHDOG_SECONDS, NotifyListener
 from hasys.lab.shell import until
-from hasys.processes import AlreadyRunning, ProcessIdentity, RoleLock
+from hasys.linux import syscalls
+from hasys.node.notify_listener import WATCHDOG_SECONDS, NotifyListener
+from hasys.util.role_lock import AlreadyRunning, ProcessIdentity, RoleLock
 
 pytestmark = pytest.mark.slow
 
@@ -36,7 +36,7 @@ class SupervisorProcess:
         roles = ["store", "guard", "agent"]
         modes_by_role = {name.replace("_", "-"): mode for name, mode in modes.items()}
         settings = json.dumps({"run_dir": str(run_dir), "roles": roles, "modes": modes_by_role, "more": role_options})
-        command = [sys.executable, "-m", "tests.unit.cli.supervised", settings]
+        command = [sys.executable, "-m", "tests.unit.cli.supervisor_main", settings]
         self.run_dir = run_dir
         self.process = subprocess.Popen(command, stderr=subprocess.PIPE)
         self._unread = b""
@@ -326,7 +326,7 @@ def test_running_child_counts_as_alive_when_socket_cannot_be_created(tmp_path: P
 
 def test_role_lock_names_its_holder_and_is_released_when_holder_dies(tmp_path: Path) -> None:
     code = (
-        "import sys; from pathlib import Path; from hasys.processes import RoleLock\n"
+        "import sys; from pathlib import Path; from hasys.util.role_lock import RoleLock\n"
         "RoleLock(Path(sys.argv[1]), 'agent').take(); print('held', flush=True); sys.stdin.read()"
     )
     lock = RoleLock(tmp_path, "agent")

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli.support import redact_secrets
+from hasys.cli.commands.support import redact_secrets
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake import FakeCluster, contract_view, web_group
+from tests.unit.cli.fake_cluster import FakeCluster, contract_view, web_group
 
 
 @pytest.mark.parametrize(

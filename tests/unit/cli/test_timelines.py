@@ -6,9 +6,9 @@ import json
 from pathlib import Path
 from xml.etree import ElementTree
 
-from tests.unit.api.test_timeline import lost_node_events
+from tests.unit.api.test_failover_timeline import lost_node_events
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake import FakeCluster
+from tests.unit.cli.fake_cluster import FakeCluster
 
 SVG_NAMESPACE = "{http://www.w3.org/2000/svg}"
 

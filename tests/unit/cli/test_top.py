@@ -8,17 +8,17 @@ from collections.abc import AsyncIterator, Callable, Sequence
 import pytest
 from textual.pilot import Pilot
 
-from hasys.cli.top import feed
+from hasys.cli.top import status_feed
 from hasys.cli.top.app import TopApp
-from hasys.cli.top.picture import Subject
+from hasys.cli.top.cluster_state import Subject
 from hasys.model.errors import Refused, Unavailable
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.cli import plant
+from tests.unit.cli import degraded_cluster
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake import FakeCluster, contract_view, operation_ends
-from tests.unit.cli.topped import TERMINAL_SIZE, example_cluster, example_view, screen_text
+from tests.unit.cli.fake_cluster import FakeCluster, contract_view, operation_ends
+from tests.unit.cli.top_support import TERMINAL_SIZE, example_cluster, example_view, screen_text
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, proves("A21")]
 
@@ -70,7 +70,9 @@ async def test_overview_fits_80x24_screen() -> None:
 
 
 async def test_long_reason_of_selected_row_is_shown_in_footer() -> None:
-    async with TopApp(FakeCluster(view=plant.view(), status_watch_hangs=True)).run_test(size=TERMINAL_SIZE) as pilot:
+    async with TopApp(FakeCluster(view=degraded_cluster.view(), status_watch_hangs=True)).run_test(
+        size=TERMINAL_SIZE
+    ) as pilot:
         assert "left to try" not in await wait_for_screen(pilot, "warehouse-management-database")
         await pilot.press("down")
         await wait_for_screen(pilot, "no other node is left to try")
@@ -209,7 +211,7 @@ class _FlakyCluster(FakeCluster):
 
 
 async def test_watch_that_fails_to_start_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(feed, "_RETRY_SECONDS", 0.0)
+    monkeypatch.setattr(status_feed, "_RETRY_SECONDS", 0.0)
     async with TopApp(_FlakyCluster(view=contract_view(), status_watch_hangs=True)).run_test(
         size=TERMINAL_SIZE
     ) as pilot:

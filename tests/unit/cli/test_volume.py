@@ -16,15 +16,17 @@ from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.rules import fill_defaults
 from hasys.api.schema.validation import check_objects
-from hasys.cli.volume import commands, here, machine, making, moving, plan
-from hasys.cli.volume.plan import ReplicaPlan, VolumePlan
+from hasys.cli.commands.volume import commands, node_steps
 from hasys.model.errors import NotFound, Refused
+from hasys.node.volumes import data_import, plan, provisioning
+from hasys.node.volumes import host as volumes_host
+from hasys.node.volumes.plan import ReplicaPlan, VolumePlan
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake import FakeCluster
-from tests.unit.store.build import CommandLog
+from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.store.builders import CommandLog
 
 PLAN = VolumePlan(
     "data", 3, 7789, "ext4", 10, 8, 0,
@@ -155,10 +157,10 @@ def test_interrupted_create_resumes_with_existing_plan(hasys: Run, monkeypatch: 
 
 def test_interrupted_create_identifies_disk_by_stable_name(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise ``--disk /dev/sdb1`` would not match the disk in the plan."""
-    monkeypatch.setattr(here, "stable_name", lambda path, _: f"/dev/disk/by-id/wwn-{path[-4:]}")
+    monkeypatch.setattr(node_steps, "stable_name", lambda path, _: f"/dev/disk/by-id/wwn-{path[-4:]}")
     for name, response in {"version": 8, "taken": ([], []), "plan_of": PLAN}.items():
-        monkeypatch.setattr(machine, name, lambda *_, response=response: response)
-    response = here.check("data", "/dev/sdb1", 0, "ext4")
+        monkeypatch.setattr(volumes_host, name, lambda *_, response=response: response)
+    response = node_steps.check("data", "/dev/sdb1", 0, "ext4")
     assert (response["disk"], response["plan"]) == ("/dev/disk/by-id/wwn-sdb1", PLAN.to_json())
 
 
@@ -212,11 +214,11 @@ def test_unsuitable_disk_or_image_is_refused_and_left_unchanged(tmp_path: Path) 
     file = tmp_path / "letter"
     file.write_text("dear")
     with pytest.raises(Refused, match="no block device"):
-        machine.check_free_disk(str(file))
+        volumes_host.check_free_disk(str(file))
     with pytest.raises(Refused, match="remove it"):
-        making.check_new_image(str(file), 1)
+        provisioning.check_new_image(str(file), 1)
     with pytest.raises(Refused, match="has room for"):
-        making.check_new_image(str(tmp_path / "new"), 1 << 60)
+        provisioning.check_new_image(str(tmp_path / "new"), 1 << 60)
     assert file.read_text() == "dear"
 
 
@@ -259,28 +261,28 @@ def test_shell_completes_volume_names(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_interrupted_copy_restarts_but_volume_in_use_is_not_overwritten(tmp_path: Path) -> None:
     volume, source = tmp_path / "volume", tmp_path / "folder"
     (volume / "lost+found").mkdir(parents=True)
-    (volume / moving.COPY_MARKER).touch()
+    (volume / data_import.COPY_MARKER).touch()
     (volume / "half").mkdir()
     (source / "db").mkdir(parents=True)
     (source / "db" / "rows").write_text("old")
-    assert moving.copy_unless_used(volume, str(source))
+    assert data_import.copy_unless_used(volume, str(source))
     assert sorted(path.name for path in volume.iterdir()) == ["db"]
     (source / "db" / "rows").write_text("newer")
-    assert not moving.copy_unless_used(volume, str(source))
+    assert not data_import.copy_unless_used(volume, str(source))
     assert (volume / "db" / "rows").read_text() == "old"
 
 
 def test_directory_that_is_a_mount_point_is_refused() -> None:
     with pytest.raises(Refused, match=r"/proc is a disk of its own \(proc\)"):
-        moving.disk_usage("/proc")
+        data_import.disk_usage("/proc")
 
 
 def test_interrupted_copy_is_not_cleared_when_files_exist_only_on_volume(tmp_path: Path) -> None:
     """The user has finished the copy with mv, which leaves the hidden marker behind."""
-    (tmp_path / moving.COPY_MARKER).touch()
+    (tmp_path / data_import.COPY_MARKER).touch()
     (tmp_path / "rows").write_text("the only copy")
     with pytest.raises(Refused, match="rows is on the volume but not in"):
-        moving.copy_unless_used(tmp_path, str(tmp_path / "emptied"))
+        data_import.copy_unless_used(tmp_path, str(tmp_path / "emptied"))
     assert (tmp_path / "rows").exists()
 
 
@@ -297,16 +299,16 @@ def test_volume_is_formatted_only_when_empty_or_formatting_was_interrupted(
             raise KeyboardInterrupt
 
     volume = SimpleNamespace(peers=[SimpleNamespace(disk="UpToDate")], disk="UpToDate", is_primary=True)
-    monkeypatch.setattr(making, "_wait_for_peer", lambda _: volume)
-    monkeypatch.setattr(making, "demote", lambda _: None)
-    monkeypatch.setattr(machine, "DRBD_CONFIG_DIR", tmp_path)
-    monkeypatch.setattr(machine, "detect_contents", lambda _: detected[0])
-    monkeypatch.setattr(machine, "run", mkfs)
+    monkeypatch.setattr(provisioning, "_wait_for_peer", lambda _: volume)
+    monkeypatch.setattr(provisioning, "demote", lambda _: None)
+    monkeypatch.setattr(volumes_host, "DRBD_CONFIG_DIR", tmp_path)
+    monkeypatch.setattr(volumes_host, "detect_contents", lambda _: detected[0])
+    monkeypatch.setattr(volumes_host, "run", mkfs)
     with pytest.raises(Refused, match=f"contains {contents}"):
-        making.initialize_first_replica(PLAN)
+        provisioning.initialize_first_replica(PLAN)
     assert formats == []
     detected[0] = ""
     with pytest.raises(KeyboardInterrupt):
-        making.initialize_first_replica(PLAN)
-    making.initialize_first_replica(PLAN)
+        provisioning.initialize_first_replica(PLAN)
+    provisioning.initialize_first_replica(PLAN)
     assert (formats, list(tmp_path.iterdir())) == (["mkfs.ext4"] * 2, [])

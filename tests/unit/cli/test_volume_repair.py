@@ -12,9 +12,11 @@ from typing import Any
 import pytest
 
 from hasys.api.schema.kinds import Ref
-from hasys.cli.volume import changing, machine, mending
 from hasys.model.drbd import Peer, Volume
 from hasys.model.errors import Refused
+from hasys.node.volumes import host as volumes_host
+from hasys.node.volumes import repair as volumes_repair
+from hasys.node.volumes import resize_remove
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run
@@ -172,9 +174,9 @@ def backing_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     disk, size = tmp_path / "disk", VOLUME_BYTES
     disk.write_bytes(os.urandom(1 << 20) + bytes(1 << 20) + os.urandom((1 << 20) + 8192) + b"metadata" * 512)
     volume = Volume("Secondary", "UpToDate", size // 1024, (Peer("", "StandAlone", "Unknown", "DUnknown", 4),))
-    monkeypatch.setattr(machine, "read_status", lambda *_: volume)
-    monkeypatch.setattr(machine, "run", lambda *_: f"{disk}\n")
-    monkeypatch.setattr(machine, "check_free_space", lambda *_: None)
+    monkeypatch.setattr(volumes_host, "read_status", lambda *_: volume)
+    monkeypatch.setattr(volumes_host, "run", lambda *_: f"{disk}\n")
+    monkeypatch.setattr(volumes_host, "check_free_space", lambda *_: None)
     return disk
 
 
@@ -182,14 +184,14 @@ def test_backup_image_is_byte_identical_and_resumable(
     tmp_path: Path, backing_disk: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     backup_dir = tmp_path / "aside"
-    done, _, image = mending.back_up_replica("data", "/dev/drbd0", str(backup_dir), 0, 0.0)
+    done, _, image = volumes_repair.back_up_replica("data", "/dev/drbd0", str(backup_dir), 0, 0.0)
     assert (done, image) == (0, "")
-    done, _, image = mending.back_up_replica("data", "/dev/drbd0", str(backup_dir), done, 60.0)
+    done, _, image = volumes_repair.back_up_replica("data", "/dev/drbd0", str(backup_dir), done, 60.0)
     assert Path(image).read_bytes() == backing_disk.read_bytes()[:VOLUME_BYTES]
     assert list(backup_dir.iterdir()) == [Path(image)]
-    monkeypatch.setattr(machine, "read_status", lambda *_: Volume("Primary", "UpToDate", 4, ()))
+    monkeypatch.setattr(volumes_host, "read_status", lambda *_: Volume("Primary", "UpToDate", 4, ()))
     with pytest.raises(Refused, match="in use"):
-        mending.back_up_replica("data", "/dev/drbd0", str(backup_dir), 0, 60.0)
+        volumes_repair.back_up_replica("data", "/dev/drbd0", str(backup_dir), 0, 60.0)
 
 
 def test_concurrent_backup_neither_uses_nor_damages_partial_image(tmp_path: Path, backing_disk: Path) -> None:
@@ -199,11 +201,11 @@ def test_concurrent_backup_neither_uses_nor_damages_partial_image(tmp_path: Path
     with part.open() as first:
         fcntl.flock(first, fcntl.LOCK_EX)
         with pytest.raises(Refused, match="set aside already"):
-            mending.back_up_replica("data", "/dev/drbd0", str(tmp_path), 0, 60.0)
+            volumes_repair.back_up_replica("data", "/dev/drbd0", str(tmp_path), 0, 60.0)
     assert part.read_bytes() == b"half of it"
     with pytest.raises(Refused, match="begun anew"):
-        mending.back_up_replica("data", "/dev/drbd0", str(tmp_path), 1 << 20, 60.0)
-    image = mending.back_up_replica("data", "/dev/drbd0", str(tmp_path), 0, 60.0)[2]
+        volumes_repair.back_up_replica("data", "/dev/drbd0", str(tmp_path), 1 << 20, 60.0)
+    image = volumes_repair.back_up_replica("data", "/dev/drbd0", str(tmp_path), 0, 60.0)[2]
     assert Path(image).read_bytes() == backing_disk.read_bytes()[:VOLUME_BYTES]
 
 
@@ -212,9 +214,9 @@ def test_volume_cannot_shrink_or_outgrow_free_space(tmp_path: Path) -> None:
     image.write_bytes(bytes(4096))
     side = PLAN.sides[0].__class__("n1", "alpha", "192.0.2.1", "/dev/loop1003", str(image))
     with pytest.raises(Refused, match="cannot shrink"):
-        changing.check_can_extend(side, 1024)
+        resize_remove.check_can_extend(side, 1024)
     with pytest.raises(Refused, match="has room for"):
-        changing.check_can_extend(side, 1 << 60)
+        resize_remove.check_can_extend(side, 1 << 60)
 
 
 def test_removed_volume_keeps_mountable_image_unless_erased(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -223,12 +225,12 @@ def test_removed_volume_keeps_mountable_image_unless_erased(tmp_path: Path, monk
     image.write_bytes(b"data")
     side = replace(PLAN.sides[0], disk="/dev/loop1003", image=str(image))
     volume = replace(PLAN, sides=(side, PLAN.sides[1]))
-    monkeypatch.setattr(machine, "DRBD_CONFIG_DIR", tmp_path)
-    monkeypatch.setattr(machine, "run", lambda *args, **_: commands.append(args))
-    monkeypatch.setattr(machine, "run_unchecked", lambda *_: (0, ""))
-    monkeypatch.setattr(changing.systemd, "is_running", lambda: False)
+    monkeypatch.setattr(volumes_host, "DRBD_CONFIG_DIR", tmp_path)
+    monkeypatch.setattr(volumes_host, "run", lambda *args, **_: commands.append(args))
+    monkeypatch.setattr(volumes_host, "run_unchecked", lambda *_: (0, ""))
+    monkeypatch.setattr(resize_remove.systemd, "is_running", lambda: False)
     for erase, remaining in ((False, str(image)), (True, "")):
         (tmp_path / "data.res").touch()
-        assert changing.remove_replica(volume, "n1", erase=erase) == remaining
+        assert resize_remove.remove_replica(volume, "n1", erase=erase) == remaining
         assert image.exists() is not erase
     assert ("wipefs", "--all", "--types", "drbd", str(image)) in commands

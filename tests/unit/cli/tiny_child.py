@@ -11,8 +11,8 @@ import sys
 import time
 from pathlib import Path
 
-from hasys.notify import ALIVE, READY, Notifier, inherited_fds
-from hasys.processes import RoleLock
+from hasys.linux.sd_notify import ALIVE, READY, Notifier, inherited_fds
+from hasys.util.role_lock import RoleLock
 
 
 def write_journal(run_dir: Path, text: str) -> None:

@@ -20,16 +20,23 @@ from typing import Any
 
 import pytest
 
-from hasys import fastpath
-from hasys.directories.contents import FileHandlers
-from hasys.directories.desk import RequestContext
-from hasys.directories.disk import DiskStore
-from hasys.directories.secured import TLS_RECORD_BYTES
-from hasys.directories.tree import FILE as FILE_KIND
-from hasys.directories.tree import Node, Tree
-from hasys.fuse.connection import _REQUESTS_PER_ITERATION, FuseConnection
-from hasys.fuse.loop import EventLoop
-from hasys.fuse.protocol import (
+from hasys.directories import native
+from hasys.directories.fs.file_io import FileHandlers
+from hasys.directories.fs.request_context import RequestContext
+from hasys.directories.fs.tree import FILE as FILE_KIND
+from hasys.directories.fs.tree import Node, Tree
+from hasys.directories.protocol import interfaces, wire
+from hasys.directories.protocol.changes import Removed, Written
+from hasys.directories.protocol.dirty_set import DirtySet
+from hasys.directories.protocol.environment import Buffer, LocalReplica
+from hasys.directories.protocol.messages import Applied, ApplyFailed, Flush, Flushed, Message, Ping, PutObject
+from hasys.directories.protocol.peer import Peer, PeerState
+from hasys.directories.protocol.primary import Primary
+from hasys.directories.storage.object_store import DiskStore
+from hasys.directories.worker.tls_socket import TLS_RECORD_BYTES
+from hasys.linux.fuse.connection import _REQUESTS_PER_ITERATION, FuseConnection
+from hasys.linux.fuse.event_loop import EventLoop
+from hasys.linux.fuse.protocol import (
     BUFFER_BYTES,
     FALLOCATE_IN,
     FSYNC_IN,
@@ -40,20 +47,13 @@ from hasys.fuse.protocol import (
     WRITE_KILL_SUIDGID,
     Op,
 )
-from hasys.model.copyset import Notes
+from hasys.model.directory_replicas import Notes
 from hasys.model.errors import HasysError
-from hasys.replication import port, wire
-from hasys.replication.changes import Removed, Written
-from hasys.replication.marks import DirtySet
-from hasys.replication.messages import Applied, ApplyFailed, Flush, Flushed, Message, Ping, PutObject
-from hasys.replication.outside import Buffer, LocalReplica
-from hasys.replication.peer import Peer, PeerState
-from hasys.replication.writer import Primary
-from tests.sim.directories.keeping import FakeMetadataFiles, MetadataDirectory
+from tests.sim.directories.metadata import FakeMetadataFiles, MetadataDirectory
 
 EXTENT_BYTES = 4 << 20  # Simulations in the same process reduce the product's constant.
 
-pytestmark = pytest.mark.skipif(bool(fastpath.DISABLED_REASON), reason=fastpath.DISABLED_REASON)
+pytestmark = pytest.mark.skipif(bool(native.DISABLED_REASON), reason=native.DISABLED_REASON)
 FILE_ID, OTHER_ID = b"f" * 16, b"o" * 16
 
 
@@ -150,7 +150,7 @@ def decode_in_native(data: bytes, rng: random.Random, *pipe_args: Any) -> tuple[
     """
     fake_tls, decoded = FakeTls(), []
     link = SimpleNamespace(open=True, quiet=True, pipe=None, push=lambda: None)
-    link.pipe = pipe = fastpath.extension.Pipe(
+    link.pipe = pipe = native.extension.Pipe(
         fake_tls, fake_tls.tls, fake_tls.incoming, fake_tls.outgoing, fake_tls.lock, wire, *pipe_args  # type: ignore[arg-type]
     )  # fmt: skip
     try:
@@ -230,7 +230,7 @@ def test_encryption_failure_breaks_the_link(tmp_path: Path) -> None:
         node.file = file.fileno()
         pipe_args: Any = (({FILE_ID: node}, {}),), lambda _: SimpleNamespace(done=0, confirmed=0), None, None, None
         untyped_tls: Any = fake_tls
-        link.pipe = fastpath.extension.Pipe(
+        link.pipe = native.extension.Pipe(
             untyped_tls, tls, fake_tls.incoming, fake_tls.outgoing, fake_tls.lock, wire, *pipe_args
         )
         fake_tls.remote.sendall(
@@ -252,7 +252,7 @@ def _record_payloads(records: bytes) -> bytes:
 
 
 def test_c_constants_match_python() -> None:
-    directory = Path(fastpath.__file__).parent
+    directory = Path(native.__file__).parent
     text = "".join(path.read_text() for path in sorted(directory.glob("*.[ch]")))
     kinds = {name.upper(): number for number, kind in wire._KINDS.items() for name in (kind.__name__,)}
     enumerators = ", ".join(f"{name} = {kinds[name]}" for name in ("WRITTEN", "FLUSH", "APPLIED", "FLUSHED"))
@@ -260,7 +260,7 @@ def test_c_constants_match_python() -> None:
     for name, value in {"REGULAR": FILE_KIND, "RECORD": TLS_RECORD_BYTES, "TOGETHER": _REQUESTS_PER_ITERATION}.items():
         assert re.search(rf"#define {name} +{value}\b", text), name
     # Simulations change the constant at run time.
-    (extent,) = re.findall(r"^EXTENT = (.+)$", Path(port.__file__).read_text(), re.MULTILINE)
+    (extent,) = re.findall(r"^EXTENT = (.+)$", Path(interfaces.__file__).read_text(), re.MULTILINE)
     assert f"#define EXTENT ({extent})" in text
     assert f"#define BUFFER (({MAX_IO_BYTES >> 20} << 20) + {BUFFER_BYTES - MAX_IO_BYTES})" in text
 
@@ -300,7 +300,7 @@ class FakeMount:
         self.ready = connection.ready
         if fast:
             syncs: Any = self.loop.syncs
-            self.ready = fastpath.extension.Requests(
+            self.ready = native.extension.Requests(
                 connection, tree.nodes, disk.written, self.primary, self.primary.stream, self.primary.pending, syncs
             ).ready
 

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from hasys.fuse import protocol
-from hasys.fuse.connection import FuseConnection
-from hasys.fuse.loop import EventLoop
-from hasys.fuse.protocol import IN_HEADER, INIT_IN, INIT_OUT, OUT_HEADER, InitFlag, Op
+from hasys.linux.fuse import protocol
+from hasys.linux.fuse.connection import FuseConnection
+from hasys.linux.fuse.event_loop import EventLoop
+from hasys.linux.fuse.protocol import IN_HEADER, INIT_IN, INIT_OUT, OUT_HEADER, InitFlag, Op
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from hasys.directories.tree import Tree
+from hasys.directories.fs.tree import Tree
 from tests.proofs import proves
 
 

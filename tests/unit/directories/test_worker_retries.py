@@ -2,7 +2,8 @@
 
 from unittest.mock import Mock
 
-from hasys.directories import talk, worker
+from hasys.directories import control_protocol
+from hasys.directories.worker import process as worker
 
 
 def test_repeated_settings_start_no_second_series_of_retries(tmp_path, monkeypatch):
@@ -13,5 +14,5 @@ def test_repeated_settings_start_no_second_series_of_retries(tmp_path, monkeypat
     monkeypatch.setattr(worker, "OpenReplica", open_replica)
     process = worker.Worker(tmp_path, "shop")
     for _ in range(2):
-        process._on_agent_message(talk.Settings("c/shop", "shop", "n1", (), {}, "", "", "", ""))
+        process._on_agent_message(control_protocol.Settings("c/shop", "shop", "n1", (), {}, "", "", "", ""))
     assert [call.args[1] for call in process._loop.call_later.call_args_list].count(process._open_replica) == 1

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from hasys.disks import device
-from hasys.disks.device import Disk
+from hasys.linux.disks import device
+from hasys.linux.disks.device import Disk
 
 LUN = "naa.600140512345678"
 

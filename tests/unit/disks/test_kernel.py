@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from hasys.disks import device, kernel
-from hasys.disks.device import Disk
-from hasys.disks.kernel import LinuxDiskOperations
+from hasys.linux.disks import device, kernel
+from hasys.linux.disks.device import Disk
+from hasys.linux.disks.kernel import LinuxDiskOperations
 from hasys.model.mounts import Mount, parse_mountinfo
 
 DISK = Disk("/dev/sdb", "8:9999", 5)

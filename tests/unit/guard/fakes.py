@@ -14,24 +14,24 @@ from dataclasses import replace
 from typing import Any
 
 from hasys.config import WatchdogConfig
-from hasys.guard import journal
+from hasys.guard import report_journal
+from hasys.guard.address_filter import AddressFilter, FilterError, FilterStats
 from hasys.guard.core import Guard
-from hasys.guard.entries import MountEntry, SharedEntry
+from hasys.guard.dependencies import ArbiterWorker, CrashLogFile, FileWriter, GuardDependencies
+from hasys.guard.event_loop import EventLoop
 from hasys.guard.fence import ReleaseProgress
-from hasys.guard.gate import AddressFilter, FilterError, FilterStats
-from hasys.guard.journal import Report
-from hasys.guard.loop import EventLoop
-from hasys.guard.parts import ArbiterWorker, CrashLogFile, FileWriter, GuardDependencies
-from hasys.guard.plan import AgentProcess, PersistentState
+from hasys.guard.plan_entries import MountEntry, SharedEntry
 from hasys.guard.protocol import StoreEndpoint
+from hasys.guard.report_journal import Report
+from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.guard.watchdog import WatchdogManager
-from hasys.lease import probing
-from hasys.lease.held import HolderState, PlannedGroup
-from hasys.lease.keeping import LeaseHolder
-from hasys.lease.probing import ProbeRequest
+from hasys.lease import connectivity_probe
+from hasys.lease.connectivity_probe import ProbeRequest
+from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_state import HolderState, PlannedGroup
 from hasys.lease.wire import Grant, KeepAlive, decode, encode
+from hasys.linux.netlink import Link
 from hasys.model.timing import PROFILES
-from hasys.netlink import Link
 
 KEY = bytes(32)
 TIMING = PROFILES["default"]
@@ -262,7 +262,7 @@ class FakeLeaseSockets:
         return self.probes.keys()
 
     def send_on_path(self, store: str, network: int, datagram: bytes) -> None:
-        request = probing.decode(datagram, "demo", lambda _: KEY)
+        request = connectivity_probe.decode(datagram, "demo", lambda _: KEY)
         assert isinstance(request, ProbeRequest)
         assert len(datagram) >= self.max_payload(store, network) * request.path.large
         self.probes[store, network].append(request)
@@ -446,7 +446,7 @@ class GuardHarness:
 
     def reports(self, kind: type[Report]) -> list[dict[str, Any]]:
         """Return the reports of one kind that the agent has yet to deliver to the store."""
-        return journal.to_json(self.guard.persistent.reports, kind)
+        return report_journal.to_json(self.guard.persistent.reports, kind)
 
     def events(self, kind: str) -> list[Mapping[str, Any]]:
         """Return the events of one kind that the guard has pushed to the agent."""

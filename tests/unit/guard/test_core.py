@@ -6,13 +6,13 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.guard.entries import Address, AddressEntry, CgroupEntry
-from hasys.guard.gate import FilterModified, LeaseExpired
-from hasys.guard.plan import AgentProcess, PersistentState
+from hasys.guard.address_filter import FilterModified, LeaseExpired
+from hasys.guard.plan_entries import Address, AddressEntry, CgroupEntry
 from hasys.guard.protocol import Plan, StoreEndpoint
+from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.lease.effects import StaleEpoch
 from hasys.lease.wire import DISK_FAILURE_PREFIX
-from hasys.model import level
+from hasys.model import cluster_level
 from hasys.model.errors import Refused
 from tests.proofs import proves
 from tests.unit.guard.fakes import TIMING, GuardHarness
@@ -337,7 +337,7 @@ def test_disk_failure_flag_is_sent_only_when_all_stores_support_it(harness: Guar
     harness.advance(2.0)
     assert not harness.sockets.sent[-1].health.disk_failed
     assert "No space left" in harness.sockets.sent[-1].health.message
-    harness.guard.set_stores(stores, level.DISK_FAILED)
+    harness.guard.set_stores(stores, cluster_level.DISK_FAILED)
     harness.advance(2.0)
     assert harness.sockets.sent[-1].health.disk_failed
 

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from hasys.disks.child import ProgressCallback
-from hasys.disks.letting_go import ReleaseResult
 from hasys.guard import disks
 from hasys.guard.disks import DiskReleaser, ReleaseProgress
-from hasys.guard.entries import MountEntry
+from hasys.guard.plan_entries import MountEntry
+from hasys.linux.disks.forked_worker import ProgressCallback
+from hasys.linux.disks.release import ReleaseResult
 from tests.proofs import proves
 
 DISK = MountEntry("/dev/sdb", "/srv/data", "disk", "8:16", 5)

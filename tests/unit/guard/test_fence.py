@@ -7,10 +7,18 @@ from typing import get_args
 
 import pytest
 
-from hasys.guard.entries import AddressEntry, CgroupEntry, FuseEntry, MountEntry, PlanEntry, RelayEntry, SharedEntry
 from hasys.guard.fence import FenceJob, ReleaseProgress, present_entries
-from hasys.guard.plan import AgentProcess, StoredPlan
+from hasys.guard.plan_entries import (
+    AddressEntry,
+    CgroupEntry,
+    FuseEntry,
+    MountEntry,
+    PlanEntry,
+    RelayEntry,
+    SharedEntry,
+)
 from hasys.guard.protocol import Plan, plan_from_json, plan_to_json
+from hasys.guard.state_file import AgentProcess, StoredPlan
 from tests.proofs import proves
 
 AGENT = AgentProcess(7, 99, "/cg/agent")

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from hasys.guard import ipc
-from hasys.guard.desk import AgentChannel, RequestHandler
+from hasys.guard.event_loop import EventLoop
 from hasys.guard.ipc import SOCKET_CHECK_SECONDS, SocketServer
-from hasys.guard.loop import EventLoop
+from hasys.guard.request_handler import AgentChannel, RequestHandler
 from tests.proofs import proves
 from tests.unit.guard.fakes import GuardHarness
 

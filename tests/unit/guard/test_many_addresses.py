@@ -6,9 +6,9 @@ from collections.abc import Iterable
 
 import pytest
 
-from hasys.guard.entries import AddressEntry
-from hasys.guard.plan import AgentProcess, PersistentState
+from hasys.guard.plan_entries import AddressEntry
 from hasys.guard.protocol import Plan
+from hasys.guard.state_file import AgentProcess, PersistentState
 from tests.unit.guard.fakes import GuardHarness
 
 ENTRIES = tuple(AddressEntry("eth0", f"10.77.1.{i}", f"ip-{i}") for i in range(1, 201))

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from hasys.config import WatchdogConfig
-from hasys.guard.entries import AddressEntry, CgroupEntry
-from hasys.guard.plan import AgentProcess, PersistentState
+from hasys.guard.plan_entries import AddressEntry, CgroupEntry
 from hasys.guard.protocol import Plan
+from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.guard.watchdog import WatchdogDevice, load_driver
 from hasys.model.errors import Refused
 from tests.proofs import proves

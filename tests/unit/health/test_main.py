@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from hasys.health import main
-from hasys.health.main import HealthChecker
-from hasys.plainhttp import HttpServer
+from hasys.node.health import main
+from hasys.node.health.main import HealthChecker
+from hasys.util.http_server import HttpServer
 from hasys.v1 import api_pb2 as api
 from tests.proofs import proves
 from tests.unit.health.test_verdict import make_group

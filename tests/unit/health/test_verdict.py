@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.health.verdict import GroupPermit, unhealthy_reason
+from hasys.node.health.group_health import GroupPermit, unhealthy_reason
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 

@@ -9,7 +9,7 @@ import pytest
 
 from hasys.lab.cluster import CommandFailed
 from hasys.lab.feed import Status, holds
-from tests.lab.watched import Cluster
+from tests.lab.instrumented import Cluster
 
 
 def status(active: str, *, redundant: bool) -> Status:

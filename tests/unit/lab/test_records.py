@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from hasys import syscalls
 from hasys.lab.records import Question, Recorder, read
+from hasys.linux import syscalls
 
 
 @pytest.fixture

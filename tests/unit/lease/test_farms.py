@@ -12,7 +12,7 @@ from hasys.lease.wire import KeepAlive
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.timing import with_drift
 from tests.proofs import proves
-from tests.sim.grants.byhand import FIRST_EIGHT_BUCKETS, HIGH_BUCKETS, LOW_BUCKETS, TIMING, ManualFarm
+from tests.sim.grants.manual_farm import FIRST_EIGHT_BUCKETS, HIGH_BUCKETS, LOW_BUCKETS, TIMING, ManualFarm
 
 pytestmark = proves("E1")
 

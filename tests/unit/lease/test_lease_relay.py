@@ -12,7 +12,7 @@ import pytest
 from hasys.config import Member, NodeConfig
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.wire import Grant, KeepAlive, encode
-from hasys.store.leases import LeaseServer
+from hasys.store.leader.lease_server import LeaseServer
 from tests.ports import free_port
 from tests.unit.lease.test_lease_server import SECRET, TIMING, FakeEngine, FakeGuard
 

@@ -13,15 +13,15 @@ from pathlib import Path
 import pytest
 
 from hasys.config import Member, NodeConfig
-from hasys.lease import probing
+from hasys.lease import connectivity_probe
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.effects import SetBuckets
-from hasys.lease.keeping import LeaseHolder
+from hasys.lease.holder import LeaseHolder
 from hasys.lease.wire import Grant, KeepAlive, LeaderHint, decode, derive_key, encode
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.timing import PROFILES
-from hasys.store.leases import LeaseServer
-from hasys.store.port import ApplyResult, EngineStatus, LeadershipProof
+from hasys.store.interfaces import ApplyResult, EngineStatus, LeadershipProof
+from hasys.store.leader.lease_server import LeaseServer
 from tests.ports import free_port
 from tests.proofs import proves
 
@@ -190,12 +190,16 @@ async def test_new_guard_gets_probe_then_grant_on_every_network(tmp_path: Path) 
 @proves("T32")
 async def test_connectivity_probe_is_echoed_at_same_size_and_its_report_is_kept(tmp_path: Path) -> None:
     async with running_server(tmp_path) as harness:
-        lost = frozenset({probing.NetworkPath("w", 0)})
-        request = probing.ProbeRequest("n2", 1, probing.NetworkPath("n1", 0, large=True), lost)
-        harness.n2.sockets[0].sendto(probing.encode(request, "c1", harness.n2.key, 1472), (NETWORKS[0], harness.port))
+        lost = frozenset({connectivity_probe.NetworkPath("w", 0)})
+        request = connectivity_probe.ProbeRequest("n2", 1, connectivity_probe.NetworkPath("n1", 0, large=True), lost)
+        harness.n2.sockets[0].sendto(
+            connectivity_probe.encode(request, "c1", harness.n2.key, 1472), (NETWORKS[0], harness.port)
+        )
         data = await asyncio.wait_for(asyncio.get_running_loop().sock_recv(harness.n2.sockets[0], 65_536), 5)
         assert len(data) == 1472
-        assert probing.decode(data, "c1", lambda _: harness.n2.key) == probing.ProbeReply("n2", 1, request.path)
+        assert connectivity_probe.decode(data, "c1", lambda _: harness.n2.key) == connectivity_probe.ProbeReply(
+            "n2", 1, request.path
+        )
         assert harness.server.probes.reports()["n2"].lost == lost
         harness.n1.sockets[0].sendto(data, (NETWORKS[0], harness.port))  # a probe reply, from another machine
         await harness.n1.request_grant()

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from argon2 import PasswordHasher
 
-from hasys.manager import accounts
+from hasys.manager.auth import accounts
 from hasys.manager.database import Database
 
 

@@ -10,11 +10,11 @@ import pytest
 import sqlalchemy as sa
 
 from hasys.api.schema.errors import Denied
-from hasys.manager.accounts import AccountStore, User
-from hasys.manager.attempts import FREE_ATTEMPTS, MAX_DELAY_SECONDS, LoginThrottle
+from hasys.manager.auth.accounts import AccountStore, User
+from hasys.manager.auth.login_throttle import FREE_ATTEMPTS, MAX_DELAY_SECONDS, LoginThrottle
+from hasys.manager.auth.sessions import IDLE_SECONDS, MAX_AGE_SECONDS, NotAuthenticated, SessionStore
 from hasys.manager.database import Database
 from hasys.manager.database.tables import METADATA
-from hasys.manager.sessions import IDLE_SECONDS, MAX_AGE_SECONDS, NotAuthenticated, SessionStore
 from hasys.model.errors import Conflict, Refused, Unavailable
 from tests.proofs import proves
 

@@ -11,7 +11,7 @@ from cryptography import x509
 
 from hasys.manager import certificate
 from hasys.manager.certificate import CertificateReloader, ensure_certificate
-from hasys.validity import read_validity
+from hasys.util.certificate_validity import read_validity
 
 
 def load_certificate(directory: Path) -> x509.Certificate:

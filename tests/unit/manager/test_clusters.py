@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli.folders import write_client_dir
-from hasys.cli.pki import CertificateAuthority, common_name, read_certificate
 from hasys.manager import clusters
 from hasys.manager.clusters import ClusterRegistry
+from hasys.node.member_directories import write_client_dir
+from hasys.node.pki import CertificateAuthority, common_name, read_certificate
 
 
 def test_cluster_keeps_its_id_when_manager_enrolls_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

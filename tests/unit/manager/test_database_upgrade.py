@@ -11,11 +11,11 @@ from alembic import command
 from alembic.config import Config
 
 from hasys.manager.database import Database
-from hasys.manager.past.events import ALL_TIME, EventStore
-from hasys.manager.telling.book import EventCursor
+from hasys.manager.history.event_store import ALL_TIME, EventStore
+from hasys.manager.notifications.state import EventCursor
 from hasys.manager.v1 import manager_pb2 as pb
-from tests.unit.manager.telling.world import NotificationHarness, mail_contact
-from tests.unit.manager.told import event
+from tests.unit.manager.event_builders import event
+from tests.unit.manager.notifications.harness import NotificationHarness, mail_contact
 
 pytestmark = pytest.mark.anyio
 

@@ -16,22 +16,22 @@ from typing import Any, cast
 import pytest
 
 from hasys.api.schema.errors import Denied
-from hasys.manager.calls import Requester
+from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
-from hasys.manager.home import DataDirectory
 from hasys.manager.notifier.coordinator import MANAGER_SENDER, Coordinator
 from hasys.manager.notifier.peers import query_peer, serve_peers
 from hasys.manager.notifier.process import FallbackNotifier
 from hasys.manager.notifier.protocol import Invitation, parse_token, seal, unseal
 from hasys.manager.notifier.registry import NotifierRegistry
 from hasys.manager.notifier.service import Notifiers
+from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
+from tests.unit.manager.notifications.event_builders import event
+from tests.unit.manager.notifications.harness import NotificationHarness, mail_contact
 from tests.unit.manager.statuses import with_majority, without_majority
-from tests.unit.manager.telling.happenings import event
-from tests.unit.manager.telling.world import NotificationHarness, mail_contact
 
 pytestmark = pytest.mark.anyio
 NOTIFIERS = ("n1", "n2")
@@ -256,9 +256,7 @@ def test_root_switches_to_owner_before_using_service_directory(tmp_path: Path) -
     directory.parent.chmod(0o700)
     owner = os.geteuid() or 61234
     os.chown(directory, owner, -1)
-    program = (
-        "import sys, pathlib, hasys.cli.notifier as cli; (cli._enter_as_owner(pathlib.Path(sys.argv[1])) / 'f').touch()"
-    )
+    program = "import sys, pathlib, hasys.cli.commands.notifier as cli; (cli._enter_as_owner(pathlib.Path(sys.argv[1])) / 'f').touch()"
     subprocess.run([sys.executable, "-c", program, str(directory)], check=True)
     assert (directory / "f").stat().st_uid == owner
 

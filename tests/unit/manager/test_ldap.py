@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from hasys.api.schema.errors import Denied
-from hasys.manager.accounts import AccountStore
+from hasys.manager.auth.accounts import AccountStore
+from hasys.manager.auth.sso import ExternalIdentity, SingleSignOn
+from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
-from hasys.manager.home import DataDirectory
-from hasys.manager.signon import ExternalIdentity, SingleSignOn
 from hasys.model.errors import Unavailable
 
 pytestmark = [pytest.mark.anyio, pytest.mark.filterwarnings("ignore:.*deprecated")]  # raised by ldap3
@@ -116,7 +116,7 @@ async def test_password_is_sent_to_remote_server_only_after_starttls(
 ) -> None:
     url, certificate = server
     port = int(url.rpartition(":")[2]) + 1
-    monkeypatch.setattr("hasys.manager.signon.directory.is_loopback", lambda _: False)
+    monkeypatch.setattr("hasys.manager.auth.sso.ldap.is_loopback", lambda _: False)
     plain = f"ldap://127.0.0.1:{port}"
     assert await configure_sso(tmp_path, plain, certificate).authenticate("kim", "horse battery") == ExternalIdentity(
         "kim", ("operators",)

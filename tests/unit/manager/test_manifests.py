@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from hasys.manager.accounts import User
-from hasys.manager.calls import Requester
+from hasys.manager.auth.accounts import User
+from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.manifests import Manifests
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused

@@ -7,7 +7,7 @@ import pytest
 from hasys.api.schema.manifest import load
 from hasys.manager.services.modules import module_message, render_module
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.modules.shelf import builtin_modules
+from hasys.modules.builtin import builtin_modules
 
 DISCOVERED = {"unit": "mariadb.service", "folder": "/srv/mysql", "socket": "/run/mysqld/mysqld.sock"}
 """The answers that ``hasys module install`` would discover on the server."""

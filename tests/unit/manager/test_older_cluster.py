@@ -9,8 +9,8 @@ from typing import Any, cast
 import pytest
 
 from hasys.api.schema.errors import Invalid
+from hasys.manager.cluster_state import ClusterState
 from hasys.manager.clusters import ACCESS_KIND, NEWER_KINDS, WATCHED_KINDS, WatchedCluster
-from hasys.manager.picture import ClusterState
 
 pytestmark = pytest.mark.anyio
 

@@ -9,19 +9,19 @@ from typing import Any, cast
 
 import pytest
 
-from hasys import groupstates
-from hasys.api.server.localgroups import HeldGroup, held_groups
-from hasys.groupstates import GroupState
+from hasys.api.server.local_groups import HeldGroup, held_groups
 from hasys.manager.database import Database
+from hasys.manager.history.event_store import ALL_TIME, TimeSpan
+from hasys.manager.history.interruptions import AvailabilityRecord, compute_availability
 from hasys.manager.outages.log import OutageLog
 from hasys.manager.outages.probe import merge_responses
 from hasys.manager.outages.tracker import NO_MAJORITY, UNREACHABLE, OutageTracker, Period
-from hasys.manager.past.events import ALL_TIME, TimeSpan
-from hasys.manager.past.interruptions import AvailabilityRecord, compute_availability
+from hasys.util import group_state_files
+from hasys.util.group_state_files import GroupState
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
+from tests.unit.manager.event_builders import T0, event
 from tests.unit.manager.statuses import with_majority, without_majority
-from tests.unit.manager.told import T0, event
 
 STARTED = [event(1, "GroupAssigned", -10, group="web", epoch=1), event(2, "GroupRunning", -5, group="web", epoch=1)]
 
@@ -259,11 +259,11 @@ def test_merged_status_shows_group_that_any_member_runs_without_quorum() -> None
 def test_member_reports_only_groups_that_are_permitted_and_serving(tmp_path: Path) -> None:
     groups = [{"group": name, "permitted": name != "fenced"} for name in ("web", "db", "fenced", "failed", "starting")]
     for name in ("web", "db", "fenced", "failed", "starting"):
-        groupstates.write(tmp_path, name, GroupState.SERVING)
-    since = groupstates.read(tmp_path, GroupState.SERVING)
+        group_state_files.write(tmp_path, name, GroupState.SERVING)
+    since = group_state_files.read(tmp_path, GroupState.SERVING)
     for name, state in (("db", GroupState.SERVING), ("failed", GroupState.FAILED), ("starting", GroupState.INACTIVE)):
-        groupstates.write(tmp_path, name, state)
-    serving = groupstates.read(tmp_path, GroupState.SERVING)
+        group_state_files.write(tmp_path, name, state)
+    serving = group_state_files.read(tmp_path, GroupState.SERVING)
     overrides = [{"group": "web", "byPolicy": False}, {"group": "db", "byPolicy": True}]
     assert held_groups({"groups": groups, "oaths": overrides}, serving, lambda _: False) == {
         "web": HeldGroup(True, since["web"]),

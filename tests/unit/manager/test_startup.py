@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli.folders import write_client_dir
-from hasys.cli.pki import CertificateAuthority
+from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
-from hasys.manager.home import DataDirectory
-from hasys.manager.serving import Manager, ManagerSettings
-from hasys.manager.telling.book import NotificationState
-from hasys.manager.telling.contacts import Vault
+from hasys.manager.notifications.contacts import Vault
+from hasys.manager.notifications.state import NotificationState
+from hasys.manager.server import Manager, ManagerSettings
+from hasys.node.member_directories import write_client_dir
+from hasys.node.pki import CertificateAuthority
 from tests.ports import free_port
-from tests.unit.manager.telling.happenings import MONDAY, event
+from tests.unit.manager.notifications.event_builders import MONDAY, event
 
 pytestmark = pytest.mark.anyio
 

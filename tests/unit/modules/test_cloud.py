@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.modules.shelf import find_part
+from hasys.modules.builtin import find_part
 
 SCRIPT = find_part("cloud").files["scripts/cloud_address.py"]  # type: ignore[union-attr]
 STUB_CLI = f"""#!{sys.executable}

@@ -15,10 +15,10 @@ import yaml
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import load
 from hasys.model.readiness import NOT_READY_STATUS
-from hasys.modules import filling
-from hasys.modules.shelf import LIBRARY_DIR, builtin_modules
-from hasys.resources.port import Driver
-from hasys.resources.settings import seconds
+from hasys.modules import templates
+from hasys.modules.builtin import LIBRARY_DIR, builtin_modules
+from hasys.resources.driver import Driver
+from hasys.resources.spec_defaults import seconds
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.modules.test_library import _parameter_combinations
 
@@ -26,7 +26,7 @@ MODULES_WITH_DATA = "altibase firebird k3s kvm mariadb mirror oracle postgresql 
 
 
 def render_objects(name: str, parameters: Mapping[str, str]) -> Sequence[pb.Object]:
-    return load([(name, filling.render_manifest(builtin_modules()[name], parameters, "db", ["n1", "n2"]))]).objects
+    return load([(name, templates.render_manifest(builtin_modules()[name], parameters, "db", ["n1", "n2"]))]).objects
 
 
 def stop_timeout(obj: pb.Object) -> float:
@@ -169,7 +169,7 @@ def test_container_that_a_fence_would_not_kill_is_refused(
         requirement.message
         for requirement in builtin_modules()["docker"].requirements
         if "docker" in " ".join(requirement.test)
-        and programs.run(*(filling.substitute(arg, {"container": "web"}) for arg in requirement.test)).returncode
+        and programs.run(*(templates.substitute(arg, {"container": "web"}) for arg in requirement.test)).returncode
     ]
     assert [advice in text for text in unmet] == ([True] if advice else [])
 

@@ -10,9 +10,9 @@ import pytest
 
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import load
-from hasys.modules import filling
-from hasys.modules.module import Module, is_condition_met
-from hasys.modules.shelf import LIBRARY_DIR, builtin_modules
+from hasys.modules import templates
+from hasys.modules.builtin import LIBRARY_DIR, builtin_modules
+from hasys.modules.definition import Module, is_condition_met
 
 SAMPLE_VALUES = {
     "address": "192.0.2.9/24", "unit": "some.service", "folder": "/srv/some", "cluster": "15/main", "port": "4000",
@@ -47,7 +47,7 @@ def _condition_of(module: Module, name: str) -> dict[str, str]:
 @pytest.mark.parametrize("module", builtin_modules().values(), ids=lambda m: m.name)
 def test_module_renders_group_with_address_for_every_combination(module: Module) -> None:
     for values in _parameter_combinations(module):
-        objects = load([(module.name, filling.render_manifest(module, values, "db", ["n1", "n2"]))]).objects
+        objects = load([(module.name, templates.render_manifest(module, values, "db", ["n1", "n2"]))]).objects
         assert {"Group", "VirtualIP"} <= {ref_of(obj).kind for obj in objects}
         (group,) = (obj.group for obj in objects if ref_of(obj).kind == "Group")
         assert dict(group.spec.module.answers) == values
@@ -85,7 +85,7 @@ def test_fence_matches_only_the_guest_of_the_group(scope: str, matches: bool) ->
     values = {"domain": "web", "address": "192.0.2.9/24", "folder": "/srv/vm", "data": "directory"}
     (machine,) = (
         obj.application
-        for obj in load([(module.name, filling.render_manifest(module, values, "vm", ["n1", "n2"]))]).objects
+        for obj in load([(module.name, templates.render_manifest(module, values, "vm", ["n1", "n2"]))]).objects
         if ref_of(obj).kind == "Application"
     )
     assert any(fnmatchcase(f"machine.slice/{scope}", pattern) for pattern in machine.spec.runs_in) == matches

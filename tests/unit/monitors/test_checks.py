@@ -11,25 +11,25 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.disks import device
+from hasys.linux.disks import device
+from hasys.linux.netlink import Link
 from hasys.model.errors import HasysError
-from hasys.monitors import facts, load, ping, routes, traffic
+from hasys.monitors import host_metrics, load, ping, routes, traffic
+from hasys.monitors.base import CheckResult, combine_errors, format_short_list
 from hasys.monitors.commands import CommandResult
 from hasys.monitors.group import GroupCheck
+from hasys.monitors.hasys_processes import HasysCheck
+from hasys.monitors.interface import IpCheck, NetworkCheck, VirtualIPCheck
 from hasys.monitors.load import CpuCheck, MemoryCheck
 from hasys.monitors.mount import MountCheck, read_mounts
-from hasys.monitors.network import IpCheck, NetworkCheck, VirtualIPCheck
-from hasys.monitors.own import HasysCheck
 from hasys.monitors.ping import PingCheck
-from hasys.monitors.port import CheckResult, combine_errors, format_short_list
 from hasys.monitors.process import ProcessCheck, ProcessCountCheck, ProcessMatcher
-from hasys.monitors.processes import ProcessInfo, ProcessTable
+from hasys.monitors.process_table import ProcessInfo, ProcessTable
 from hasys.monitors.script import ScriptCheck
-from hasys.monitors.service import ServiceCheck
+from hasys.monitors.systemd_unit import ServiceCheck
 from hasys.monitors.threads import ThreadRunner
 from hasys.monitors.traffic import TrafficCheck
 from hasys.monitors.volume import VolumeCheck
-from hasys.netlink import Link
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -335,7 +335,7 @@ async def test_cpu_and_memory_usage_are_compared_with_limits(monkeypatch: pytest
 
 
 async def test_host_metrics_are_in_range() -> None:
-    metrics = facts.HostMetrics().read()
+    metrics = host_metrics.HostMetrics().read()
     assert 0 <= metrics.cpu <= 100
     assert 0 < metrics.memory <= 100
     assert metrics.processes > 1
@@ -445,7 +445,7 @@ async def test_volume_check_distinguishes_full_read_only_and_io_error(mount_tabl
 CLOSED_PORT_SCRIPT = """
 import socket, anyio
 from hasys.monitors.http import HttpCheck
-from hasys.monitors.names import Name
+from hasys.monitors.name_resolution import Name
 from hasys.monitors.tcp import TcpCheck
 from hasys.monitors.threads import Blocking
 from hasys.v1 import monitors_pb2 as mpb

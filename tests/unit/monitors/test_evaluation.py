@@ -5,6 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
+from hasys.monitors.base import CheckResult
 from hasys.monitors.evaluation import (
     RETRY_RESTARTS_SECONDS,
     EvaluationPolicy,
@@ -13,7 +14,6 @@ from hasys.monitors.evaluation import (
     MonitorState,
     RestartPolicy,
 )
-from hasys.monitors.port import CheckResult
 from hasys.v1 import monitors_pb2 as mpb
 
 BAD, GOOD, INCONCLUSIVE = CheckResult("gone"), CheckResult(), CheckResult("no name service", inconclusive=True)

@@ -8,7 +8,7 @@ import anyio.lowlevel
 import pytest
 
 from hasys.monitors import udp
-from hasys.monitors.port import Check, CheckResult
+from hasys.monitors.base import Check, CheckResult
 
 pytestmark = pytest.mark.anyio
 

@@ -9,13 +9,13 @@ from dataclasses import replace
 
 import pytest
 
+from hasys.model.cluster_view import Operation, OperationType
 from hasys.model.records import OperationState, Phase
-from hasys.model.view import Operation, OperationType
-from hasys.placement import whatif
+from hasys.placement import what_if
 from hasys.placement.destinations import LIFETIME_SECONDS, SYNC_TIMEOUT_SECONDS
 from hasys.placement.redundancy import explain_not_redundant
 from tests.proofs import proves
-from tests.unit.placement.decided import DecisionSummary, decide
+from tests.unit.placement.decisions import DecisionSummary, decide
 from tests.unit.store.two_sites import NOW, TwoSites
 
 pytestmark = proves("A25")
@@ -83,7 +83,7 @@ def test_switchover_is_refused_immediately_during_rolling_upgrade(database: TwoS
 
 
 def test_dry_run_predicts_move(database: TwoSites) -> None:
-    _, predictions = whatif.predict_operation(TO_DR1, database.view())
+    _, predictions = what_if.predict_operation(TO_DR1, database.view())
     assert predictions["db"].node == "dr1"
 
 

@@ -10,16 +10,24 @@ from dataclasses import replace
 import pytest
 
 from hasys.api.schema.kinds import Ref
-from hasys.model.copyset import SITE_GENERATION_STEP, CopySet, Notes
+from hasys.model.cluster_view import (
+    Candidate,
+    ClusterView,
+    DirectoryReplica,
+    Group,
+    GroupObservation,
+    Operation,
+    OperationType,
+)
+from hasys.model.directory_replicas import SITE_GENERATION_STEP, CopySet, Notes
 from hasys.model.records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
-from hasys.model.view import Candidate, ClusterView, DirectoryReplica, Group, GroupObservation, Operation, OperationType
-from hasys.placement import directories, whatif
-from hasys.store.values import group_of
+from hasys.placement import directories, what_if
+from hasys.store.leader.view_conversion import group_of
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.placement.build import make_node
-from tests.unit.placement.decided import DecisionSummary, decide
+from tests.unit.placement.builders import make_node
+from tests.unit.placement.decisions import DecisionSummary, decide
 
 NOW = 100.0
 BOOT = "boot"
@@ -173,7 +181,7 @@ def test_forced_failover_to_inconsistent_replica_needs_second_flag() -> None:
     assert "--accept-loss" in decide_for(lagging, force, unreachable="n1").operations["f"].message
     assert "--accept-mixture" in decide_for(lagging, lossy, unreachable="n1").operations["f"].message
     view = make_view(lagging, unreachable="n1")
-    assert [whatif.find_required_flag(operation, view) for operation in (force, lossy)] == [
+    assert [what_if.find_required_flag(operation, view) for operation in (force, lossy)] == [
         "acceptLoss",
         "acceptMixture",
     ]

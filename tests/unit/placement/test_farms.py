@@ -7,15 +7,15 @@ from dataclasses import replace
 import pytest
 
 from hasys.model.buckets import ALL_BUCKETS
-from hasys.model.findings import Finding, MonitorAction
+from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Resource, ResourceState
+from hasys.model.monitor_findings import Finding, MonitorAction
 from hasys.model.records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
-from hasys.model.view import Candidate, ClusterView, Group, Node, Resource, ResourceState
 from hasys.placement import farms
-from hasys.placement.shares import distribute_buckets
+from hasys.placement.bucket_distribution import distribute_buckets
 from tests.proofs import proves
-from tests.unit.placement.build import make_node, with_changes
-from tests.unit.placement.decided import decide
+from tests.unit.placement.builders import make_node, with_changes
+from tests.unit.placement.decisions import decide
 
 NOW = 100.0
 NODES = ("n1", "n2", "n3")

@@ -6,13 +6,13 @@ from dataclasses import replace
 
 import pytest
 
+from hasys.model.cluster_view import Candidate, ClusterView, Fencing, Group, Node, Operation, OperationType, Role
 from hasys.model.records import Assignment, FencingRecord, GroupRecord, OperationRecord, OperationState, Phase
 from hasys.model.timing import PROFILES
-from hasys.model.view import Candidate, ClusterView, Fencing, Group, Node, Operation, OperationType, Role
 from hasys.placement.decision import FenceRequest, RecordWrite
 from tests.proofs import proves
-from tests.unit.placement import build
-from tests.unit.placement.decided import decide
+from tests.unit.placement import builders
+from tests.unit.placement.decisions import decide
 
 pytestmark = proves("A27")
 
@@ -26,7 +26,7 @@ RUNNING = OperationRecord(OperationState.RUNNING)
 
 def make_node(name: str, seen_at: float, **changes: object) -> Node:
     boot = f"boot of {name}"
-    return build.make_node(name, seen_at, **{"boot_id": boot, "last_boot": boot, **changes})
+    return builders.make_node(name, seen_at, **{"boot_id": boot, "last_boot": boot, **changes})
 
 
 def make_group(holder: str = "n1") -> Group:
@@ -91,7 +91,7 @@ def test_fence_is_requested_only_once_and_only_when_useful(changes: dict[str, ob
 def test_lost_node_that_holds_nothing_is_not_fenced() -> None:
     lost = make_node("n1", 50.0, fencing=FENCING)
     assert fence_requests(LOST_AT + 60.0, make_view(LOST_AT + 60.0, n1=lost, group=make_group("n2"))) == []
-    maybe_held = build.with_changes(make_group("n2"), may_hold=frozenset({"n1"}))
+    maybe_held = builders.with_changes(make_group("n2"), may_hold=frozenset({"n1"}))
     assert fence_requests(LOST_AT + 60.0, make_view(LOST_AT + 60.0, n1=lost, group=maybe_held))
 
 
@@ -129,7 +129,7 @@ def test_leader_that_never_saw_node_confirms_boot_its_store_saw_last() -> None:
 def test_lost_former_leader_is_scheduled_for_reboot_like_any_node() -> None:
     unseen = make_node("n1", 50.0, confirmed=None, boot_id="")
     decision = decide(
-        make_view(LOST_AT + 1.0, n1=unseen, group=build.with_changes(make_group(), reboots=True)), LOST_AT + 1.0
+        make_view(LOST_AT + 1.0, n1=unseen, group=builders.with_changes(make_group(), reboots=True)), LOST_AT + 1.0
     )
     reboot = decision.nodes["n1"].reboot
     assert reboot is not None
@@ -156,7 +156,7 @@ def test_failed_fence_confirms_nothing_and_emits_event() -> None:
 
 def test_group_blocked_by_failed_fence_has_instructions_in_reason() -> None:
     moved = Assignment("n1", 4).move_to("n2", "n1 is lost", revoke=True)
-    waiting = build.with_changes(make_group(), assignment=moved, may_hold=frozenset({"n1"}))
+    waiting = builders.with_changes(make_group(), assignment=moved, may_hold=frozenset({"n1"}))
     failed = replace(FENCING, record=FencingRecord(failed="fence_dummy: exit status 1"))
     record = decide(
         make_view(LOST_AT + 30, n1=make_node("n1", 50.0, fencing=failed), group=waiting), LOST_AT + 30

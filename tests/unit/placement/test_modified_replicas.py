@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from hasys.model.copyset import CopySet, Notes
+from hasys.model.cluster_view import DirectoryReplica, Group, Operation, OperationType
+from hasys.model.directory_replicas import CopySet, Notes
 from hasys.model.records import Assignment, GroupRecord
-from hasys.model.view import DirectoryReplica, Group, Operation, OperationType
 from hasys.placement import directories
 from tests.unit.placement.test_directories import BOOT, IN_SYNC_SET, INCARNATIONS, decide_for, make_group, make_view
 

@@ -6,15 +6,15 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.model.findings import Finding, MonitorAction
+from hasys.model.cluster_view import Candidate, ClusterView, Group, GroupObservation, Resource, ResourceState
+from hasys.model.monitor_findings import Finding, MonitorAction
 from hasys.model.records import Assignment, Failure, GroupRecord, Phase
 from hasys.model.timing import PROFILES
-from hasys.model.view import Candidate, ClusterView, Group, GroupObservation, Resource, ResourceState
-from hasys.placement import choice
+from hasys.placement import node_selection
 from hasys.placement.redundancy import explain_not_redundant
 from tests.proofs import proves
-from tests.unit.placement.build import make_node, with_changes
-from tests.unit.placement.decided import DecisionSummary, decide
+from tests.unit.placement.builders import make_node, with_changes
+from tests.unit.placement.decisions import DecisionSummary, decide
 
 NOW = 100.0
 APP = Resource("Application", "app", "n1", 3, ResourceState.RUNNING)
@@ -144,11 +144,11 @@ def test_node_with_failed_monitor_is_chosen_last_and_gives_no_redundancy() -> No
     finding = replace(GATEWAY, node="n2", grace_period=0.0)
     view = make_view(finding)
     group = view.groups["web"]
-    assert choice.select_node(group, view, without=["n1"]) == "n2"  # better than no node
+    assert node_selection.select_node(group, view, without=["n1"]) == "n2"  # better than no node
     assert explain_not_redundant(group, view)
     assert not explain_not_redundant(make_view().groups["web"], make_view())
     unassigned = make_view(replace(GATEWAY, grace_period=0.0), assignment=Assignment(), may_hold=frozenset())
-    assert choice.select_node(unassigned.groups["web"], unassigned) == "n2"
+    assert node_selection.select_node(unassigned.groups["web"], unassigned) == "n2"
 
 
 def test_failed_resource_takes_precedence_over_monitor() -> None:

@@ -4,6 +4,17 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from hasys.model.cluster_view import (
+    MOVE_BLOCKED_MARKER,
+    Candidate,
+    ClusterView,
+    Group,
+    GroupObservation,
+    Operation,
+    OperationType,
+    Resource,
+    ResourceState,
+)
 from hasys.model.records import (
     Assignment,
     Failure,
@@ -15,19 +26,8 @@ from hasys.model.records import (
     Reboot,
 )
 from hasys.model.timing import PROFILES
-from hasys.model.view import (
-    MOVE_BLOCKED_MARKER,
-    Candidate,
-    ClusterView,
-    Group,
-    GroupObservation,
-    Operation,
-    OperationType,
-    Resource,
-    ResourceState,
-)
-from tests.unit.placement.build import make_node, with_changes
-from tests.unit.placement.decided import DecisionSummary, decide
+from tests.unit.placement.builders import make_node, with_changes
+from tests.unit.placement.decisions import DecisionSummary, decide
 
 NOW = 100.0
 RUNNING = OperationRecord(OperationState.RUNNING, epoch=2)

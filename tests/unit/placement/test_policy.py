@@ -6,21 +6,21 @@ from dataclasses import replace
 
 import pytest
 
+from hasys.model.cluster_view import Candidate, ClusterView, FailoverLimit, Group, Node, Resource, ResourceState
 from hasys.model.networks import LARGE_PACKETS_LOST, FaultLevel, InterfaceFault, LostNetworks
 from hasys.model.records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
-from hasys.model.view import Candidate, ClusterView, FailoverLimit, Group, Node, Resource, ResourceState
 from hasys.placement.policy import ROLE_TABLE, Outcome, Policy, Situation, policy_of, situation_of
 from tests.proofs import proves
-from tests.unit.placement import build
-from tests.unit.placement.build import with_changes
+from tests.unit.placement import builders
+from tests.unit.placement.builders import with_changes
 
 TIMING = PROFILES["default"]
 NOW = 100.0
 
 
 def make_node(name: str, **changes: object) -> Node:
-    return build.make_node(name, NOW, **changes)
+    return builders.make_node(name, NOW, **changes)
 
 
 def make_view(*nodes: Node, **changes: object) -> ClusterView:

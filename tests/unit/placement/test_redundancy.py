@@ -6,14 +6,14 @@ from dataclasses import replace
 
 import pytest
 
+from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Role
 from hasys.model.records import Assignment, GroupRecord, NodeState, Phase
 from hasys.model.timing import PROFILES
-from hasys.model.view import Candidate, ClusterView, Group, Node, Role
 from hasys.placement.redundancy import STABLE_SECONDS, explain_not_redundant
 from hasys.placement.roles import role_of
 from tests.proofs import proves
-from tests.unit.placement.build import make_node, with_changes
-from tests.unit.placement.decided import DecisionSummary, condition_at, decide
+from tests.unit.placement.builders import make_node, with_changes
+from tests.unit.placement.decisions import DecisionSummary, condition_at, decide
 
 WEB = Group("web", (Candidate("n1", 100), Candidate("n2", 50)), record=GroupRecord(Assignment("n1", 3)))
 

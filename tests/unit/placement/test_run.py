@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from hasys.model.cluster_view import ClusterView, Operation, OperationType
 from hasys.model.records import OperationRecord, OperationState
-from hasys.model.view import ClusterView, Operation, OperationType
 from hasys.placement import operations
-from hasys.placement.draft import DecisionBuilder
-from tests.unit.placement.decided import DecisionSummary, summarize
+from hasys.placement.decision_builder import DecisionBuilder
+from tests.unit.placement.decisions import DecisionSummary, summarize
 from tests.unit.placement.test_policy import NOW, make_node, make_view
 
 RUN = Operation("run-x", OperationType.RUN, node="n1", command="uptime", timeout=10.0, since=NOW)

@@ -6,14 +6,14 @@ from dataclasses import replace
 
 import pytest
 
+from hasys.model.cluster_view import Candidate, ClusterView, Group, Operation, OperationType, Role
 from hasys.model.records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
-from hasys.model.view import Candidate, ClusterView, Group, Operation, OperationType, Role
-from hasys.placement import whatif
+from hasys.placement import what_if
 from hasys.placement.redundancy import explain_not_redundant
 from tests.proofs import proves
-from tests.unit.placement.build import make_node
-from tests.unit.placement.decided import decide
+from tests.unit.placement.builders import make_node
+from tests.unit.placement.decisions import decide
 
 NOW = 100.0
 MANUAL_ONLY_REASON = "dr1: by an operator's word alone: hasys switchover web --to dr1"
@@ -70,7 +70,7 @@ def test_loss_of_whole_site_is_predicted() -> None:
     witness = replace(make_node("w", NOW), role=Role.WITNESS)
     nodes = {**view.nodes, "w": witness, "dr1": replace(REMOTE_NODE, role=Role.OBSERVER, copies=True)}
     view = replace(view, nodes=nodes)
-    prediction = whatif.predict_site_loss("n2", view)["web"]
+    prediction = what_if.predict_site_loss("n2", view)["web"]
     assert (prediction.current_node, prediction.node) == ("n1", "")
     assert prediction.reason == "an operator can let it start there: 'hasys site recover' on dr1"
-    assert whatif.predict_site_loss("dr1", view) == {}
+    assert what_if.predict_site_loss("dr1", view) == {}

@@ -6,9 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.model.records import Assignment, GroupRecord, Phase
-from hasys.model.timing import PROFILES
-from hasys.model.view import (
+from hasys.model.cluster_view import (
     MOVE_BLOCKED_MARKER,
     Candidate,
     ClusterView,
@@ -18,8 +16,10 @@ from hasys.model.view import (
     Resource,
     ResourceState,
 )
-from tests.unit.placement.build import make_node, with_changes
-from tests.unit.placement.decided import DecisionSummary, decide
+from hasys.model.records import Assignment, GroupRecord, Phase
+from hasys.model.timing import PROFILES
+from tests.unit.placement.builders import make_node, with_changes
+from tests.unit.placement.decisions import DecisionSummary, decide
 
 NOW = 100.0
 DISK = Resource("SharedDisk", "data", "n1", 3, ResourceState.RUNNING, MOVE_BLOCKED_MARKER + "bash (4711) uses it")

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from hasys.model.cluster_view import ClusterView, Node, NodeObservation
 from hasys.model.records import NodeRecord
 from hasys.model.timing import PROFILES
-from hasys.model.view import ClusterView, Node, NodeObservation
-from hasys.placement.draft import DecisionBuilder
+from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.members import reconcile
 from tests.proofs import proves
-from tests.unit.placement.build import make_node, with_changes
+from tests.unit.placement.builders import make_node, with_changes
 
 SEEN_NODE = make_node("n1", 50.0, watchdog=10.0)
 ARMED = NodeRecord(watchdog=10.0)

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.postgresql import archive, disk
-from hasys.postgresql.source import Upstream
+from hasys.resources.postgresql import archive, control_data
+from hasys.resources.postgresql.upstream import Upstream
 
 SEGMENT = 1 << 20
 
@@ -20,8 +20,12 @@ def test_only_complete_segments_are_archived(tmp_path, monkeypatch, written, exp
         address = (number if number in written else 2) * SEGMENT
         (tmp_path / "pg_wal" / name).write_bytes(bytes(8) + address.to_bytes(8, "little"))
     monkeypatch.setattr(
-        disk, "read_control", lambda _: disk.ControlData("system", "in production", 1, 5 * SEGMENT + 40, 0, 0)
+        control_data,
+        "read_control",
+        lambda _: control_data.ControlData("system", "in production", 1, 5 * SEGMENT + 40, 0, 0),
     )
-    monkeypatch.setattr(disk, "read_marker", lambda _: disk.ReplicaMarker(disk.MarkerKind.PRIMARY, 1))
+    monkeypatch.setattr(
+        control_data, "read_marker", lambda _: control_data.ReplicaMarker(control_data.MarkerKind.PRIMARY, 1)
+    )
     upstream = replace(Upstream(15, "system", 2, 2, "", 0, {1: 9 * SEGMENT + 40}), segment_size=SEGMENT)
     assert archive.pending_files(SimpleNamespace(data=tmp_path), upstream) == [names[number] for number in expected]

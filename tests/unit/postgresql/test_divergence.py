@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from hasys.model.copies import ReplicaRecord
-from hasys.postgresql import divergence
-from hasys.postgresql.disk import ControlData
-from hasys.postgresql.divergence import Preserve, WalSpan, diverged_spans, history_spans
-from hasys.postgresql.source import Upstream
+from hasys.model.database_replicas import ReplicaRecord
+from hasys.resources.postgresql import divergence
+from hasys.resources.postgresql.control_data import ControlData
+from hasys.resources.postgresql.divergence import Preserve, WalSpan, diverged_spans, history_spans
+from hasys.resources.postgresql.upstream import Upstream
 
 SEGMENT = 1 << 20
 COMMIT = "rmgr: Transaction len (rec/tot): 34/ 34, tx: {}, lsn: 0/00100080, prev 0/00100040, desc: {}"

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.postgresql.server import PostgresServer, _recovery_progress, extract_error, find_postmasters
+from hasys.resources.postgresql.server import PostgresServer, _recovery_progress, extract_error, find_postmasters
 
 PORT = 55999
 

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.postgresql.ownfiles import write_file
-from hasys.postgresql.settings import ManagedConfig
+from hasys.resources.postgresql.managed_files import write_file
+from hasys.resources.postgresql.settings import ManagedConfig
 
 DEBIAN_CONFIG = "port = 5432\ninclude_dir = 'conf.d'\t# as Debian has it\n#include = ''\n"
 

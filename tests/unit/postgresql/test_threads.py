@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import anyio
 import pytest
 
-from hasys.postgresql import threads
-from hasys.postgresql.threads import DiskThreadPool
+from hasys.resources.postgresql import threads
+from hasys.resources.postgresql.threads import DiskThreadPool
 
 pytestmark = pytest.mark.anyio
 

@@ -6,7 +6,7 @@ import pytest
 
 from hasys.store.raft.elections import Elections
 from hasys.v1 import raft_pb2 as pb
-from tests.unit.raft.parts import TIMING, flush_journal, member_state, sent_messages
+from tests.unit.raft.support import TIMING, flush_journal, member_state, sent_messages
 
 
 def test_election_timeouts_are_distinct_and_rotate_with_term() -> None:

@@ -22,12 +22,12 @@ import pytest
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import ConfigRefused, Refused, Unavailable
 from hasys.model.timing import PROFILES, Timing
-from hasys.store.port import ConsensusEngine
-from hasys.store.raft import proposals
-from hasys.store.raft.accepting import ConnectionAcceptor, ListenError
+from hasys.store.interfaces import ConsensusEngine
+from hasys.store.log import proposals
+from hasys.store.log.acceptor import ConnectionAcceptor, ListenError
+from hasys.store.log.connections import MAX_FRAME_BYTES, FrameReader, encode_frame
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.engine import DiskFailed, RaftEngine
-from hasys.store.raft.links import MAX_FRAME_BYTES, FrameReader, encode_frame
 from hasys.store.raft.log import LogCompactor
 from hasys.v1 import raft_pb2 as pb
 from tests import waiting

@@ -8,7 +8,7 @@ import sys
 
 def test_store_process_does_not_load_cryptography() -> None:
     """PySyncObj would load it for passwords that our transport does not use, at a cost of 9 MB per store."""
-    script = "import hasys.api.server.main, sys; print([m for m in sys.modules if m.startswith('cryptography')])"
+    script = "import hasys.store.main, sys; print([m for m in sys.modules if m.startswith('cryptography')])"
     result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
     assert result.stdout.strip() == "[]"
 

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from hasys.store.raft import frames
-from hasys.store.raft.disk import LogDirectory
-from hasys.store.raft.frames import SnapshotFile
+from hasys.store.log import file_format
+from hasys.store.log.file_format import SnapshotFile
+from hasys.store.log.files import LogDirectory
 from hasys.store.raft.journal import JOURNAL_FILE, SNAPSHOT_FILE, Journal, LogItem, open_journal
 from tests.proofs import proves
 from tests.sim.raft_disk import PowerCut, SimulatedDisk
@@ -248,7 +248,7 @@ def test_command_that_resembles_batch_is_not_parsed_as_one() -> None:
     disk = SimulatedDisk()
     journal = open_journal(disk).journal
     flush(journal)
-    forged = frames.encode_batch(bytes(8), 3, b"") * 3
+    forged = file_format.encode_batch(bytes(8), 3, b"") * 3
     journal.append(b"\0" + forged, 2, 1)
     job = journal.take_job()
     assert job is not None

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hasys.store.raft.frames import SnapshotFile
+from hasys.store.log.file_format import SnapshotFile
 from hasys.store.raft.journal import (
     JOURNAL_FILE,
     MARKERS_FILE,

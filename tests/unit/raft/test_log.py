@@ -7,8 +7,8 @@ import pytest
 from hasys.config import Member
 from hasys.store.raft.log import ENTRY_COMMAND, ENTRY_MEMBERSHIP, RaftLog, SafetyViolation
 from hasys.v1 import raft_pb2 as pb
-from tests.memory import voters
-from tests.unit.raft.parts import member_state
+from tests.memory_engine import voters
+from tests.unit.raft.support import member_state
 
 
 def make_log(*terms: int) -> RaftLog:

@@ -12,11 +12,11 @@ from typing import Any, cast
 import pytest
 
 from hasys.config import Member, NodeConfig
-from hasys.model.level import BASE_LEVEL, LEVEL
-from hasys.store.raft.links import PROTOCOL_VERSION, Receiver
+from hasys.model.cluster_level import BASE_LEVEL, LEVEL
+from hasys.store.log.connections import PROTOCOL_VERSION, Receiver
+from hasys.store.log.transport import PATH_STABLE_SECONDS, Transport, TransportCallbacks
+from hasys.store.log.transport import PeerPath as NetworkPath
 from hasys.store.raft.state import OutgoingMessage
-from hasys.store.raft.transport import PATH_STABLE_SECONDS, Transport, TransportCallbacks
-from hasys.store.raft.transport import PeerPath as NetworkPath
 from hasys.v1 import raft_pb2
 from tests.proofs import proves
 

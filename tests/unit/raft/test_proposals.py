@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from hasys.store.port import ApplyResult
-from hasys.store.raft.proposals import MAX_BATCH_DELAY_SECONDS, ProposalQueue
+from hasys.store.interfaces import ApplyResult
+from hasys.store.log.proposals import MAX_BATCH_DELAY_SECONDS, ProposalQueue
 
 
 @pytest.mark.anyio

@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from hasys.store.raft.links import (
+from hasys.store.log.connections import (
     MAX_BULK_QUEUE_BYTES,
     MAX_REFUSAL_BYTES,
     MAX_URGENT_BACKLOG_BYTES,

@@ -8,12 +8,12 @@ from __future__ import annotations
 import pytest
 
 from hasys.model.timing import PROFILES
-from hasys.store.machine import ClusterStateMachine
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.journal import open_journal
 from hasys.store.raft.log import ENTRY_ADMISSION, ENTRY_COMMAND, ENTRY_MEMBERSHIP
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import raft_pb2 as pb
-from tests.memory import voters
+from tests.memory_engine import voters
 from tests.sim.raft_disk import SimulatedDisk
 
 

@@ -14,32 +14,32 @@ from anyio.lowlevel import checkpoint
 
 from hasys.api.schema import kinds
 from hasys.api.schema.kinds import Ref, Resource
-from hasys.disks.device import Disk
 from hasys.guard.client import GuardUnavailable, OverrideStarted, ReleaseBlocked, StaleEpoch
-from hasys.guard.entries import Address, AddressEntry
+from hasys.guard.plan_entries import Address, AddressEntry
 from hasys.guard.protocol import Plan
+from hasys.linux.disks.device import Disk
 from hasys.model.errors import Unavailable
 from hasys.model.mounts import Mount
-from hasys.postgresql.copy import PostgresReplica
-from hasys.postgresql.port import Peer, ReplicaRecordStore, ReplicaStatus
+from hasys.reconciler.address_registration import AddressRegistrar
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.cluster import AgentReport, WatchBatch
-from hasys.reconciler.copies import PostgresContext, PostgresReplicaManager
-from hasys.reconciler.gates import AddressRegistrar
 from hasys.reconciler.group import GroupReconciler
+from hasys.reconciler.node_context import NodeContext
+from hasys.reconciler.replicas.postgresql import PostgresContext, PostgresReplicaManager
 from hasys.reconciler.reporter import Reporter
-from hasys.reconciler.runtime import WorkQueue
-from hasys.reconciler.shared import NodeContext
-from hasys.resources.addresses import AssignedAddress, Link
-from hasys.resources.cgroup import Cgroup
-from hasys.resources.drbd import DrbdAdmin
-from hasys.resources.leftovers import OrphanCleaner
-from hasys.resources.output import OutputFiles
-from hasys.resources.port import CgroupTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
-from hasys.resources.postgresql import PostgreSQLDriver
-from hasys.resources.records import RuntimeRecords
-from hasys.resources.service import ServiceExit, ServicePaths
-from hasys.resources.virtual_ip import VirtualIPDriver
+from hasys.reconciler.store_client import AgentReport, WatchBatch
+from hasys.reconciler.work_queue import WorkQueue
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.application.service import ServiceExit, ServicePaths
+from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
+from hasys.resources.orphan_cleanup import OrphanCleaner
+from hasys.resources.postgresql.driver import PostgreSQLDriver
+from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaStatus
+from hasys.resources.postgresql.replica import PostgresReplica
+from hasys.resources.runtime_records import RuntimeRecords
+from hasys.resources.virtual_ip.addresses import AssignedAddress, Link
+from hasys.resources.virtual_ip.driver import VirtualIPDriver
+from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import anyio
 import pytest
 
-from hasys.resources.port import State
-from hasys.resources.virtual_ip import CLAIM_DEGRADED_SECONDS
+from hasys.resources.driver import State
+from hasys.resources.virtual_ip.driver import CLAIM_DEGRADED_SECONDS
 from tests.unit.reconciler.test_virtual_ip import VirtualIPHarness, running_ip
 
 pytestmark = pytest.mark.anyio

@@ -6,7 +6,7 @@ import pytest
 
 from hasys.api.schema import kinds
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.cluster import WatchBatch
+from hasys.reconciler.store_client import WatchBatch
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.reconciler.fakes import deleting, group, vip
 

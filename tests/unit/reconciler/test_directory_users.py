@@ -12,18 +12,18 @@ import anyio
 import pytest
 
 from hasys.api.schema.kinds import Resource
-from hasys.directories import talk
-from hasys.model.copyset import Notes
+from hasys.directories import control_protocol
+from hasys.model.directory_replicas import Notes
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.copyworker import WorkerSupervisor
-from hasys.reconciler.directories import DirectoryReplicaManager
-from hasys.resources import served
-from hasys.resources.cgroup import Cgroup
-from hasys.resources.elsewhere import NoopDriver
-from hasys.resources.output import OutputFiles
-from hasys.resources.port import Driver, DriverContext
-from hasys.resources.replicated_directory import ReplicatedDirectoryDriver
-from hasys.resources.service import ServicePaths
+from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
+from hasys.reconciler.replicas.directory.worker import WorkerSupervisor
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.application.service import ServicePaths
+from hasys.resources.driver import Driver, DriverContext
+from hasys.resources.noop_driver import NoopDriver
+from hasys.resources.replicated_directory import mount_points
+from hasys.resources.replicated_directory.driver import ReplicatedDirectoryDriver
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.reconciler.fakes import NODE, AgentHarness, app, deleting, group, running_agent
 
@@ -55,12 +55,14 @@ class FakeWorker:
     def is_serving(self, path: str) -> bool:
         return self.mounted
 
-    async def serve(self, name: str, epoch: int, on_status: Callable[[talk.State | None, str], None]) -> str:
+    async def serve(
+        self, name: str, epoch: int, on_status: Callable[[control_protocol.State | None, str], None]
+    ) -> str:
         if self.refusal:
             return self.refusal
         self.mounted, self.died = True, anyio.Event()
         self._agent.log.append("mount")
-        on_status(talk.State(talk.Role.WRITING), "")
+        on_status(control_protocol.State(control_protocol.Role.WRITING), "")
         await self.died.wait()
         return "the worker has ended"
 
@@ -137,13 +139,13 @@ async def test_retry_of_never_mounted_directory_leaves_other_applications_runnin
         assert await settled_actions(agent) == ["mount", "start db", "start site"]
 
 
-def make_supervisor(monkeypatch: pytest.MonkeyPatch, state: talk.State) -> WorkerSupervisor:
+def make_supervisor(monkeypatch: pytest.MonkeyPatch, state: control_protocol.State) -> WorkerSupervisor:
     local = SimpleNamespace(takes_over=False, keeps=False, node=NODE)
     context: Any = SimpleNamespace(here=local, cache=ObjectCache(), won=lambda _: False, sworn=lambda _: False)
     supervisor = WorkerSupervisor(context, "web")
     monkeypatch.setattr(supervisor, "ensure_running", lambda: None)
     monkeypatch.setattr(supervisor, "_build_settings", lambda: SimpleNamespace(directories=()))
-    monkeypatch.setattr(served, "disconnect", lambda _: None)
+    monkeypatch.setattr(mount_points, "disconnect", lambda _: None)
     monkeypatch.setattr(supervisor, "_connection", SimpleNamespace())
     supervisor.state, supervisor._paths = state, {"/srv"}
     return supervisor
@@ -153,7 +155,10 @@ def make_supervisor(monkeypatch: pytest.MonkeyPatch, state: talk.State) -> Worke
 async def test_new_agent_fails_directory_when_dead_worker_mount_is_in_use(
     monkeypatch: pytest.MonkeyPatch, dead_mount: bool
 ) -> None:
-    supervisor, reason = make_supervisor(monkeypatch, talk.State(talk.Role.IDLE, trouble="in use")), ""
+    supervisor, reason = (
+        make_supervisor(monkeypatch, control_protocol.State(control_protocol.Role.IDLE, trouble="in use")),
+        "",
+    )
     monkeypatch.setattr(supervisor, "is_serving", lambda _: dead_mount)
     with anyio.move_on_after(60):
         reason = await supervisor.serve("data", 1, lambda *_: None)
@@ -162,7 +167,8 @@ async def test_new_agent_fails_directory_when_dead_worker_mount_is_in_use(
 
 async def test_modified_replica_fails_start_so_that_group_moves(monkeypatch: pytest.MonkeyPatch) -> None:
     supervisor = make_supervisor(
-        monkeypatch, talk.State(talk.Role.RECEIVING, "life", Notes(modified=True), "a file changed")
+        monkeypatch,
+        control_protocol.State(control_protocol.Role.RECEIVING, "life", Notes(modified=True), "a file changed"),
     )
     with anyio.fail_after(1):
         assert await supervisor.serve("data", 1, lambda *_: None) == "a file changed"

@@ -10,7 +10,7 @@ import pytest
 
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.drills import Drill, DrillCoordinator, DrillInconclusive
-from hasys.resources.cgroup import Cgroup
+from hasys.resources.application.cgroup import Cgroup
 from hasys.v1 import objects_pb2 as pb
 
 pytestmark = pytest.mark.anyio

@@ -1,4 +1,4 @@
-"""Tests for the start and stop order of a group's resources (B7), in hasys/placement/flow.py."""
+"""Tests for the start and stop order of a group's resources (B7), in hasys/placement/start_order.py."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hasys.placement.flow import Progress, Step, explain_wait, startable, stoppable, topological_layers
+from hasys.placement.start_order import Progress, Step, explain_wait, startable, stoppable, topological_layers
 from tests.proofs import proves
 
 pytestmark = proves("B7")

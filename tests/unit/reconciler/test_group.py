@@ -9,17 +9,17 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys import groupstates
 from hasys.api.schema import kinds
-from hasys.groupstates import GroupState
-from hasys.guard.entries import AddressEntry, MountEntry
+from hasys.guard.plan_entries import AddressEntry, MountEntry
 from hasys.guard.protocol import Plan
 from hasys.model.mounts import Mount
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.cluster import WatchBatch
-from hasys.reconciler.runtime import RESYNC_SECONDS
-from hasys.resources.addresses import AssignedAddress
-from hasys.resources.port import State
+from hasys.reconciler.store_client import WatchBatch
+from hasys.reconciler.work_queue import RESYNC_SECONDS
+from hasys.resources.driver import State
+from hasys.resources.virtual_ip.addresses import AssignedAddress
+from hasys.util import group_state_files
+from hasys.util.group_state_files import GroupState
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.reconciler.fakes import AgentHarness, app, deleting, group, running_agent, vip
@@ -259,17 +259,17 @@ async def test_new_agent_adopts_running_resources_without_changes(tmp_path: Path
 async def test_new_agent_keeps_serving_since_time_only_when_group_still_runs(
     tmp_path: Path, node: str, runs: bool, is_kept: bool
 ) -> None:
-    groupstates.write(tmp_path, "web", GroupState.SERVING)
-    before = groupstates.read(tmp_path, GroupState.SERVING)
+    group_state_files.write(tmp_path, "web", GroupState.SERVING)
+    before = group_state_files.read(tmp_path, GroupState.SERVING)
     async with running_agent(tmp_path) as agent:
-        agent.context = replace(agent.context, record_state=partial(groupstates.write, tmp_path))
+        agent.context = replace(agent.context, record_state=partial(group_state_files.write, tmp_path))
         if runs:
             agent.running.add("app")
             agent.addresses.assigned.add(AssignedAddress("eth0", "10.0.0.9", 24))
         agent.permit("web", 1)
         agent.put(group() if node == "n1" else group("n2", 2, previous_node="n1", previous_epoch=1), vip(), app())
         await settle(3)
-        after = groupstates.read(tmp_path, GroupState.SERVING)
+        after = group_state_files.read(tmp_path, GroupState.SERVING)
         assert (after == before, "web" in after) == (is_kept, node == "n1")
 
 

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import anyio
 import pytest
 
-from hasys.model.lines import JsonFormatter, LogSource, format_json_line, set_log_context
-from hasys.reconciler.runtime import WorkQueue
+from hasys.model.log_format import JsonFormatter, LogSource, format_json_line, set_log_context
+from hasys.reconciler.work_queue import WorkQueue
 
 pytestmark = pytest.mark.anyio
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.resources.addresses import AssignedAddress
+from hasys.resources.virtual_ip.addresses import AssignedAddress
 from tests.unit.reconciler.fakes import group, running_agent, vip
 
 pytestmark = pytest.mark.anyio

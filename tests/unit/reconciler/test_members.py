@@ -13,12 +13,12 @@ from hasys.config import Member
 from hasys.config.members import spec_of
 from hasys.guard.client import GuardUnavailable
 from hasys.guard.protocol import StoreEndpoint
+from hasys.model.cluster_level import BASE_LEVEL, LEVEL
 from hasys.model.errors import Refused
-from hasys.model.level import BASE_LEVEL, LEVEL
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.cluster import WatchBatch
-from hasys.reconciler.lastknown import DiskCache, read
+from hasys.reconciler.disk_cache import DiskCache, read
 from hasys.reconciler.members import MemberSender
+from hasys.reconciler.store_client import WatchBatch
 from hasys.v1 import objects_pb2 as pb
 
 pytestmark = pytest.mark.anyio

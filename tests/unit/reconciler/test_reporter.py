@@ -9,8 +9,8 @@ import anyio
 import pytest
 
 from hasys.model.errors import Refused
-from hasys.reconciler.cluster import AgentReport
 from hasys.reconciler.reporter import DEBOUNCE_SECONDS, MAX_EVENTS, MIN_RETRY_SECONDS, RATE_LIMIT_EVENTS, Reporter
+from hasys.reconciler.store_client import AgentReport
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.reconciler.fakes import NODE, VIP_REF, FakeStoreClient
 

@@ -17,13 +17,13 @@ from hasys.api.schema import kinds
 from hasys.api.schema.kinds import Resource
 from hasys.guard.client import FenceReport, GuardUnavailable, OverrideReport
 from hasys.guard.protocol import ADOPTED_CAUSE, StandbyGroup
-from hasys.reconciler.aside import SplitBrainRecorder
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.cluster import AgentReport, WatchBatch
-from hasys.reconciler.lastknown import DiskCache
+from hasys.reconciler.change_sender import RETRY_SECONDS
+from hasys.reconciler.disk_cache import DiskCache
+from hasys.reconciler.guard_reports import GuardReporter
+from hasys.reconciler.split_brain_record import SplitBrainRecorder
 from hasys.reconciler.standby import StandbySender, takeover_epoch
-from hasys.reconciler.telling import RETRY_SECONDS
-from hasys.reconciler.witnessing import GuardReporter
+from hasys.reconciler.store_client import AgentReport, WatchBatch
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.reconciler.fakes import NODE, app, group, vip

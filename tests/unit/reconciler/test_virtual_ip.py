@@ -12,10 +12,10 @@ from dataclasses import replace
 import anyio
 import pytest
 
-from hasys.resources.addresses import AssignedAddress, Link
-from hasys.resources.announce import BURST_OFFSETS_SECONDS
-from hasys.resources.port import AddressTarget, DriverContext, ResourceCondition, ResourceInstance, State
-from hasys.resources.virtual_ip import (
+from hasys.resources.driver import AddressTarget, DriverContext, ResourceCondition, ResourceInstance, State
+from hasys.resources.virtual_ip.addresses import AssignedAddress, Link
+from hasys.resources.virtual_ip.announce import BURST_OFFSETS_SECONDS
+from hasys.resources.virtual_ip.driver import (
     CLAIM_EVENT_INTERVAL_SECONDS,
     CLAIM_EXPIRY_SECONDS,
     CLAIM_GRACE_SECONDS,

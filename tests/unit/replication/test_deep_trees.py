@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import cast
 
-from hasys.replication.changes import ROOT, ObjectId
-from hasys.replication.messages import chunk_records
-from hasys.replication.mixture import LocatedObjects
-from hasys.replication.outside import IntentRecord
-from hasys.replication.port import Location, ObjectStore
-from hasys.replication.stream import ChangeStream
-from hasys.replication.wire import LARGEST, pack
+from hasys.directories.protocol.change_stream import ChangeStream
+from hasys.directories.protocol.changes import ROOT, ObjectId
+from hasys.directories.protocol.environment import IntentRecord
+from hasys.directories.protocol.interfaces import Location, ObjectStore
+from hasys.directories.protocol.messages import chunk_records
+from hasys.directories.protocol.resync_receiver import LocatedObjects
+from hasys.directories.protocol.wire import LARGEST, pack
 
 IDS = tuple(level.to_bytes(16, "big") for level in range(2, 3002))
 

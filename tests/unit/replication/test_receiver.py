@@ -5,9 +5,9 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 
-from hasys.model.copyset import CopySet, Notes
-from hasys.replication.changes import ROOT, Created, Removed
-from hasys.replication.messages import (
+from hasys.directories.protocol.changes import ROOT, Created, Removed
+from hasys.directories.protocol.environment import Checkpoint, IntentRecord, LocalReplica
+from hasys.directories.protocol.messages import (
     Applied,
     ApplyFailed,
     CheckpointDurable,
@@ -19,11 +19,11 @@ from hasys.replication.messages import (
     StartCheckpoint,
     StartResync,
 )
-from hasys.replication.outside import Checkpoint, IntentRecord, LocalReplica
-from hasys.replication.receiver import Receiver
-from hasys.replication.wire import FrameDecoder
-from tests.sim.directories.files import Disk, FakeObjectStore
-from tests.sim.directories.keeping import FakeMetadataFiles, MetadataDirectory
+from hasys.directories.protocol.receiver import Receiver
+from hasys.directories.protocol.wire import FrameDecoder
+from hasys.model.directory_replicas import CopySet, Notes
+from tests.sim.directories.filesystem import Disk, FakeObjectStore
+from tests.sim.directories.metadata import FakeMetadataFiles, MetadataDirectory
 
 COPY_SET = CopySet({"n1": "a"}, "n1", 1, 3, 5, "line")
 

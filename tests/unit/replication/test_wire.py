@@ -7,9 +7,10 @@ from struct import pack_into
 
 import pytest
 
-from hasys.model.copyset import CopySet
-from hasys.replication.changes import ROOT, Attributes, Created, Renamed, Written, XattrChanged
-from hasys.replication.messages import (
+from hasys.directories.protocol.changes import ROOT, Attributes, Created, Renamed, Written, XattrChanged
+from hasys.directories.protocol.environment import Checkpoint, IntentRecord
+from hasys.directories.protocol.interfaces import DigestDepth, ObjectState
+from hasys.directories.protocol.messages import (
     Applied,
     ApplyFailed,
     Hello,
@@ -21,9 +22,8 @@ from hasys.replication.messages import (
     PutObject,
     SetChanged,
 )
-from hasys.replication.outside import Checkpoint, IntentRecord
-from hasys.replication.port import DigestDepth, ObjectState
-from hasys.replication.wire import LARGEST, FrameDecoder, Malformed, pack
+from hasys.directories.protocol.wire import LARGEST, FrameDecoder, Malformed, pack
+from hasys.model.directory_replicas import CopySet
 
 ID = bytes(range(16))
 COPY_SET = CopySet({"n1": "life", "n2": ""}, "n1", 3, 7, 9, "line")

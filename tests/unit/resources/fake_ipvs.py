@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from hasys.resources.ipvs import BackendConfig, Frontend, Ipvs, IpvsChange, Operation, VirtualService
-from hasys.resources.port import TemporaryError
+from hasys.resources.driver import TemporaryError
+from hasys.resources.load_balancer.ipvs import BackendConfig, Frontend, Ipvs, IpvsChange, Operation, VirtualService
 
 
 class FakeIpvs(Ipvs):

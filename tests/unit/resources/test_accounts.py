@@ -8,9 +8,9 @@ import threading
 import anyio
 import pytest
 
-from hasys.resources import accounts
-from hasys.resources.accounts import AccountCache
-from hasys.resources.port import PermanentError, TemporaryError
+from hasys.resources.application import accounts
+from hasys.resources.application.accounts import AccountCache
+from hasys.resources.driver import PermanentError, TemporaryError
 
 pytestmark = pytest.mark.anyio
 

@@ -11,10 +11,10 @@ import anyio
 import anyio.lowlevel
 import pytest
 
-from hasys.netlink import Link, Request
-from hasys.resources.addresses import MAX_REFRESH_DELAY_SECONDS, AddressTable, AssignedAddress
-from hasys.resources.hints import NetlinkListener
-from hasys.resources.port import PermanentError
+from hasys.linux.netlink import Link, Request
+from hasys.resources.driver import PermanentError
+from hasys.resources.virtual_ip.addresses import MAX_REFRESH_DELAY_SECONDS, AddressTable, AssignedAddress
+from hasys.resources.virtual_ip.netlink_listener import NetlinkListener
 
 pytestmark = pytest.mark.anyio
 
@@ -28,7 +28,7 @@ def close_listeners(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         opened.append(NetlinkListener())
         return opened[-1]
 
-    monkeypatch.setattr("hasys.resources.addresses.NetlinkListener", tracked_listener)
+    monkeypatch.setattr("hasys.resources.virtual_ip.addresses.NetlinkListener", tracked_listener)
     yield
     for listener in opened:
         listener.close()  # AddressTable.close() may have deferred this to a thread.
@@ -189,7 +189,7 @@ async def test_cancellation_leaves_no_write_that_completes_later() -> None:
 async def test_netlink_library_is_preloaded_before_timeout_starts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise a slow disk looks like a slow kernel, and the agent exits and has to load everything again."""
     addresses, loaded = AddressTable(), []
-    monkeypatch.setattr("hasys.resources.addresses.preload", lambda: loaded.append(True))
+    monkeypatch.setattr("hasys.resources.virtual_ip.addresses.preload", lambda: loaded.append(True))
 
     async def fake_call(operation: object, description: str) -> list[Any]:
         assert loaded, description
@@ -205,7 +205,7 @@ async def test_netlink_library_is_preloaded_before_timeout_starts(monkeypatch: p
 def kernel_ready(monkeypatch: pytest.MonkeyPatch) -> Iterator[threading.Event]:
     """Shorten the netlink timeouts, and yield an event on which a test's fake kernel calls block."""
     for name, value in (("DEADLINE", 0.01), ("LOOK", 0.001), ("AGAIN", 0.001)):
-        monkeypatch.setattr(f"hasys.resources.addresses.{name}", value)
+        monkeypatch.setattr(f"hasys.resources.virtual_ip.addresses.{name}", value)
     ready = threading.Event()
     yield ready
     ready.set()
@@ -216,7 +216,7 @@ async def test_unresponsive_kernel_is_reported_and_retried_until_it_responds(
     kernel_ready: threading.Event, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     addresses = AddressTable()
-    monkeypatch.setattr("hasys.resources.addresses.list_interfaces", kernel_ready.wait)
+    monkeypatch.setattr("hasys.resources.virtual_ip.addresses.list_interfaces", kernel_ready.wait)
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(addresses.run)
         while not addresses.error:  # noqa: ASYNC110  # no event signals this

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hasys.netlink import INFINIBAND, Link
-from hasys.resources import announce
-from hasys.resources.announce import BURST_OFFSETS_SECONDS, AnnouncementSchedule
+from hasys.linux.netlink import INFINIBAND, Link
+from hasys.resources.virtual_ip import announce
+from hasys.resources.virtual_ip.announce import BURST_OFFSETS_SECONDS, AnnouncementSchedule
 
 MAC = bytes.fromhex("020000000001")
 ETH0 = Link("eth0", 2, MAC, True, True)

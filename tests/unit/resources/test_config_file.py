@@ -11,17 +11,17 @@ import pytest
 from anyio import to_thread
 
 from hasys.model.errors import Unavailable
-from hasys.quarantine import Quarantine
-from hasys.resources import scripts
-from hasys.resources.cgroup import Cgroup
-from hasys.resources.config_file import ConfigFileDriver
-from hasys.resources.kept_file import BACKUP_SUFFIX, SyncAction, choose_action
-from hasys.resources.output import OutputFiles
-from hasys.resources.port import DriverContext, ResourceInstance, State
-from hasys.resources.process import CommandSpec
-from hasys.resources.records import RuntimeRecords
-from hasys.resources.scripts import ScriptResult
-from hasys.resources.service import ServicePaths
+from hasys.resources.application import script_runner
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.application.process import CommandSpec
+from hasys.resources.application.script_runner import ScriptResult
+from hasys.resources.application.service import ServicePaths
+from hasys.resources.config_file.driver import ConfigFileDriver
+from hasys.resources.config_file.managed_file import BACKUP_SUFFIX, SyncAction, choose_action
+from hasys.resources.driver import DriverContext, ResourceInstance, State
+from hasys.resources.runtime_records import RuntimeRecords
+from hasys.util.quarantine import Quarantine
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -207,7 +207,7 @@ class FakeScripts:
         spec = store.object.spec
         spec.check.command.append("check")
         spec.reload.command.append("reload")
-        monkeypatch.setattr(scripts, "run", self.run)
+        monkeypatch.setattr(script_runner, "run", self.run)
 
     async def run(self, command: CommandSpec, *_: object) -> ScriptResult:
         (name,) = command.argv

@@ -12,17 +12,8 @@ from dataclasses import replace
 import anyio
 import pytest
 
-from hasys.netlink import Link
-from hasys.resources import farm_ip
-from hasys.resources.addresses import AssignedAddress
-from hasys.resources.farm_ip import (
-    PROBE_TIMEOUT_SECONDS,
-    FarmInstanceIP,
-    FarmSettings,
-    belongs_to_group,
-    is_sending_probes,
-)
-from hasys.resources.port import (
+from hasys.linux.netlink import Link
+from hasys.resources.driver import (
     DriverContext,
     RelayTarget,
     ResourceCondition,
@@ -30,7 +21,16 @@ from hasys.resources.port import (
     SharedAddressTarget,
     State,
 )
-from hasys.resources.virtual_ip import VirtualIPDriver
+from hasys.resources.virtual_ip import farm_driver
+from hasys.resources.virtual_ip.addresses import AssignedAddress
+from hasys.resources.virtual_ip.driver import VirtualIPDriver
+from hasys.resources.virtual_ip.farm_driver import (
+    PROBE_TIMEOUT_SECONDS,
+    FarmInstanceIP,
+    FarmSettings,
+    belongs_to_group,
+    is_sending_probes,
+)
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.reconciler.fakes import FakeAddresses
@@ -60,7 +60,7 @@ class FakeMulticastProbe:
 @pytest.fixture
 def probe(monkeypatch: pytest.MonkeyPatch) -> FakeMulticastProbe:
     fake = FakeMulticastProbe()
-    monkeypatch.setattr(farm_ip, "MulticastProbe", fake)
+    monkeypatch.setattr(farm_driver, "MulticastProbe", fake)
     return fake
 
 

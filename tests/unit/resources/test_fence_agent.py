@@ -18,7 +18,7 @@ import anyio
 import pytest
 
 from hasys.lab.powerswitch import PowerSwitch
-from hasys.resources import fence_agent, programs
+from hasys.resources import fence_agent, system_commands
 from hasys.resources.fence_agent import FenceFailed, fence
 from hasys.v1 import objects_pb2 as pb
 
@@ -125,7 +125,7 @@ async def test_invalid_line_in_secret_file_is_reported(switch: PowerSwitch, secr
 @pytest.fixture
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a busy machine, a killed process may linger for a while without being hung in the kernel."""
-    monkeypatch.setattr(programs, "KILL_TIMEOUT_SECONDS", 30.0)
+    monkeypatch.setattr(system_commands, "KILL_TIMEOUT_SECONDS", 30.0)
 
 
 @pytest.mark.usefixtures("patient")

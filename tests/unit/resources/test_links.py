@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from contextlib import closing
 
-from hasys.netlink import RouteNetlink
-from hasys.resources.links import list_interfaces
+from hasys.linux.netlink import RouteNetlink
+from hasys.resources.virtual_ip.links import list_interfaces
 
 
 def test_agent_and_guard_see_same_interfaces() -> None:

@@ -10,7 +10,15 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.resources.ipvs import (
+from hasys.resources.driver import DriverContext, ResourceInstance, State, TemporaryError
+from hasys.resources.load_balancer.driver import (
+    RECONCILE_SECONDS,
+    LoadBalancerDriver,
+    ServerCheck,
+    clean_up_after_fence,
+    desired_service,
+)
+from hasys.resources.load_balancer.ipvs import (
     EXPIRE_NODEST_CONN,
     FLAG_FALLBACK,
     FLAG_HASH_PORT,
@@ -24,15 +32,7 @@ from hasys.resources.ipvs import (
     Operation,
     VirtualService,
 )
-from hasys.resources.load_balancer import (
-    RECONCILE_SECONDS,
-    LoadBalancerDriver,
-    ServerCheck,
-    clean_up_after_fence,
-    desired_service,
-)
-from hasys.resources.port import DriverContext, ResourceInstance, State, TemporaryError
-from hasys.resources.records import RuntimeRecords
+from hasys.resources.runtime_records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.resources.fake_ipvs import FakeIpvs

@@ -8,9 +8,9 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.disks import device
+from hasys.linux.disks import device
 from hasys.model.mounts import Mount, parse_mountinfo
-from hasys.resources.mounts import MountManager
+from hasys.resources.volume.mounts import MountManager
 
 pytestmark = pytest.mark.anyio
 
@@ -36,7 +36,7 @@ def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeMountManager
         (tmp_path / "dev/block").mkdir(parents=True, exist_ok=True)
         (tmp_path / "dev/block" / number).symlink_to(tmp_path / "devices" / name)
     monkeypatch.setattr(device, "SYS", tmp_path)
-    for module in ("hasys.disks.device", "hasys.disks.others"):
+    for module in ("hasys.linux.disks.device", "hasys.linux.disks.kernel_holders"):
         monkeypatch.setattr(f"{module}.number_of", lambda path: {"/dev/sdb": "8:16"}.get(path, ""))
     return FakeMountManager()
 

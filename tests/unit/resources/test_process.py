@@ -6,8 +6,8 @@ import os
 
 import pytest
 
-from hasys.resources.accounts import Account
-from hasys.resources.process import CommandSpec, _build_environment
+from hasys.resources.application.accounts import Account
+from hasys.resources.application.process import CommandSpec, _build_environment
 
 ROOT = Account(0, 0, "root", "/root")
 

@@ -8,14 +8,14 @@ from typing import Any
 import anyio
 import pytest
 
-from hasys.directories.talk import Role
-from hasys.directories.talk import State as WorkerState
-from hasys.resources.cgroup import Cgroup
-from hasys.resources.output import OutputFiles
-from hasys.resources.port import DriverContext, ResourceInstance, State
-from hasys.resources.records import RuntimeRecords
-from hasys.resources.replicated_directory import ReplicatedDirectoryDriver
-from hasys.resources.service import ServicePaths
+from hasys.directories.control_protocol import Role
+from hasys.directories.control_protocol import State as WorkerState
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.application.service import ServicePaths
+from hasys.resources.driver import DriverContext, ResourceInstance, State
+from hasys.resources.replicated_directory.driver import ReplicatedDirectoryDriver
+from hasys.resources.runtime_records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 
 pytestmark = pytest.mark.anyio

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from hasys.model import mounts
-from hasys.resources.port import PermanentError
+from hasys.resources.driver import PermanentError
 from hasys.resources.share import NfsExporter
 from hasys.v1 import objects_pb2 as pb
 

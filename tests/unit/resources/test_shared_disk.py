@@ -10,9 +10,9 @@ from typing import cast
 import anyio
 import pytest
 
-from hasys.resources.port import DriverContext, PermanentError, ResourceInstance
-from hasys.resources.service import ServicePaths
-from hasys.resources.shared_disk import DeviceBusy, SharedDiskDriver
+from hasys.resources.application.service import ServicePaths
+from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
+from hasys.resources.volume.shared_disk import DeviceBusy, SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.reconciler.fakes import FakeMounts
 

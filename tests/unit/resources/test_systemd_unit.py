@@ -10,14 +10,14 @@ import anyio
 import pytest
 from anyio.lowlevel import checkpoint
 
-from hasys.resources.cgroup import Cgroup
-from hasys.resources.output import OutputFiles
-from hasys.resources.port import CgroupTarget, DriverContext, ResourceInstance, State, TemporaryError
-from hasys.resources.records import RuntimeRecords
-from hasys.resources.service import ServicePaths
-from hasys.resources.systemctl import UnitStatus
-from hasys.resources.systemd_unit import START_LINK, create_systemd_unit_driver
-from hasys.resources.unit_rules import DROP_IN_NAME
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.application.service import ServicePaths
+from hasys.resources.driver import CgroupTarget, DriverContext, ResourceInstance, State, TemporaryError
+from hasys.resources.runtime_records import RuntimeRecords
+from hasys.resources.systemd_unit.driver import START_LINK, create_systemd_unit_driver
+from hasys.resources.systemd_unit.systemctl import UnitStatus
+from hasys.resources.systemd_unit.unit_rules import DROP_IN_NAME
 from hasys.v1 import objects_pb2 as pb
 
 pytestmark = pytest.mark.anyio

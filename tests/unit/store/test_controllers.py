@@ -13,22 +13,22 @@ import pytest
 from hasys.api.schema.convert import duration
 from hasys.api.schema.kinds import wrap
 from hasys.config import Member, NodeConfig
-from hasys.lease.facts import NodeFacts
+from hasys.lease.node_facts import NodeFacts
 from hasys.lease.wire import GuardHealth
+from hasys.model.cluster_view import ClusterView
 from hasys.model.timing import LEGACY_PROFILES, PROFILES
-from hasys.model.view import ClusterView
 from hasys.placement import decide
-from hasys.placement.draft import DecisionBuilder
-from hasys.store import controllers, picture
-from hasys.store.assigned import AssignmentCache
-from hasys.store.controllers import Controllers
-from hasys.store.machine import ClusterStateMachine
-from hasys.store.status import StatusBuilder
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.store.leader import cluster_view, controllers
+from hasys.store.leader.assignments import AssignmentCache
+from hasys.store.leader.controllers import Controllers
+from hasys.store.leader.status import StatusBuilder
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
-from tests.memory import MemoryEngine
-from tests.unit.store.build import delay, group
+from tests.memory_engine import MemoryEngine
+from tests.unit.store.builders import delay, group
 
 MEMBERS = (
     Member("n1", "Voter", ("10.0.0.1",)),
@@ -379,7 +379,7 @@ async def test_status_without_leader_shows_only_local_knowledge() -> None:
 @pytest.mark.anyio
 async def test_new_leader_reads_large_store_in_time_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     """Heartbeats in the same process must continue meanwhile."""
-    monkeypatch.setattr(picture, "TIME_SLICE_SECONDS", 0.0)
+    monkeypatch.setattr(cluster_view, "TIME_SLICE_SECONDS", 0.0)
     async with running_controllers() as env:
         for number in range(20):
             await env.apply_group(f"g{number}")
@@ -393,7 +393,7 @@ async def test_new_leader_reads_large_store_in_time_slices(monkeypatch: pytest.M
                 await asyncio.sleep(0)
 
         heartbeat_task = asyncio.create_task(heartbeat())
-        fresh = picture.ViewBuilder("n1", env.machine, env.engine, env.leases)
+        fresh = cluster_view.ViewBuilder("n1", env.machine, env.engine, env.leases)
         await fresh.refresh()
         heartbeat_task.cancel()
         assert heartbeats >= 20

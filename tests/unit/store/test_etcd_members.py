@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from hasys.config import Member
-from hasys.store.etcd.company import PeerMonitor, quorum_critical_members, server_errors
-from hasys.store.machine import ClusterStateMachine
-from hasys.store.stranded import is_stranded
+from hasys.store.etcd.peer_monitor import PeerMonitor, quorum_critical_members, server_errors
+from hasys.store.leader.link_preference import is_stranded
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import raft_pb2 as pb
 from hasys.v1 import store_pb2
-from tests.conformance.stages import make_configs
+from tests.conformance.harnesses import make_configs
 
 MEMBERS = [Member(name, "Voter", (f"10.0.0.{i}", f"10.1.0.{i}")) for i, name in enumerate(("n1", "n2", "w"), 1)]
 COLOCATED_ENDPOINTS = [

@@ -6,15 +6,15 @@ import pytest
 
 from hasys.api.client.auth import NODE, Caller
 from hasys.api.schema.kinds import Ref
-from hasys.api.server.reports import plan_report
+from hasys.api.server.agent_reports import plan_report
 from hasys.model.records import FencingRecord, OperationState
 from hasys.placement.decision import Change, FenceRequest, RecordWrite
-from hasys.store.values import fencing_of, operation_of
-from hasys.store.writing import build_command
+from hasys.store.leader.decision_writer import build_command
+from hasys.store.leader.view_conversion import fencing_of, operation_of
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
-from tests.unit.store.build import CommandLog
+from tests.unit.store.builders import CommandLog
 
 FENCE_CHANGE = Change("Node", "n1", (FenceRequest("n1", "n2", "n2 with fence_dummy: no keep-alive"),))
 

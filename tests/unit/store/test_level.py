@@ -13,13 +13,13 @@ import pytest
 
 from hasys.api.schema.kinds import KINDS, wrap
 from hasys.config import Member
-from hasys.model import level
-from hasys.store import seed, transaction
-from hasys.store.machine import ClusterStateMachine
+from hasys.model import cluster_level
+from hasys.store import bootstrap, transaction
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from tests.proofs import proves
-from tests.unit.store.build import CommandLog, delay, group
+from tests.unit.store.builders import CommandLog, delay, group
 from tests.unit.store.test_controllers import MEMBERS, config
 
 pytestmark = proves("row-26")
@@ -33,7 +33,7 @@ BASE_OPERATIONS = {
     "Unspecified",
 }  # fmt: skip
 OPERATIONS = pb.OperationSpec.Type.DESCRIPTOR.values_by_name
-ALL_UPGRADED = {member.name: level.LEVEL for member in MEMBERS}
+ALL_UPGRADED = {member.name: cluster_level.LEVEL for member in MEMBERS}
 
 
 @pytest.fixture
@@ -46,7 +46,7 @@ def log() -> CommandLog:
 
 def try_raise_level(log: CommandLog, levels: Mapping[str, int], stores: tuple[Member, ...] | None = None) -> bool:
     """Return whether the leader raises the cluster's level when the members report ``levels``."""
-    command = seed.raise_level(config(), log.machine, stores, levels)
+    command = bootstrap.raise_level(config(), log.machine, stores, levels)
     if command is None:
         return False
     log.index += 1
@@ -54,11 +54,11 @@ def try_raise_level(log: CommandLog, levels: Mapping[str, int], stores: tuple[Me
 
 
 def test_only_original_kinds_and_operations_have_base_level() -> None:
-    """Anything added later needs a higher level. hasys/model/level.py explains how to add one."""
-    assert {kind for kind in KINDS if level.kind_level(kind) == level.BASE_LEVEL} == BASE_KINDS, (
+    """Anything added later needs a higher level. hasys/model/cluster_level.py explains how to add one."""
+    assert {kind for kind in KINDS if cluster_level.kind_level(kind) == cluster_level.BASE_LEVEL} == BASE_KINDS, (
         "it needs a level of its own"
     )
-    assert {t for t in OPERATIONS if level.operation_level(t) == level.BASE_LEVEL} == BASE_OPERATIONS
+    assert {t for t in OPERATIONS if cluster_level.operation_level(t) == cluster_level.BASE_LEVEL} == BASE_OPERATIONS
 
 
 def test_each_new_feature_has_its_own_level() -> None:
@@ -69,50 +69,58 @@ def test_each_new_feature_has_its_own_level() -> None:
     with site switchover.
     """
     feature_levels = [
-        number for name, number in vars(level).items() if type(number) is int and name not in ("LEVEL", "FIRST")
+        number for name, number in vars(cluster_level).items() if type(number) is int and name not in ("LEVEL", "FIRST")
     ]
     needed = [
-        *map(level.kind_level, {*KINDS} - {"Manager", "ConfigFile", "Share", "LoadBalancer", "DnsName"}),
-        *map(level.operation_level, {*OPERATIONS} - {"Start", "Cancel", "Restart"}),
+        *map(cluster_level.kind_level, {*KINDS} - {"Manager", "ConfigFile", "Share", "LoadBalancer", "DnsName"}),
+        *map(cluster_level.operation_level, {*OPERATIONS} - {"Start", "Cancel", "Restart"}),
         *feature_levels,
     ]
-    assert sorted(number for number in needed if number > 3) == list(range(4, level.LEVEL + 1)), "raise LEVEL by one"
+    assert sorted(number for number in needed if number > 3) == list(range(4, cluster_level.LEVEL + 1)), (
+        "raise LEVEL by one"
+    )
 
 
 def test_documentation_lists_features_of_each_level() -> None:
     page = (Path(__file__).parents[3] / "docs/reference/levels.md").read_text("utf-8")
     rows = {int(number): features for number, features in re.findall(r"^\| [^|]+ \| (\d+) \| (.*)\|$", page, re.M)}
-    assert list(rows) == list(range(level.BASE_LEVEL, level.LEVEL + 1))
+    assert list(rows) == list(range(cluster_level.BASE_LEVEL, cluster_level.LEVEL + 1))
     assert [
-        kind for kind in KINDS if level.kind_level(kind) > level.BASE_LEVEL and kind not in rows[level.kind_level(kind)]
+        kind
+        for kind in KINDS
+        if cluster_level.kind_level(kind) > cluster_level.BASE_LEVEL
+        and kind not in rows[cluster_level.kind_level(kind)]
     ] == []
 
 
 def test_level_is_raised_once_when_last_member_reports_it(log: CommandLog) -> None:
-    assert log.machine.level == level.BASE_LEVEL
+    assert log.machine.level == cluster_level.BASE_LEVEL
     assert not try_raise_level(log, {})
-    assert not try_raise_level(log, {**ALL_UPGRADED, "w": level.BASE_LEVEL})
+    assert not try_raise_level(log, {**ALL_UPGRADED, "w": cluster_level.BASE_LEVEL})
     assert not try_raise_level(
         log, {name: member_level for name, member_level in ALL_UPGRADED.items() if name != "w"}
     ), "w is not heard"
     assert try_raise_level(log, ALL_UPGRADED)
-    assert log.machine.level == level.LEVEL
+    assert log.machine.level == cluster_level.LEVEL
     assert [o.event.reason for o in log.machine.list("Event")] == ["LevelRaised"]
     assert not try_raise_level(log, ALL_UPGRADED)
-    assert not try_raise_level(log, {**ALL_UPGRADED, "w": level.BASE_LEVEL}), "it never falls"
-    assert log.machine.level == level.LEVEL
+    assert not try_raise_level(log, {**ALL_UPGRADED, "w": cluster_level.BASE_LEVEL}), "it never falls"
+    assert log.machine.level == cluster_level.LEVEL
 
 
 def test_level_depends_on_members_in_log_not_in_node_yaml(log: CommandLog) -> None:
     added = Member("n3", "Voter", ("10.0.0.4",))
     assert not try_raise_level(log, ALL_UPGRADED, (*MEMBERS, added))
-    assert try_raise_level(log, {**ALL_UPGRADED, "n3": level.LEVEL}, (*MEMBERS, added))
+    assert try_raise_level(log, {**ALL_UPGRADED, "n3": cluster_level.LEVEL}, (*MEMBERS, added))
 
 
 def test_new_cluster_starts_at_lowest_level_of_reachable_members() -> None:
-    for levels, expected in ((ALL_UPGRADED, level.LEVEL), ({**ALL_UPGRADED, "w": level.BASE_LEVEL}, level.BASE_LEVEL)):
+    for levels, expected in (
+        (ALL_UPGRADED, cluster_level.LEVEL),
+        ({**ALL_UPGRADED, "w": cluster_level.BASE_LEVEL}, cluster_level.BASE_LEVEL),
+    ):
         machine = ClusterStateMachine()
-        command = seed.sync_objects(config(), machine, None, levels)
+        command = bootstrap.sync_objects(config(), machine, None, levels)
         assert command is not None
         machine.apply(1, command.SerializeToString())
         assert machine.level == expected
@@ -130,4 +138,4 @@ def test_level_is_restored_from_snapshot(log: CommandLog) -> None:
     assert try_raise_level(log, ALL_UPGRADED)
     other = ClusterStateMachine()
     other.restore(log.index, log.machine.snapshot())
-    assert other.level == level.LEVEL
+    assert other.level == cluster_level.LEVEL

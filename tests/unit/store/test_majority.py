@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.store.port import EngineStatus
+from hasys.store.interfaces import EngineStatus
 
 VOTERS = ("n1", "n2", "w")
 FULL_MESH = {"n2": frozenset({"n1", "w"}), "w": frozenset({"n1", "n2"})}

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.schema.kinds import Ref
-from hasys.lease.facts import NodeFacts
+from hasys.lease.node_facts import NodeFacts
 from hasys.lease.wire import GuardHealth
-from hasys.model.view import FailoverLimit
-from hasys.store.values import group_of, observation_of
+from hasys.model.cluster_view import FailoverLimit
+from hasys.store.leader.view_conversion import group_of, observation_of
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.store.build import group
+from tests.unit.store.builders import group
 
 
 def test_settings_omitted_by_older_client_get_defaults() -> None:

@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 
-from hasys.api.server.main import NICE
+from hasys.store.main import NICE
 
 _SCRIPT = """
 import asyncio, os

@@ -11,9 +11,10 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 import pytest
 
 from hasys.api.schema.convert import event_time
-from hasys.model.copyset import CopySet, Notes
+from hasys.model.directory_replicas import CopySet, Notes
 from hasys.model.records import FencingRecord, GroupRecord, NodeRecord, OperationRecord, Record
 from hasys.placement.decision import Change, RecordWrite
+from hasys.store.leader.decision_writer import build_command
 from hasys.store.records import (
     fencing_record,
     group_record,
@@ -23,9 +24,8 @@ from hasys.store.records import (
     replica_metadata_of,
     write_record,
 )  # fmt: skip
-from hasys.store.writing import build_command
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.store.build import GROUP, CommandLog, group
+from tests.unit.store.builders import GROUP, CommandLog, group
 
 READERS: dict[type, Callable[[pb.Object], Record]] = {
     GroupRecord: lambda obj: group_record(obj.group.status),

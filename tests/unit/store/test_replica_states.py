@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.store import copyview
+from hasys.store.leader import replica_status
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.store.test_copyview import build_views
+from tests.unit.store.test_replica_status import build_views
 
 
 @pytest.mark.parametrize(("incarnation", "state"), [("next", "Broken"), ("life", "InStep")])
@@ -26,5 +26,5 @@ def test_replica_under_inspection_is_not_in_sync() -> None:
     ("reason", "suffix"), [("No space", " (No space)"), ("it is brought up to date", ""), ("", "")]
 )
 def test_resync_summary_names_what_blocks_it(reason: str, suffix: str) -> None:
-    summary = copyview.summarize([api.CopyView(node="n2", state="Joining", why=reason)])
+    summary = replica_status.summarize([api.CopyView(node="n2", state="Joining", why=reason)])
     assert summary == f"n2 is brought up to date: 0 B left{suffix}"

@@ -18,11 +18,11 @@ from hasys.config import Member, NodeConfig
 from hasys.model.errors import Refused
 from hasys.model.records import RECOVERY_JUMP
 from hasys.model.timing import PROFILES
-from hasys.store.machine import ClusterStateMachine
+from hasys.store.bootstrap import sync_objects
 from hasys.store.raft.engine import RaftEngine
 from hasys.store.records import replica_record_of
 from hasys.store.restore import Backup, decode_backup, encode_backup, list_managers, prepare_state, restore
-from hasys.store.seed import sync_objects
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from hasys.v1.api_pb2 import BackupHeader

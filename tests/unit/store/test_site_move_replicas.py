@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from hasys.model.records import Phase
-from hasys.store.handover import destinations_at, list_blockers, prepare_destinations
+from hasys.store.sites.switchover import destinations_at, list_blockers, prepare_destinations
 from tests.proofs import proves
-from tests.unit.placement.decided import decide
+from tests.unit.placement.decisions import decide
 from tests.unit.store.two_sites import NOW, TwoSites
 
 pytestmark = proves("A25")

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from hasys.model.records import NodeState
-from hasys.placement.conditions import NodeCondition
-from hasys.store.status import mark_unconfirmed, network_advice
+from hasys.placement.node_conditions import NodeCondition
+from hasys.store.leader.status import mark_unconfirmed, network_advice
 from hasys.v1 import api_pb2 as api
 
 LOST = NodeCondition(NodeState.LOST, "no keep-alive")

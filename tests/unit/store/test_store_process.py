@@ -12,17 +12,17 @@ import anyio
 import pytest
 
 from hasys.api.client import Client, Context
-from hasys.api.server import main
-from hasys.cancelled import UnexpectedExit
 from hasys.config import Member, NodeConfig
 from hasys.lease.wire import GuardHealth
-from hasys.model import level
+from hasys.model import cluster_level
 from hasys.model.errors import Refused
-from hasys.model.lines import OneLineFormatter
-from hasys.store import handover
-from hasys.store.controllers import Controllers
-from hasys.store.raft.endings import TakeOverAsSite
+from hasys.model.log_format import OneLineFormatter
+from hasys.store import main
+from hasys.store.leader.controllers import Controllers
+from hasys.store.log.shutdown_reasons import TakeOverAsSite
 from hasys.store.raft.engine import RaftEngine
+from hasys.store.sites import switchover
+from hasys.util.cancellation import UnexpectedExit
 from hasys.v1 import api_pb2, store_pb2
 from tests.certs import CertificateFiles, issue, make_ca
 from tests.ports import free_ports
@@ -105,7 +105,7 @@ async def test_outdated_store_exits_before_applying_entries_of_higher_level(
 ) -> None:
     stop = asyncio.Event()
     with monkeypatch.context() as newer:
-        newer.setattr("hasys.model.level.LEVEL", level.LEVEL + 1)
+        newer.setattr("hasys.model.cluster_level.LEVEL", cluster_level.LEVEL + 1)
         async with anyio.create_task_group() as group:
             group.start_soon(main.serve, config, stop)
             with anyio.fail_after(20):
@@ -113,7 +113,9 @@ async def test_outdated_store_exits_before_applying_entries_of_higher_level(
             stop.set()
     with anyio.fail_after(20), pytest.raises(ExceptionGroup) as error:
         await main.serve(config, asyncio.Event())
-    assert error.group_contains(Refused, match=f"understands level {level.LEVEL}, the cluster needs {level.LEVEL + 1}")
+    assert error.group_contains(
+        Refused, match=f"understands level {cluster_level.LEVEL}, the cluster needs {cluster_level.LEVEL + 1}"
+    )
 
 
 async def test_successor_takes_over_only_after_final_entry_is_durable(
@@ -132,7 +134,7 @@ async def test_successor_takes_over_only_after_final_entry_is_durable(
     async with asyncio.timeout(20):
         serving = asyncio.create_task(main.serve(config, asyncio.Event()))
         await wait_for_status(config)
-        command = store_pb2.Command(mutations=handover.build_final_entry(stores[0].machine, "n1", "admin"))
+        command = store_pb2.Command(mutations=switchover.build_final_entry(stores[0].machine, "n1", "admin"))
         await stores[0].engine.propose(command.SerializeToString(), timeout=5)
         await wait_started.wait()
         assert not serving.done()

@@ -18,7 +18,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
 from hasys.v1.store_pb2 import Mutation
 from tests.proofs import proves
-from tests.unit.store.build import GROUP, CommandLog, delay, group, vip
+from tests.unit.store.builders import GROUP, CommandLog, delay, group, vip
 
 pytestmark = pytest.mark.anyio
 

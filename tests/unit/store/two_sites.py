@@ -9,19 +9,19 @@ from dataclasses import replace
 
 from hasys.api.schema.convert import now
 from hasys.api.schema.kinds import Ref, copy_object
-from hasys.model.copies import ReplicaRecord
-from hasys.model.copyset import CopySet, Notes
+from hasys.model.cluster_view import ClusterView, Operation
+from hasys.model.database_replicas import ReplicaRecord
+from hasys.model.directory_replicas import CopySet, Notes
 from hasys.model.records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
-from hasys.model.view import ClusterView, Operation
-from hasys.store.histories import build_next_state
-from hasys.store.machine import ClusterStateMachine
+from hasys.store.leader.view_conversion import group_of
 from hasys.store.records import group_record, replica_metadata_message, write_record
-from hasys.store.values import group_of
+from hasys.store.sites.generations import build_next_state
+from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
-from tests.unit.placement.build import make_node
-from tests.unit.store.build import CommandLog
+from tests.unit.placement.builders import make_node
+from tests.unit.store.builders import CommandLog
 
 NOW = 1000.0
 SITES = {"n1": "", "n2": "", "dr1": "busan", "dr2": "busan"}

@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
-from hasys import plainhttp
-from hasys.plainhttp import MAX_CONNECTIONS, MAX_REQUEST_BYTES
-from hasys.telemetry.endpoint import MetricsEndpoint
+from hasys.node.telemetry.endpoint import MetricsEndpoint
+from hasys.util import http_server
+from hasys.util.http_server import MAX_CONNECTIONS, MAX_REQUEST_BYTES
 from tests import waiting
 from tests.proofs import proves
 
@@ -79,7 +79,7 @@ async def test_other_requests_are_refused_and_page_is_still_served(request_: byt
 
 @proves("T73")
 async def test_idle_connections_are_bounded_in_number_and_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(plainhttp, "TIMEOUT_SECONDS", 0.2)
+    monkeypatch.setattr(http_server, "TIMEOUT_SECONDS", 0.2)
     async with running_endpoint() as endpoint:
         idle = [await asyncio.open_connection("127.0.0.1", endpoint.port) for _ in range(MAX_CONNECTIONS)]
         response = await http_request(endpoint, b"GET /metrics HTTP/1.1\r\n\r\n", send_eof=False)
@@ -91,7 +91,7 @@ async def test_idle_connections_are_bounded_in_number_and_time(monkeypatch: pyte
 
 
 async def test_idle_connection_is_closed_when_endpoint_stops(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(plainhttp, "TIMEOUT_SECONDS", 1000)
+    monkeypatch.setattr(http_server, "TIMEOUT_SECONDS", 1000)
     async with running_endpoint() as endpoint:
         reader, writer = await asyncio.open_connection("127.0.0.1", endpoint.port)
         await http_request(endpoint, b"")  # the idle connection is accepted by now

@@ -10,14 +10,14 @@ import pytest
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from prometheus_client.parser import text_string_to_metric_families
 
-from hasys.telemetry.exporter import Exporter, create_otlp_reader, create_prometheus_reader, create_span_exporter
-from hasys.telemetry.metrics import ALL_METRICS, Metric, MetricType
-from hasys.telemetry.traces import build_move_spans, trace_id
+from hasys.node.telemetry.exporter import Exporter, create_otlp_reader, create_prometheus_reader, create_span_exporter
+from hasys.node.telemetry.metrics import ALL_METRICS, Metric, MetricType
+from hasys.node.telemetry.traces import build_move_spans, trace_id
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.api.test_timeline import event, failover_timeline, lost_node_events
+from tests.unit.api.test_failover_timeline import event, failover_timeline, lost_node_events
 from tests.unit.telemetry.collector import running_collector
-from tests.unit.telemetry.sample import sample_status
+from tests.unit.telemetry.sample_status import sample_status
 
 TIMELINE = failover_timeline(lost_node_events())
 
@@ -131,9 +131,7 @@ def test_flush_that_times_out_before_collection_does_not_raise() -> None:
     exporter.close()
 
 
-@pytest.mark.parametrize(
-    "module", ["hasys.guard.main", "hasys.api.server.main", "hasys.reconciler.main", "hasys.cli.main"]
-)
+@pytest.mark.parametrize("module", ["hasys.guard.main", "hasys.store.main", "hasys.reconciler.main", "hasys.cli.main"])
 def test_other_processes_do_not_import_telemetry_libraries(module: str) -> None:
     script = f"import sys, {module}; print([m for m in sys.modules if m.startswith(('opentelemetry', 'prometheus'))])"
     result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)

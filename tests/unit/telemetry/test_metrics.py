@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from hasys.telemetry.metrics import ALL_METRICS, MetricType
+from hasys.node.telemetry.metrics import ALL_METRICS, MetricType
 from hasys.v1 import api_pb2 as api
-from tests.unit.telemetry.sample import sample_status
+from tests.unit.telemetry.sample_status import sample_status
 
 ROOT = Path(__file__).resolve().parents[3]
 DASHBOARDS = sorted((ROOT / "examples" / "grafana").glob("*.json"))

@@ -1,5 +1,5 @@
 // Pure functions for the heartbeat state of each network between each pair of nodes. `hasys networks`
-// (hasys/cli/networks.py) reports the same.
+// (hasys/cli/commands/networks.py) reports the same.
 import type { Timestamp } from '@bufbuild/protobuf/wkt'
 import type { NodeView } from '../generated/hasys/v1/api_pb'
 

@@ -22,7 +22,7 @@ import { getEligibleNodes } from './Wizard'
 
 type Answers = Record<string, string>
 
-/** Return whether a question applies, given the answers so far. This mirrors hasys/modules/module.py. */
+/** Return whether a question applies, given the answers so far. This mirrors hasys/modules/definition.py. */
 const isQuestionActive = (question: Question, answers: Answers) =>
   Object.entries(question.when).every(([name, expected]) =>
     expected === '*' ? !!answers[name] : expected.split(',').includes(answers[name] ?? ''),

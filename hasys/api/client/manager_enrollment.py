@@ -1,0 +1,119 @@
+"""Enroll a web manager, which uses a token from ``hasys manager invite`` to fetch its certificate from a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import secrets
+import shutil
+import tempfile
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import yaml
+
+from hasys.api.client.context import targets_of
+from hasys.api.join.client import JoinHandler, JoinOffer, fetch_files
+from hasys.api.join.token import parse_token
+from hasys.config.members import member_from
+from hasys.config.reading import read_yaml
+from hasys.model.errors import Refused, TimedOut, Unreached
+from hasys.util.files import PUBLIC_MODE, read_text, replace_file, sync_directory, write_new
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+MAX_ATTEMPTS = 3
+"""The final confirmation of the exchange can be lost, in which case the request is repeated."""
+EXPECTED_FILES = frozenset({"client/client.yaml", "client/ca.crt", "client/client.crt", "client/client.key"})
+
+
+async def join_manager(token: str, folder: Path | Callable[[str], Path]) -> Path:
+    """Fetch a cluster's client configuration and keys into a new directory, and return it for ``load_context``.
+
+    ``folder`` is the directory, or a function that derives it from the cluster's name. On failure, raise ``HasysError``
+    with a one-line message and leave nothing behind. The token stays valid unless the message says otherwise.
+    """
+    enrollment = _Enrollment(folder)
+    join_token, handler = parse_token(token), JoinHandler(secrets.token_hex(16), enrollment.check, enrollment.save)
+    for attempt in range(1, MAX_ATTEMPTS + 1):
+        try:
+            await fetch_files(join_token, handler)
+            break
+        except (TimedOut, Unreached):
+            if enrollment.directory is None or attempt == MAX_ATTEMPTS:
+                enrollment.discard()
+                raise
+        except BaseException:
+            enrollment.discard()
+            raise
+    assert enrollment.directory is not None, "the door knows a new number only from us"
+    return enrollment.directory
+
+
+async def keep_servers(client: Client, folder: Path) -> None:
+    """Update the server list of the client, and of the client.yaml in ``folder``, to the current members.
+
+    Over the years, all of the original servers may be replaced. The servers of a remote site are listed last; they are
+    the only ones that respond if the primary site is lost. Raise ``HasysError`` or ``OSError`` on failure.
+    """
+    members = [member_from(member.name, member) for member in (await client.members()).members]
+    targets = targets_of(
+        sorted((member for member in members if member.has_store), key=lambda member: not member.is_voter)
+    )
+    if not targets or set(targets) == set(client.context.servers):
+        return
+    client.set_servers(targets)
+    await asyncio.to_thread(_write_servers, folder, targets)
+
+
+def _write_servers(directory: Path, servers: Sequence[str]) -> None:
+    settings = read_yaml(read_text(directory / "client.yaml"))
+    text = yaml.safe_dump({**settings, "servers": list(servers)}, sort_keys=False, default_flow_style=None)
+    replace_file(
+        directory / "client.yaml", f"# Client settings; any of the servers serves.\n{text}".encode(), PUBLIC_MODE
+    )
+
+
+class _Enrollment:
+    """The local side of one attempt to enroll."""
+
+    def __init__(self, destination: Path | Callable[[str], Path]) -> None:
+        self._destination = destination
+        self.directory: Path | None = None
+
+    def check(self, offer: JoinOffer) -> None:
+        if not offer.manager:
+            raise Refused(f"this token is for the server {offer.member}: type 'hasys join TOKEN' there")
+
+    def save(self, offer: JoinOffer, files: dict[str, str]) -> None:
+        """Save the files atomically and durably."""
+        if files.keys() != EXPECTED_FILES:
+            raise Refused("what came is no folder for a manager: is something between that reads along?")
+        if self.directory is not None:  # a retry delivered the same files
+            return
+        directory = self._destination if isinstance(self._destination, Path) else self._destination(offer.cluster)
+        if directory.exists():
+            raise Refused(f"{directory} exists: nothing is overwritten, choose another folder")
+        directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        staging = Path(tempfile.mkdtemp(prefix=".join-", dir=directory.parent))
+        try:
+            for name, text in files.items():
+                file = staging / name.removeprefix("client/")
+                write_new(file, text, 0o600 if file.suffix == ".key" else PUBLIC_MODE)
+            owner = directory.parent.stat()  # root may enroll a manager that runs as another user
+            for path in (staging, *staging.iterdir()):
+                os.chown(path, owner.st_uid, owner.st_gid)
+            sync_directory(staging)
+            staging.rename(directory)
+            sync_directory(directory.parent)
+        except OSError as e:
+            raise Refused(f"{directory}: {e.strerror}: nothing was kept, the token stays good") from None
+        finally:
+            shutil.rmtree(staging, ignore_errors=True)
+        self.directory = directory
+
+    def discard(self) -> None:
+        if self.directory is not None:
+            shutil.rmtree(self.directory, ignore_errors=True)

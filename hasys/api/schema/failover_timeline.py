@@ -1,0 +1,199 @@
+"""Reconstruct the timeline of a failover or move from the recorded events.
+
+Each node measures with its own monotonic clock and reports how long ago something happened. The leader converts that
+age to its own clock on receipt (hasys/api/server/agent_reports.py). All marks that one leader recorded therefore use one
+clock, and each is late by at most the transit time of a report. ``clocks`` has several entries if leadership changed
+during the timeline; the differences between those leaders' wall clocks then affect the intervals.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from hasys.api.schema.convert import nanoseconds
+from hasys.v1 import objects_pb2 as pb
+
+START_REASONS = {
+    "FailoverStarted": "failover",
+    "MoveStarted": "move",
+    "RestartOnNode": "restart",
+    "GroupAssigned": "start",
+    "OathAdopted": "adoption",
+}
+"""The event reasons that start an epoch, each with the kind of transition that follows."""
+END_REASONS = ("GroupRunning", "GroupDegraded", "GroupFailed", "GroupBlocked")
+"""The event reasons that end a timeline. The first such event of the epoch counts."""
+SERVING_REASONS = ("GroupRunning", "GroupDegraded")
+LEAD_SECONDS, TRAIL_SECONDS = 10.0, 60.0
+"""How long before the decision, and how long after the end, an event still belongs to the timeline."""
+
+_LABELS = {
+    "ResourceFailed": "{name} fails",
+    "MonitorFailed": "monitor {name} fails",
+    "ResourceStopped": "{name} stops",
+    "StopFailed": "{name} does not stop by itself",
+    "StopOverdue": "the stop time has passed",
+    "Fenced": "fenced",
+    "GroupGranted": "granted",
+    "GroupPermitted": "permitted",
+    "ResourceStarted": "{name} starts",
+    "ResourceAdopted": "{name} is found running",
+    "FirstAnswer": "first answer, seen by monitor {name}",
+    "GroupRunning": "running",
+    "GroupDegraded": "degraded",
+    "GroupFailed": "failed",
+    "GroupBlocked": "blocked",
+}
+_FAILURE_REASONS = ("ResourceFailed", "MonitorFailed")
+_OLD_EPOCH_REASONS = (*_FAILURE_REASONS, "ResourceStopped", "StopFailed", "Fenced")
+_NEW_EPOCH_REASONS = (
+    "StopOverdue", "GroupGranted", "GroupPermitted", "ResourceStarted", "ResourceAdopted", "ResourceFailed",
+    "FirstAnswer", *END_REASONS,
+)  # fmt: skip
+_REASONS_WITH_CAUSE = ("GroupGranted", "ResourceFailed", "MonitorFailed", "StopFailed", "StopOverdue", *END_REASONS)
+"""The reasons whose label is followed by the event's cause."""
+
+
+@dataclass(frozen=True, slots=True)
+class TimelineMark:
+    """One step of a timeline. Times are in seconds since the start of the timeline."""
+
+    begin: float
+    end: float
+    """Later than ``begin`` if the step took time."""
+    node: str
+    label: str
+    reason: str
+    """The reason of the source event, or ``Detected`` for the interval before the decision."""
+
+    @property
+    def duration(self) -> float:
+        return self.end - self.begin
+
+
+@dataclass(frozen=True, slots=True)
+class Timeline:
+    """The course of one assignment of a group, from the first sign of a failure until the group is reported running."""
+
+    group: str
+    epoch: int
+    kind: str
+    """One of ``failover``, ``move``, ``restart``, ``start`` and ``adoption``."""
+    previous: str
+    node: str
+    cause: str
+    actor: str
+    start_ns: int
+    """The origin of the marks, in nanoseconds since 1970 on the leader's clock."""
+    decided: float
+    """The time of the decision, in seconds since the start."""
+    marks: tuple[TimelineMark, ...]
+    clocks: tuple[str, ...]
+    """The members whose clocks dated the marks. An empty name stands for the reporting node's own clock."""
+
+    @property
+    def ended(self) -> float | None:
+        """The time at which the group was known to run or to have failed. None while the transition is in progress."""
+        return next((mark.end for mark in self.marks if mark.reason in END_REASONS), None)
+
+    @property
+    def succeeded(self) -> bool:
+        """Whether the timeline ended with the group serving."""
+        return any(mark.reason in SERVING_REASONS for mark in self.marks if mark.reason in END_REASONS)
+
+    def first_end(self, reason: str) -> float | None:
+        """Return the end time of the first mark with this reason, or None."""
+        return next((mark.end for mark in self.marks if mark.reason == reason), None)
+
+
+def build_timelines(events: Iterable[pb.Event]) -> list[Timeline]:
+    """Return a timeline for every assignment whose starting event is among ``events``, oldest first."""
+    groups: dict[str, list[pb.Event]] = {}
+    for event in events:
+        groups.setdefault(_group_name(event), []).append(event)
+    result = [
+        build_timeline(begin, group_events)
+        for group_events in groups.values()
+        for begin in group_events
+        if begin.reason in START_REASONS and begin.regarding.kind == "Group"
+    ]
+    return sorted(result, key=lambda entry: entry.start_ns)
+
+
+def _group_name(event: pb.Event) -> str:
+    return event.regarding.group or (event.regarding.name if event.regarding.kind == "Group" else "")
+
+
+def build_timeline(begin: pb.Event, events: Sequence[pb.Event]) -> Timeline:
+    """Return the timeline that starts with the event ``begin``. ``events`` are the group's events around that time."""
+    decided = _time_ns(begin)
+    old_node, _ = _previous_holder(begin, events)
+    related = related_events(begin, events)
+    detected = decided - nanoseconds(begin.duration)
+    start_ns = min(detected, *(_time_ns(event) - _step_duration_ns(event) for event in related), decided)
+    offset, leader = (decided - start_ns) / 1e9, begin.clock or begin.actor
+    marks = [_to_mark(event, start_ns) for event in related]
+    if detected < decided:
+        marks.insert(
+            0, TimelineMark((detected - start_ns) / 1e9, offset, leader, f"detected: {begin.cause}", "Detected")
+        )
+    route = f"from {old_node} to {begin.node}" if old_node and old_node != begin.node else f"on {begin.node}"
+    decision = f"decided: {START_REASONS[begin.reason]} {route}" + ("" if detected < decided else f": {begin.cause}")
+    marks.insert(int(detected < decided), TimelineMark(offset, offset, leader, decision, begin.reason))
+    marks.sort(key=lambda mark: (mark.begin, mark.end))
+    clocks = dict.fromkeys(event.clock for event in (begin, *related))
+    return Timeline(
+        _group_name(begin), begin.epoch, START_REASONS[begin.reason], old_node, begin.node, begin.cause, begin.actor, start_ns, offset,
+        tuple(marks), tuple(clocks),
+    )  # fmt: skip
+
+
+def related_events(begin: pb.Event, events: Sequence[pb.Event]) -> list[pb.Event]:
+    """Return the group's events that led to the starting event ``begin`` or followed from it."""
+    old_node, old_epoch = _previous_holder(begin, events)
+    related = [event for event in events if _is_related(event, begin, old_node, old_epoch)]
+    ended = min((_time_ns(event) for event in related if event.reason in END_REASONS), default=None)
+    if ended is None:
+        return related
+    latest = ended + round(TRAIL_SECONDS * 1e9)
+    return [e for e in related if _time_ns(e) <= (ended if e.reason in END_REASONS else latest)]
+
+
+def _previous_holder(begin: pb.Event, events: Sequence[pb.Event]) -> tuple[str, int]:
+    """Return the node that had the group before, and the newest earlier epoch that any event mentions."""
+    earlier = [
+        e for e in events if 0 < e.epoch < begin.epoch and e.node and e.reason in (*START_REASONS, *_NEW_EPOCH_REASONS)
+    ]
+    if begin.reason == "GroupAssigned" or not earlier:
+        return "", 0
+    last = max(earlier, key=lambda e: (e.epoch, _time_ns(e)))
+    return last.node, last.epoch
+
+
+def _is_related(event: pb.Event, begin: pb.Event, old_node: str, old_epoch: int) -> bool:
+    if event.epoch == begin.epoch:
+        return event.reason in _NEW_EPOCH_REASONS
+    if event.epoch != old_epoch or event.node != old_node or event.reason not in _OLD_EPOCH_REASONS:
+        return False
+    if event.reason in _FAILURE_REASONS:
+        return _time_ns(begin) - round(LEAD_SECONDS * 1e9) <= _time_ns(event) <= _time_ns(begin)
+    return _time_ns(event) >= _time_ns(begin)
+
+
+def _step_duration_ns(event: pb.Event) -> int:
+    """Return the duration of an event that is drawn as an interval, or 0 for an event that is drawn as an instant."""
+    return nanoseconds(event.duration) if event.reason in ("ResourceStarted", "ResourceStopped") else 0
+
+
+def _to_mark(event: pb.Event, start_ns: int) -> TimelineMark:
+    end = _time_ns(event) - start_ns
+    label = _LABELS[event.reason].format(name=event.regarding.name)
+    if event.reason in _REASONS_WITH_CAUSE and event.cause:
+        label = f"{label}: {event.cause}"
+    node = event.clock if event.actor == "controller" and event.clock else event.node
+    return TimelineMark((end - _step_duration_ns(event)) / 1e9, end / 1e9, node, label, event.reason)
+
+
+def _time_ns(event: pb.Event) -> int:
+    return int(event.time.ToNanoseconds())

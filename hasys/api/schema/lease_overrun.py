@@ -1,0 +1,56 @@
+"""Compute how long a group's resources can stay active after the node's lease expires.
+
+The leader waits this long before it starts the group elsewhere. So does a node that takes over without a leader
+(docs/two-nodes.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from hasys.api.schema.kinds import ObjectMessage
+from hasys.api.schema.rules import seconds_of
+from hasys.v1 import objects_pb2 as pb
+
+WATCHDOG_MARGIN = 0.5
+"""The seconds that a watchdog may take beyond its timeout to stop a machine."""
+
+EMERGENCY_RESET_MARGIN = 1.0
+"""The seconds that a machine may take beyond ``unmount_timeout`` to reset itself (hasys/guard/emergency_reset.py)."""
+
+TIMED_KINDS = ("SharedDisk", "ReplicatedVolume", "Monitor")
+"""The kinds whose spec affects these results. For all other kinds, only their presence matters."""
+
+
+def can_outlive_lease(members: Iterable[ObjectMessage]) -> bool:
+    """Return whether any of these resources and monitors can still act after the lease has expired.
+
+    Three kinds cannot. The kernel blocks addresses in time, load balancer rules have no effect without the addresses,
+    and an earlier writer never overwrites a DNS name.
+    """
+    return any(
+        bool(member.spec.restart.command)
+        if isinstance(member, pb.Monitor)
+        else not isinstance(member, pb.VirtualIP | pb.LoadBalancer | pb.DnsName)
+        for member in members
+    )
+
+
+def watchdog_deadline(watchdog: float) -> float:
+    """Return the seconds within which a watchdog with this timeout stops the machine, or 0 if there is no watchdog."""
+    return watchdog + WATCHDOG_MARGIN if watchdog else 0.0
+
+
+def max_unmount_timeout(members: Iterable[ObjectMessage]) -> float | None:
+    """Return the longest unmount timeout of the group's disks in seconds, or None if the group mounts nothing."""
+    disks = [member.spec for member in members if isinstance(member, pb.SharedDisk | pb.ReplicatedVolume)]
+    return max((seconds_of(disk, "unmount_timeout") for disk in disks), default=None)
+
+
+def unmount_deadline(members: Iterable[ObjectMessage]) -> float | None:
+    """Return the seconds after its lease expires within which an unreachable node has unmounted or reset itself.
+
+    Return None if the group mounts nothing.
+    """
+    timeout = max_unmount_timeout(members)
+    return None if timeout is None else timeout + EMERGENCY_RESET_MARGIN

@@ -1,0 +1,48 @@
+"""Restrictions that follow from how a cluster forms its quorum: two nodes without a witness, or an etcd."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from hasys.api.schema.convert import requested_timing
+from hasys.api.schema.errors import Fault
+from hasys.api.schema.kinds import ref_of
+from hasys.api.schema.resource_claims import StateReader
+from hasys.v1 import objects_pb2 as pb
+
+ETCD_ELECTION_SECONDS = 2.0
+"""The time that etcd with its default settings may need to elect a leader. It accepts no writes in the meantime."""
+_ALONE_ALLOWED = "alone-allowed"
+"""The two-node policy under which both nodes may serve at once."""
+_DATABASE_NEEDS_WITNESS = (
+    "two members cannot record which copy counts while one is away: make the cluster with a witness"
+)
+_BOTH_MAY_WRITE_REQUIRED = (
+    "with the policy alone-allowed both nodes write while the link between them is cut, and later the files of one are "
+    "set aside: say bothMayWrite: true, or make the cluster with a witness"
+)
+
+
+def check_voters(objects: Iterable[pb.Object], view: StateReader, policy: str) -> Iterator[Fault]:
+    """Yield faults for replicated data in a two-node cluster, where no third voter can decide which replica counts."""
+    for obj in objects:
+        lacks_consent = obj.HasField("replicated_directory") and not obj.replicated_directory.spec.both_may_write
+        if obj.HasField("postgresql") and _has_two_voters(view):
+            yield Fault(ref_of(obj), "kind", _DATABASE_NEEDS_WITNESS)
+        elif policy == _ALONE_ALLOWED and lacks_consent and _has_two_voters(view):
+            yield Fault(ref_of(obj), "spec.bothMayWrite", _BOTH_MAY_WRITE_REQUIRED)
+
+
+def _has_two_voters(view: StateReader) -> bool:
+    return sum(obj.node.spec.role != pb.NodeSpec.Observer for obj in view.list("Node")) == 2
+
+
+def check_etcd(objects: Iterable[pb.Object]) -> Iterator[Fault]:
+    """Yield a fault if the TTL is too short for etcd. The objects must be individually valid.
+
+    With such a TTL, every group would stop during an etcd election, and no change could be committed.
+    """
+    for obj in objects:
+        if obj.HasField("cluster") and requested_timing(obj.cluster.spec).ttl <= ETCD_ELECTION_SECONDS:
+            message = f"an election of etcd outlasts such a lease: take profile wan, or a ttl above {ETCD_ELECTION_SECONDS:g}s"
+            yield Fault(ref_of(obj), "spec.timing.ttl", message)

@@ -1,0 +1,113 @@
+"""Look up a caller's permissions in the stored Access and Manager objects."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Sequence
+
+from hasys.api.client.auth import MANAGER, Caller
+from hasys.api.schema.access import Permissions, Role, applies_to, compute_permissions
+from hasys.api.schema.errors import Denied
+from hasys.api.schema.kinds import Ref, metadata, ref_of
+from hasys.model import cluster_level
+from hasys.store.state_machine import ClusterStateMachine, ObjectChange
+from hasys.v1 import objects_pb2 as pb
+
+MANAGER_EXPIRY_SECONDS = 90 * 86_400
+"""A manager that makes no request for this long loses its access."""
+
+
+class AccessIndex:
+    """The source of callers' permissions, which also signals when permissions may have changed."""
+
+    def __init__(self, machine: ClusterStateMachine) -> None:
+        self._machine = machine
+        self._inputs: dict[Ref, object] = {}
+        """For each object that can affect permissions, the values that they depend on."""
+        self.changed_at = 0
+        """The resource version of the last change that may have affected any permissions."""
+        self.change_event = asyncio.Event()
+        """An event that is set, and then replaced, at the next such change."""
+        self._reload()
+        machine.subscribe(self._on_applied)
+
+    @property
+    def is_supported(self) -> bool:
+        """Whether every member supports Access and Manager objects. Until then, users and managers are viewers."""
+        return self._machine.level >= cluster_level.kind_level("Access")
+
+    def permissions_of(self, caller: Caller) -> Permissions:
+        """Return the caller's permissions.
+
+        Raise :class:`Denied` for an unenrolled manager or a user without any role.
+        """
+        ceiling = self._manager_ceiling(caller) if caller.role == MANAGER else Role.ADMINISTRATOR
+        if not self.is_supported or caller.user is None:
+            return Permissions(Role.VIEWER)
+        user = caller.user
+        accesses = [
+            obj.access for obj in self._machine.list("Access") if applies_to(obj.access, user.name, user.groups)
+        ]
+        permissions = compute_permissions(accesses, (obj.group for obj in self._machine.list("Group")), ceiling)
+        if permissions.highest_role < Role.VIEWER:
+            raise Denied(f"{caller.actor} has no access here: an administrator gives it with an object of kind Access")
+        return permissions
+
+    def _manager_ceiling(self, caller: Caller) -> Role:
+        """Return the highest role with which the manager may act."""
+        if not self.is_supported:
+            return Role.VIEWER
+        hint = "'hasys manager invite' on a node lets it in"
+        obj = self._machine.get(Ref("Manager", "", caller.name))
+        if obj is None or obj.manager.spec.certificate != caller.certificate:
+            raise Denied(f"manager {caller.name!r} is not let in here, or not any more: {hint}")
+        manager = obj.manager
+        last_seen = manager.status.seen.seconds or manager.metadata.created.seconds
+        if time.time() - last_seen > MANAGER_EXPIRY_SECONDS:
+            raise Denied(
+                f"manager {caller.name!r} was silent for {MANAGER_EXPIRY_SECONDS // 86_400} days: {hint} again"
+            )
+        return min(Role(manager.spec.ceiling), Role.EDITOR)
+
+    def permission_labels(self) -> frozenset[str]:
+        """Return the label keys through which any Access grants a role."""
+        return frozenset(key for obj in self._machine.list("Access") for key in obj.access.spec.labels)
+
+    # ------------------------------------------------------------ change tracking
+    def _on_applied(self, index: int, changes: Sequence[ObjectChange]) -> None:
+        if not changes:
+            self._reload()
+        elif not sum(self._record_change(change.ref) for change in changes):  # not any(): every change must be recorded
+            return
+        self.changed_at = index
+        event, self.change_event = self.change_event, asyncio.Event()
+        event.set()
+
+    def _record_change(self, ref: Ref) -> bool:
+        """Update the stored inputs for an object, and return whether they changed."""
+        if ref.kind not in _PERMISSION_KINDS:
+            return False
+        before, obj = self._inputs.pop(ref, None), self._machine.get(ref)
+        if obj is not None:
+            self._inputs[ref] = _permission_inputs(obj)
+        return self._inputs.get(ref) != before
+
+    def _reload(self) -> None:
+        self._inputs = {
+            ref_of(obj): _permission_inputs(obj) for kind in _PERMISSION_KINDS for obj in self._machine.list(kind)
+        }
+        self.changed_at = self._machine.revision
+
+
+_PERMISSION_KINDS = ("Group", "Access", "Manager", "Cluster")
+
+
+def _permission_inputs(obj: pb.Object) -> object:
+    """Return the values of an object that permissions depend on."""
+    match obj.WhichOneof("kind"):
+        case "cluster":
+            return obj.cluster.status.level
+        case "group":
+            return dict(labels) if (labels := obj.group.metadata.labels) else {}
+    return metadata(obj).uid, metadata(obj).generation

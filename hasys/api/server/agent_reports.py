@@ -1,0 +1,288 @@
+"""Turn an agent's report into mutations. Each item is judged separately, so a stale one does not block the rest."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from hasys.api.client.auth import NODE, Caller
+from hasys.api.schema.convert import event_time, seconds
+from hasys.api.schema.errors import TooLarge
+from hasys.api.schema.kinds import Ref, copy_object, executor_of, ref_of, resource_in
+from hasys.model.log_format import one_line
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import api_pb2, store_pb2
+from hasys.v1 import monitors_pb2 as mpb
+from hasys.v1 import objects_pb2 as pb
+
+MAX_REPORT_ITEMS = 5_000
+"""The maximum number of items of each type in one report."""
+MAX_OUTPUT_CHARS = 4 * 1024
+"""The amount of a program's output that is stored."""
+MAX_MESSAGE_CHARS = 1_024
+"""The length to which messages are truncated."""
+MAX_AGE_SECONDS = 7 * 86_400.0
+"""The largest age that a report may give for an event."""
+MAX_DRILL_STEPS = 1_000
+"""The number of steps of a drill that are stored."""
+MONITOR_STATES = ("Waiting", "Ok", "Restarting", "Failed", "Idle")
+MONITOR_ACTIONS = ("", "Alert", "Failover", "Stop", "Prefer")
+RESOURCE_STATES = ("Stopped", "Starting", "Running", "Stopping", "Failed", "Unknown")
+DATABASE_STATES = (
+    "Stopped", "Crashed", "Copying", "Rewinding", "Starting", "Following", "InStep", "Promoting", "Primary", "Broken",
+)  # fmt: skip
+DIRECTORY_STATES = ("Receiving", "Beginning", "Writing", "Broken")
+ReplicatedResource = pb.PostgreSQL | pb.ReplicatedDirectory
+"""The kinds of resource that have a replica on each node, about which each node reports."""
+
+
+@dataclass(frozen=True, slots=True)
+class Receipt:
+    """The circumstances in which a report was received."""
+
+    clock: str = ""
+    """The leader that received the report, whose clock dates the events."""
+    delay: float = 0.0
+    """The seconds that the report was in transit."""
+
+
+def plan_report(
+    request: api_pb2.ReportRequest, caller: Caller, machine: ClusterStateMachine, receipt: Receipt = Receipt()
+) -> tuple[list[str], list[store_pb2.Mutation]]:
+    """Return one line for each refused item, and the mutations for the other items. May raise ``TooLarge``."""
+    items = request.statuses, request.events, request.monitors, request.copies, request.runs
+    if any(len(entries) > MAX_REPORT_ITEMS for entries in items):
+        raise TooLarge(f"a report of more than {MAX_REPORT_ITEMS} items: split it")
+    refused: list[str] = []
+    mutations: list[store_pb2.Mutation] = []
+    for item in request.statuses:
+        ref = Ref.of_key(item.key)
+        old = machine.get(ref)
+        reason = _status_refusal(request.node, item.status, old, machine)
+        if reason:
+            refused.append(f"{ref}: {reason}")
+        elif old is not None:
+            new = _with_status(old, item.status)
+            if new is not None:
+                mutations.append(store_pb2.Mutation(put_status=new, expect_version=_expected_version(old)))
+    for monitor_report in request.monitors:
+        ref = Ref.of_key(monitor_report.key)
+        old = machine.get(ref)
+        reason = _result_refusal(request.node, monitor_report.result, old, machine)
+        if reason:
+            refused.append(f"{ref}: {reason}")
+        elif old is not None:
+            mutations += _result_mutations(old, request.node, monitor_report.result, machine)
+    for replica_report in request.copies:
+        ref = Ref.of_key(replica_report.key)
+        old = machine.get(ref)
+        reason = _replica_refusal(request.node, replica_report.status, old, machine)
+        if reason:
+            refused.append(f"{ref}: {reason}")
+        elif old is not None:
+            _add_replica_status(mutations, old, request.node, replica_report.status, machine)
+    for run in request.runs:
+        reason, finished = _run_result(request.node, run, machine)
+        if finished is None:
+            refused.append(f"Operation/{one_line(run.operation)[:80]}: {reason}")
+        else:
+            mutations.append(store_pb2.Mutation(put_status=finished))
+    for drill in request.drills:
+        mutations += _drill_mutations(request.node, drill, machine)
+    node = machine.get(Ref("Node", "", request.node))
+    if request.HasField("certificate_ends") and node is not None:
+        new = copy_object(node)
+        new.node.status.certificate_ends.CopyFrom(request.certificate_ends)
+        if new != node:  # the controllers write this status too
+            version = node.node.metadata.resource_version
+            mutations.append(store_pb2.Mutation(put_status=new, expect_version=version))
+    received = event_time()
+    for event in request.events:
+        mutation = store_pb2.Mutation(record=event)
+        mutation.record.node = request.node
+        mutation.record.message = one_line(event.message)[:MAX_MESSAGE_CHARS]
+        mutation.record.cause = one_line(event.cause)[:MAX_MESSAGE_CHARS]
+        if caller.role == NODE or not event.actor:
+            mutation.record.actor = caller.actor
+        _set_event_time(mutation.record, received, receipt)
+        mutations.append(mutation)
+    return refused, mutations
+
+
+def _set_event_time(event: pb.Event, received: Timestamp, receipt: Receipt) -> None:
+    """Date an event on the leader's clock, as the time of receipt minus the age that the reporter measured.
+
+    The age comes from a monotonic clock, so wall clocks have no effect and the only error is the transit time.
+    """
+    event.clock = ""
+    if event.HasField("age"):
+        age = min(max(0.0, seconds(event.age)), MAX_AGE_SECONDS) + receipt.delay
+        event.time.FromNanoseconds(max(0, received.ToNanoseconds() - round(age * 1e9)))
+        event.clock = receipt.clock
+        event.ClearField("age")
+    elif not event.HasField("time"):
+        event.time.CopyFrom(received)
+        event.clock = receipt.clock
+
+
+def _status_refusal(node: str, status: pb.ResourceStatus, old: pb.Object | None, machine: ClusterStateMachine) -> str:
+    """Return why a resource status is refused, or "" if it is accepted."""
+    member = resource_in(old) if old is not None else None
+    if member is None:
+        return "does not exist"
+    if status.node != node:
+        return f"reported by {node} for node {status.node!r}"
+    if status.state not in RESOURCE_STATES:
+        return f"state {status.state[:40]!r} is none of {', '.join(RESOURCE_STATES)}"
+    group = machine.group(member.metadata.group)
+    if group is None:
+        return "its group does not exist"
+    assignment = group.status.assignment
+    if node == assignment.node:
+        epoch = assignment.epoch
+    elif node == assignment.previous_node:
+        epoch = assignment.previous_epoch
+    else:
+        return f"node {node} is not assigned to group {member.metadata.group!r} (epoch {assignment.epoch})"
+    if node == assignment.node == assignment.previous_node and status.epoch == assignment.previous_epoch:
+        epoch = assignment.previous_epoch
+    if status.epoch < epoch:
+        return f"epoch {status.epoch} is older than {epoch}"
+    if status.epoch > epoch:
+        return f"epoch {status.epoch} was never assigned (now {epoch})"
+    if status.epoch < member.status.epoch:
+        return f"epoch {status.epoch} is older than {member.status.epoch}, which reported already"
+    return ""
+
+
+def _result_refusal(node: str, result: mpb.MonitorResult, old: pb.Object | None, machine: ClusterStateMachine) -> str:
+    """Return why a monitor result is refused, or "" if it is accepted."""
+    if old is None or not old.HasField("monitor"):
+        return "does not exist"
+    if result.state not in MONITOR_STATES:
+        return f"state {result.state[:40]!r} is none of {', '.join(MONITOR_STATES)}"
+    if result.action not in MONITOR_ACTIONS:
+        return f"action {result.action[:40]!r} is none of {', '.join(MONITOR_ACTIONS[1:])}"
+    group = machine.group(old.monitor.metadata.group)
+    if group is None or node not in [entry.name for entry in group.spec.nodes]:
+        return f"node {node} is none of the nodes of its group"
+    if result.epoch > group.status.assignment.epoch:
+        return f"epoch {result.epoch} was never assigned (now {group.status.assignment.epoch})"
+    return ""
+
+
+def _result_mutations(
+    old: pb.Object, node: str, result: mpb.MonitorResult, machine: ClusterStateMachine
+) -> Iterator[store_pb2.Mutation]:
+    """Yield the mutation that stores one node's result next to those of the other nodes, unless it is unchanged."""
+    new = copy_object(old)
+    nodes = new.monitor.status.nodes
+    nodes[node].CopyFrom(result)
+    nodes[node].message = one_line(result.message)[:MAX_MESSAGE_CHARS]
+    for name in set(nodes) - _nodes_of(old.monitor.metadata.group, machine):
+        del nodes[name]
+    if new != old:  # on a conflict with another node, the report is planned again
+        yield store_pb2.Mutation(put_status=new, expect_version=old.monitor.metadata.resource_version)
+
+
+def _replica_refusal(node: str, status: pb.CopyStatus, old: pb.Object | None, machine: ClusterStateMachine) -> str:
+    """Return why a replica status is refused, or "" if it is accepted."""
+    replicated = _as_replicated(old)
+    if replicated is None:
+        return "does not exist"
+    states = DATABASE_STATES if isinstance(replicated, pb.PostgreSQL) else DIRECTORY_STATES
+    if status.state not in states:
+        return f"state {status.state[:40]!r} is none of {', '.join(states)}"
+    return "" if node in _nodes_of(replicated.metadata.group, machine) else f"node {node} is none of its group"
+
+
+def _as_replicated(obj: pb.Object | None) -> ReplicatedResource | None:
+    member = resource_in(obj) if obj is not None else None
+    return member if isinstance(member, ReplicatedResource) else None
+
+
+def _add_replica_status(
+    mutations: list[store_pb2.Mutation], old: pb.Object, node: str, status: pb.CopyStatus, machine: ClusterStateMachine
+) -> None:
+    """Store one node's replica status next to those of the other nodes.
+
+    If the same report already updates the resource's status, extend that mutation instead of adding one.
+    """
+    ref = ref_of(old)
+    pending = next((m.put_status for m in mutations if m.HasField("put_status") and ref_of(m.put_status) == ref), None)
+    new = copy_object(old) if pending is None else pending
+    replicated = _as_replicated(new)
+    assert replicated is not None
+    replicas = replicated.status.copies
+    replicas[node].CopyFrom(status)
+    replicas[node].message = one_line(status.message)[:MAX_MESSAGE_CHARS]
+    for name in set(replicas) - _nodes_of(ref.group, machine):
+        del replicas[name]
+    if pending is None and new != old:
+        mutations.append(store_pb2.Mutation(put_status=new, expect_version=_expected_version(old)))
+
+
+def _expected_version(old: pb.Object) -> int:
+    """Return the version to expect for a status that several nodes write, so that none overwrites another, or else
+    0.
+    """
+    replicated = _as_replicated(old)
+    return replicated.metadata.resource_version if replicated is not None else 0
+
+
+def _nodes_of(group: str, machine: ClusterStateMachine) -> set[str]:
+    stored = machine.group(group)
+    return {node.name for node in stored.spec.nodes} if stored is not None else set()
+
+
+def _run_result(node: str, run: api_pb2.RunReport, machine: ClusterStateMachine) -> tuple[str, pb.Object | None]:
+    """Return either why a result of ``hasys run`` is refused, or the operation with the result added.
+
+    The controllers then finish the operation.
+    """
+    old = machine.get(Ref("Operation", "", run.operation))
+    if old is None:
+        return "does not exist", None
+    spec, status = old.operation.spec, old.operation.status
+    if executor_of(spec) != node:
+        return f"is nothing that {node} runs", None
+    if status.state != "Running" or status.run.outcome:
+        return "does not run", None
+    new = copy_object(old)
+    result = new.operation.status.run
+    result.CopyFrom(run.result)
+    result.outcome = one_line(run.result.outcome)[:MAX_MESSAGE_CHARS] or "ended"
+    result.output = run.result.output[-MAX_OUTPUT_CHARS:]
+    return "", new
+
+
+def _drill_mutations(node: str, drill: pb.DrillReport, machine: ClusterStateMachine) -> Iterator[store_pb2.Mutation]:
+    """Yield the mutations that record the drill in each of its groups, skipping groups that have been deleted."""
+    report = pb.DrillReport()
+    report.CopyFrom(drill)
+    report.node, report.trouble = node, one_line(drill.trouble)[:MAX_MESSAGE_CHARS]
+    del report.steps[MAX_DRILL_STEPS:]
+    for step in report.steps:
+        step.message = one_line(step.message)[:MAX_MESSAGE_CHARS]
+    for group in dict.fromkeys(drill.groups):
+        old = machine.get(Ref("Group", "", group))
+        if old is not None and node in _nodes_of(group, machine):
+            new = copy_object(old)
+            new.group.status.drill.CopyFrom(report)
+            yield store_pb2.Mutation(put_status=new, expect_version=old.group.metadata.resource_version)
+
+
+def _with_status(old: pb.Object, status: pb.ResourceStatus) -> pb.Object | None:
+    """Return the object with the new status, or None if the status is unchanged."""
+    new = copy_object(old)
+    member, before = resource_in(new), resource_in(old)
+    assert member is not None
+    assert before is not None
+    member.status.CopyFrom(status)
+    for node, replica_status in before.status.copies.items():
+        member.status.copies[node].CopyFrom(replica_status)
+    member.status.message = one_line(status.message)[:MAX_MESSAGE_CHARS]
+    member.status.output = status.output[-MAX_OUTPUT_CHARS:]
+    return None if new == old else new

@@ -1,0 +1,292 @@
+"""Authorize each call against the permission table, and filter the response to what the caller may see.
+
+Admin and node certificates bypass these checks. The currently stored permissions apply to every response, including
+those of a stream that is already open.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from dataclasses import replace
+from typing import Any
+
+from google.protobuf.message import Message
+
+from hasys.api.client.auth import ADMIN, MANAGER, NODE, Caller
+from hasys.api.schema.access import Permissions, Role
+from hasys.api.schema.convert import now
+from hasys.api.schema.errors import Denied, Fault, Invalid, Relist
+from hasys.api.schema.kinds import Ref, copy_object, kind_of, ref_of, unwrap
+from hasys.api.schema.operation_validation import drilled_groups
+from hasys.api.server.access_index import AccessIndex
+from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod
+from hasys.api.server.editor_permissions import editor_faults
+from hasys.api.server.nodes import requested_monitor
+from hasys.api.server.permissions import DRILL, FORCED, UNSTORED_MONITOR, PermissionRule, Scope, rule_of
+from hasys.api.server.response_filter import ResponseFilter
+from hasys.model import cluster_level
+from hasys.model.errors import HasysError, NotFound
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from hasys.v1 import store_pb2
+
+LAST_SEEN_INTERVAL = 3600.0
+"""The minimum number of seconds between two updates of a manager's last-seen time."""
+
+
+class Authorizer:
+    """The authorization layer of one server."""
+
+    def __init__(self, machine: ClusterStateMachine, writer: CommandWriter, is_leader: Callable[[], bool]) -> None:
+        self._machine = machine
+        self._writer = writer
+        self._is_leader = is_leader
+        self._accesses = AccessIndex(machine)
+        self._last_seen_writes: dict[str, asyncio.Task[None]] = {}
+
+    def wrap(self, method: RpcMethod) -> RpcMethod:
+        """Return the RPC with authorization applied to its handler."""
+        name = method.path.removeprefix("/hasys.v1.")
+        serve, stream = method.serve, method.stream
+
+        async def serve_authorized(request: Any, call: CallContext) -> Any:
+            assert serve is not None
+            if _bypasses_authorizer(call.caller):
+                return await serve(request, call)
+            request.DiscardUnknownFields()  # a later version might know these fields and act on them
+            response_filter = self._authorize(name, request, call.caller)
+            call.caller = replace(call.caller, authorized=True)
+            if response_filter.permissions.global_role >= Role.ADMINISTRATOR:
+                return await serve(request, call)
+            try:
+                return _apply_limit(response_filter.apply(await serve(_without_limit(request), call)), request)
+            except HasysError as e:
+                raise response_filter.redact_error(e) from None
+
+        def stream_authorized(request: Any, call: CallContext) -> AsyncIterator[Any]:
+            assert stream is not None
+            return (
+                stream(request, call)
+                if _bypasses_authorizer(call.caller)
+                else self._stream(name, stream, request, call)
+            )
+
+        return replace(method, serve=serve_authorized if serve else None, stream=stream_authorized if stream else None)
+
+    async def _stream(self, name: str, stream: Any, request: Any, call: CallContext) -> AsyncIterator[Any]:
+        """Yield a stream's filtered responses until the caller loses access.
+
+        If the caller's permissions change, an incremental watch must list again.
+        """
+        caller, is_watch = call.caller, isinstance(request, api.WatchRequest)
+        is_incremental = is_watch or getattr(request, "changes_only", False)
+        response_filter, change_event = self._authorize(name, request, caller), self._accesses.change_event
+        call.caller = replace(caller, authorized=True)
+        if is_watch and 0 < getattr(request, "from") < self._accesses.changed_at:
+            raise Relist("rights have changed since that version: list again")
+        responses = stream(request, call)
+        next_response: asyncio.Future[Any] | None = None
+        try:
+            while True:
+                next_response = next_response or asyncio.ensure_future(anext(responses, None))
+                change_wait = asyncio.ensure_future(change_event.wait())
+                try:
+                    await asyncio.wait((next_response, change_wait), return_when=asyncio.FIRST_COMPLETED)
+                finally:
+                    change_wait.cancel()
+                # also catches changes while the caller reads
+                previous, change_event = response_filter, self._accesses.change_event
+                response_filter = self._authorize(name, request, caller)
+                if is_incremental and response_filter.permissions != previous.permissions:
+                    raise Relist("your rights have changed: list again")
+                if not next_response.done():
+                    continue
+                response, next_response = next_response.result(), None
+                if response is None:
+                    return
+                if response_filter.permissions.global_role < Role.ADMINISTRATOR:
+                    response = response_filter.apply(response)
+                if not is_watch or response.changes or response.missed_events:
+                    yield response
+        except HasysError as e:
+            raise response_filter.redact_error(e) from None
+        finally:
+            if next_response is not None:
+                next_response.cancel()
+                await asyncio.wait((next_response,))
+            await responses.aclose()
+
+    def needs_own_identity(self, path: str, caller: Caller) -> bool:
+        """Return whether this member must forward the call under its own identity.
+
+        That is necessary while the leader may be too old to know users and managers. Raise :class:`Denied` if the call
+        needs more than the Viewer role.
+        """
+        if _bypasses_authorizer(caller) or self._accesses.is_supported:
+            return False
+        rule = rule_of(path.removeprefix("/hasys.v1."))
+        if rule.role > Role.VIEWER:
+            raise self._denial(rule, caller, "")
+        return True
+
+    def denial_reason(self, operation: pb.Operation) -> str:
+        """Return why the operation's requester is no longer authorized for it, or "" if they still are."""
+        try:
+            request = api.CreateOperationRequest(spec=operation.spec)
+            self._authorize("Operations/Create", request, Caller.from_author(operation.spec.author), is_live_call=False)
+        except HasysError as error:
+            return str(error)
+        return ""
+
+    # ------------------------------------------------------------ permissions
+    def _authorize(self, name: str, request: Message, caller: Caller, *, is_live_call: bool = True) -> ResponseFilter:
+        """Check the caller's permissions for the request, and return the filter for its response.
+
+        Raise :class:`Denied` if the role is insufficient, and ``Invalid`` for fields that only administrators may
+        write. Raise ``NotFound`` for a group that the caller cannot view, whether or not it exists.
+        """
+        permissions = self._accesses.permissions_of(caller)
+        if caller.role == MANAGER and is_live_call:
+            self._touch_manager(caller.name)
+        for subject, groups in self._subjects(name, request):
+            rule = rule_of(name, subject)
+            if rule.scope is Scope.ONE:
+                groups = (max(groups, key=permissions.role_in),)
+            for group in groups:
+                held_role = {Scope.ANY: permissions.highest_role, Scope.ALL: permissions.global_role}.get(rule.scope)
+                if (permissions.role_in(group) if held_role is None else held_role) < rule.role:
+                    raise self._denial(rule, caller, group)
+            if rule.scope is Scope.ANY and any(group and not permissions.can_view(group) for group in groups):
+                raise NotFound(f"Group {groups[0][:80]!r} does not exist, or is not yours to see")
+        if permissions.global_role < Role.ADMINISTRATOR:
+            if isinstance(request, api.ApplyRequest):
+                self._check_edit(request, permissions)
+            elif isinstance(request, api.TryMonitorRequest) and request.HasField("spec"):
+                monitor = requested_monitor(request)
+                if problems := list(editor_faults(monitor, self._machine.get(ref_of(monitor)), permissions, ())):
+                    raise Invalid(problems)
+        return ResponseFilter(caller, permissions, self._machine)
+
+    def _denial(self, rule: PermissionRule, caller: Caller, group: str) -> Denied:
+        if not self._accesses.is_supported:
+            return Denied(cluster_level.unsupported_message("more than a look", cluster_level.kind_level("Access")))
+        scope = f"group {group}" if group and rule.scope is Scope.GROUP else "all groups"
+        if rule.scope in (Scope.NODE, Scope.ONE):  # the names of those groups may be confidential
+            scope = f"{'each' if rule.scope is Scope.NODE else 'a'} group that can run there"
+        return Denied(f"{caller.actor} may not {rule.action}: it takes the role {rule.role} in {scope}")
+
+    def _subjects(self, name: str, request: Any) -> Iterator[tuple[str, tuple[str, ...]]]:
+        """Yield the request's subjects in the permission table, each with the groups that it concerns."""
+        match request:
+            case api.ApplyRequest():
+                refs = [ref_of(obj) if kind_of(obj) else Ref("", "", "") for obj in request.objects]
+                yield from ((ref.kind, (_group_name(ref),)) for ref in refs or [Ref("", "", "")])
+            case api.DeleteRequest():
+                yield request.key.kind, (_group_name(Ref.of_key(request.key)),)
+            case api.GetRequest():
+                yield "", (_group_name(Ref.of_key(request.key)),)
+            case api.CreateOperationRequest():
+                yield self._operation_subject(request.spec)
+                if request.spec.force or request.spec.accept_loss or request.spec.accept_mixture:
+                    yield FORCED, ("",)
+            case api.WhatIfRequest():
+                yield "", (request.operation.group,)
+            case api.InventoryRequest():
+                yield "", self._groups_on(request.node or self._writer.name)
+            case api.TryMonitorRequest():
+                yield UNSTORED_MONITOR if request.HasField("spec") else "", (request.group,)
+            case _:
+                yield "", (getattr(request, "group", ""),)
+
+    def _operation_subject(self, spec: pb.OperationSpec) -> tuple[str, tuple[str, ...]]:
+        if groups := drilled_groups(spec):
+            return DRILL, groups
+        type_value = pb.OperationSpec.Type.DESCRIPTOR.values_by_number.get(spec.type)
+        if spec.type not in (pb.OperationSpec.Drain, pb.OperationSpec.Undrain):
+            return type_value.name if type_value is not None else "", (spec.group,)
+        return type_value.name if type_value is not None else "", self._groups_on(spec.node)
+
+    def _groups_on(self, node: str) -> tuple[str, ...]:
+        """Return the groups that can run on the node.
+
+        If there are none, return the empty name, which means no group.
+        """
+        groups = [obj.group for obj in self._machine.list("Group")]
+        names = [
+            group.metadata.name for group in groups if any(candidate.name == node for candidate in group.spec.nodes)
+        ]
+        return tuple(names) or ("",)
+
+    def _check_edit(self, request: api.ApplyRequest, permissions: Permissions) -> None:
+        """Check an editor's changes, and pin each object's version so that a concurrent write cannot evade the
+        check.
+        """
+        problems: list[Fault] = []
+        permission_labels = self._accesses.permission_labels()
+        for obj in request.objects:
+            if kind_of(obj) is None:
+                continue
+            old = self._machine.get(ref_of(obj))
+            problems += editor_faults(obj, old, permissions, permission_labels)
+            if old is not None and not unwrap(obj).metadata.resource_version:
+                unwrap(obj).metadata.resource_version = unwrap(old).metadata.resource_version
+        if problems:
+            raise Invalid(problems)
+
+    # ------------------------------------------------------------ managers
+    def _touch_manager(self, name: str) -> None:
+        """Update the manager's last-seen time, which restarts its expiry period."""
+        obj = self._machine.get(Ref("Manager", "", name))
+        if obj is None or name in self._last_seen_writes or not self._is_leader():
+            return
+        if abs(time.time() - obj.manager.status.seen.seconds) < LAST_SEEN_INTERVAL:
+            return
+        task = self._last_seen_writes[name] = asyncio.ensure_future(self._write_last_seen(copy_object(obj)))
+        task.add_done_callback(lambda _: self._last_seen_writes.pop(name))
+
+    async def _write_last_seen(self, obj: pb.Object) -> None:
+        obj.manager.status.seen.CopyFrom(now())
+        call = CallContext(Caller(MANAGER, obj.manager.metadata.name), None)
+        with contextlib.suppress(HasysError):  # the next call tries again
+            await self._writer.write(call, [store_pb2.Mutation(put_status=obj)])
+
+
+def _bypasses_authorizer(caller: Caller) -> bool:
+    """Return whether the certificate alone determines the caller's permissions. The services then check them."""
+    return caller.role == NODE or (caller.role == ADMIN and caller.user is None)
+
+
+def _group_name(ref: Ref) -> str:
+    return ref.name if ref.kind == "Group" else ref.group
+
+
+def _without_limit(request: Any) -> Any:
+    """Return the request without its limit, which must be applied after filtering."""
+    if not getattr(request, "limit", 0):
+        return request
+    unlimited = type(request)()
+    unlimited.CopyFrom(request)
+    unlimited.ClearField("limit")
+    return unlimited
+
+
+def _apply_limit(response: Any, request: Any) -> Any:
+    """Truncate a filtered response to the request's limit.
+
+    Keep the newest events and operations, or the events that directly follow a cursor.
+    """
+    limit = getattr(request, "limit", 0)
+    if limit and isinstance(response, api.ListOperationsResponse):
+        del response.operations[limit:]
+    elif limit and isinstance(response, api.ListResponse):
+        events = [obj for obj in response.objects if obj.HasField("event")]
+        others = [obj for obj in response.objects if not obj.HasField("event")]
+        events = events[:limit] if request.events.after else events[-limit:]
+        limited = api.ListResponse(objects=[*others[:limit], *events])
+        limited.resource_version, limited.missed_events = response.resource_version, response.missed_events
+        return limited
+    return response

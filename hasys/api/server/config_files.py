@@ -1,0 +1,38 @@
+"""Changes to the content of a ConfigFile, which is stored in its spec.
+
+The content can be changed by applying a manifest or by editing the file on the Active node.
+"""
+
+from __future__ import annotations
+
+from hasys.api.schema.kinds import Ref, ref_of
+from hasys.model.errors import Conflict, NotFound, Refused
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import api_pb2
+from hasys.v1 import objects_pb2 as pb
+
+
+def keep_stored_content(obj: pb.Object, machine: ClusterStateMachine) -> None:
+    """Copy the stored content into a ConfigFile whose manifest has none, so that applying it keeps the content."""
+    if obj.HasField("config_file") and not obj.config_file.spec.content:
+        stored = machine.get(ref_of(obj))
+        if stored is not None:
+            obj.config_file.spec.content = stored.config_file.spec.content
+            obj.config_file.spec.encoding = stored.config_file.spec.encoding
+
+
+def with_edited_content(request: api_pb2.SaveFileRequest, machine: ClusterStateMachine) -> pb.Object:
+    """Return the ConfigFile with its new content. Raise ``Refused`` unless the sending node has the group."""
+    stored = machine.get(Ref("ConfigFile", request.group, request.name))
+    group = machine.get(Ref("Group", "", request.group))
+    if stored is None or group is None:
+        raise NotFound(f"ConfigFile {request.name[:80]!r} does not exist in group {request.group[:80]!r}")
+    assignment = group.group.status.assignment
+    if (assignment.node, assignment.epoch) != (request.node, request.epoch):
+        raise Refused(f"{request.group} is not on {request.node} at epoch {request.epoch}: its file does not count")
+    if stored.config_file.metadata.generation != request.generation:
+        raise Conflict("the text was changed in the store meanwhile")
+    new = pb.Object()
+    new.CopyFrom(stored)
+    new.config_file.spec.content, new.config_file.spec.encoding = request.content, request.encoding
+    return new

@@ -1,0 +1,110 @@
+"""The fields that a user with the Editor role may change.
+
+Editors may change those settings of their groups that cannot make a node run, mount or switch anything of their choice.
+Anyone who can write a command that root runs is root on the nodes, and a compromised web manager must not gain that
+power.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+
+from hasys.api.schema.access import Permissions
+from hasys.api.schema.errors import Fault
+from hasys.api.schema.kinds import Ref, ref_of
+from hasys.api.schema.render import to_json
+from hasys.api.server.change_events import flatten
+from hasys.v1 import objects_pb2 as pb
+
+_ORDER_FIELDS = ("after", "onStartFailure")
+_DISK_FIELDS = ("checkTimeout", "mountTimeout", "killAfter", "unmountTimeout", *_ORDER_FIELDS)
+_PROGRAM_FIELDS = ("checkInterval", "restart", *_ORDER_FIELDS)
+EDITABLE_FIELDS: Mapping[str, tuple[str, ...]] = {
+    "Group": (
+        "mode", "nodes", "network", "failover.mode", "failover.stopTimeout", "failover.limit", "failover.failback",
+        "failover.gates", "farm", "needs",
+    ),
+    "VirtualIP": ("address", "interface", "announceInterval", "wayIn", *_ORDER_FIELDS),
+    "Delay": ("duration", *_ORDER_FIELDS),
+    "Application": ("run.stopTimeout", "start.timeout", "stop.timeout", "status.timeout", *_PROGRAM_FIELDS),
+    "SharedDisk": _DISK_FIELDS,
+    "ReplicatedVolume": ("promoteTimeout", *_DISK_FIELDS),
+    "Database": ("startTimeout", "stopTimeout", "statusTimeout", *_PROGRAM_FIELDS),
+    "PostgreSQL": ("alone", "restart", *_ORDER_FIELDS),
+    "ReplicatedDirectory": ("compareEvery", "joinLimit", *_ORDER_FIELDS),
+    "ConfigFile": ("reload.timeout", *_ORDER_FIELDS),
+    "Share": _ORDER_FIELDS,
+    "LoadBalancer": (
+        "address", "port", "protocol", "forwarding", "scheduler", "persistence", "check.tcp", "check.http",
+        "check.interval", "check.timeout", "check.failures", "check.port", "servers.address", "servers.port",
+        "servers.weight", "servers.drain", "servers.check.tcp", "servers.check.http", "servers.check.interval",
+        "servers.check.timeout", "servers.check.failures", "servers.check.port", *_ORDER_FIELDS,
+    ),
+    "DnsName": ("ttl", "addresses", *_ORDER_FIELDS),
+    "Command": ("run.timeout", "undo.timeout", *_ORDER_FIELDS),
+    "SystemdUnit": ("startTimeout", "stopTimeout", *_PROGRAM_FIELDS),
+    "Monitor": (
+        "process", "processCount", "network", "ping", "cpu", "memory", "mount", "volume.path", "volume.device",
+        "volume.usedLimit", "virtualIP", "traffic", "tcp.host", "tcp.port", "tcp.expect", "http", "ip", "group",
+        "service", "hasys", "replication", "copy", "interval", "timeout", "failures", "startDelay", "action", "on",
+        "restart.resource", "restart.timeout", "restart.startTime", "restart.retries", "restart.backoff",
+        "restart.then",
+    ),
+}  # fmt: skip
+"""For each kind, the editable paths below ``spec``, including their subfields. All others need an administrator."""
+_LIST_INDEX = re.compile(r"\[\d+\]")
+"""Matches the index of a list item in a path."""
+_ALLOWED_IF_FALSE = {"Monitor": ("volume.write",), "Group": ("failover.rebootFailedNode",)}
+"""Fields that are always rendered, so that a value of ``false`` does not count as a change."""
+
+
+def editor_faults(
+    obj: pb.Object, old: pb.Object | None, permissions: Permissions, permission_labels: Collection[str]
+) -> Iterator[Fault]:
+    """Yield a fault for each change that an editor may not make.
+
+    ``permission_labels`` are the label keys through which an Access grants a role.
+    """
+    ref = ref_of(obj)
+    after, before = to_json(obj, status=False), to_json(old, status=False) if old is not None else {}
+    new, stored = dict(flatten(after.get("spec", {}), "")), dict(flatten(before.get("spec", {}), ""))
+    for field in dict.fromkeys((*new, *stored)):
+        if new.get(field) != stored.get(field) and not _may_change(ref.kind, field, new, stored):
+            yield Fault(ref, f"spec.{field}", "decides what the nodes run: an administrator writes it")
+    if ref.kind == "Group":
+        yield from _label_faults(ref, obj, old, permission_labels)
+        yield from _reference_faults(
+            ref, {f"needs[{n}]": name for n, name in enumerate(obj.group.spec.needs)}, permissions
+        )
+    elif ref.kind == "Monitor":
+        references = {"group.name": obj.monitor.spec.group.name, "copy.group": obj.monitor.spec.copy.group}
+        yield from _reference_faults(ref, references, permissions)
+
+
+def _may_change(kind: str, field: str, new: Mapping[str, object], stored: Mapping[str, object]) -> bool:
+    path = _LIST_INDEX.sub("", field)
+    if any(path == editable or path.startswith(f"{editable}.") for editable in EDITABLE_FIELDS.get(kind, ())):
+        return True
+    if field in _ALLOWED_IF_FALSE.get(kind, ()):
+        return not new.get(field) and not stored.get(field)
+    # The user of a restart command is harmless if there is no such command, before or after the change.
+    return (kind, field) == ("Monitor", "restart.user") and "restart.command" not in {**new, **stored}
+
+
+def _label_faults(
+    ref: Ref, obj: pb.Object, old: pb.Object | None, permission_labels: Collection[str]
+) -> Iterator[Fault]:
+    before = old.group.metadata.labels if old is not None else {}
+    for key in sorted(permission_labels):
+        if obj.group.metadata.labels.get(key) != before.get(key):
+            yield Fault(ref, f"metadata.labels.{key}", "decides who has rights here: an administrator writes it")
+
+
+def _reference_faults(ref: Ref, references: Mapping[str, str], permissions: Permissions) -> Iterator[Fault]:
+    """Yield a fault for each reference to a group that the editor cannot view, since it would reveal that group's
+    state.
+    """
+    for field, group in references.items():
+        if group and not permissions.can_view(group):
+            yield Fault(ref, f"spec.{field}", f"group {group!r} does not exist, or is not yours to see")

@@ -1,0 +1,392 @@
+"""The gRPC server. It listens on each of the node's addresses with mutual TLS, and serves or forwards every RPC.
+
+The leader serves calls itself. A follower forwards them to the leader.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import socket
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+import grpc
+from google.protobuf.message import Message
+from grpc_health.v1 import health, health_pb2_grpc
+from grpc_reflection.v1alpha import reflection
+
+from hasys.api.client.auth import CERTIFICATE_KEY, FORWARDED_KEY, NODE, Authenticator, Caller, get_request_id
+from hasys.api.client.impersonation import ON_BEHALF_KEY
+from hasys.api.client.tls import SERVER_OPTIONS, TlsIdentity
+from hasys.api.schema.errors import to_status
+from hasys.api.schema.kinds import Ref
+from hasys.api.server.authorization import Authorizer
+from hasys.api.server.batching import WriteBatcher
+from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod, service_methods
+from hasys.api.server.forwarding import Forwarder, no_leader_message
+from hasys.api.server.health_service import HealthService
+from hasys.api.server.linearizable_reads import (
+    accepts_stale,
+    await_confirmed,
+    is_metrics_only_report,
+    parse_stale_request,
+)
+from hasys.api.server.local_groups import LocalGroups
+from hasys.api.server.nodes import NodesRouter, NodesService
+from hasys.api.server.operations import OperationsService
+from hasys.api.server.resources import ResourcesService
+from hasys.api.server.status import StatusBuilder, StatusService
+from hasys.api.server.stream_limits import StreamLimiter
+from hasys.config import Member, NodeConfig
+from hasys.model.errors import HasysError, Refused, Unavailable
+from hasys.model.networks import LARGE_PACKETS_SUFFIX
+from hasys.store.interfaces import ConsensusEngine
+from hasys.store.metrics import StoreMetrics
+from hasys.store.node_watches import NodeWatches
+from hasys.store.state_machine import ClusterStateMachine, ObjectChange
+from hasys.store.watch import WatchHub
+from hasys.v1 import api_pb2
+from hasys.v1 import objects_pb2 as pb
+
+SERVICES = tuple(f"hasys.v1.{name}" for name in ("Resources", "Operations", "Status", "WhatIf", "Nodes", "Maintenance"))
+STATUS_GET, STATUS_WATCH = "/hasys.v1.Status/Get", "/hasys.v1.Status/Watch"
+"""The RPCs that any member serves from local state when there is no leader."""
+BATCHED_METHODS = tuple(f"/hasys.v1.Resources/{name}" for name in ("Apply", "Delete", "Report"))
+"""The RPCs with which many clients may write at once."""
+BIND_RETRY_SECONDS = 1.0
+"""The interval between attempts to listen on an address that this machine does not have yet."""
+MAX_CONCURRENT_CALLS = 5_000
+"""Calls beyond this limit are refused before they are read."""
+STOP_GRACE_SECONDS = 0.5
+"""The time that running calls get to finish when the server stops."""
+
+
+class ApiServer:
+    """The API server of one store process. :meth:`run` serves until it is cancelled."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        engine: ConsensusEngine,
+        machine: ClusterStateMachine,
+        hub: WatchHub,
+        status_source: StatusBuilder,
+        extra_methods: Callable[[CommandWriter], Iterable[RpcMethod]] = lambda _: (),
+        metrics: StoreMetrics | None = None,
+    ) -> None:
+        """``extra_methods`` supplies the RPCs that other parts of the process implement.
+
+        ``metrics`` receives the node reports that are not part of the replicated state. With None, they are discarded.
+        """
+        self._config = config
+        self._engine = engine
+        self._hub = hub
+        self._members = {m.name for m in config.members}
+        self._auth = Authenticator(config.cluster_id, {m.name: m.has_store for m in config.members})
+        self._forwarder = Forwarder(config, engine)
+        writer = CommandWriter(engine, config.name)
+        streams = StreamLimiter()
+        self._status = StatusService(machine, status_source, streams, LocalGroups(config, machine).add_to)
+        metrics = metrics or StoreMetrics(lambda: 0.0)
+        self._node_watches = NodeWatches(machine)
+        resources = ResourcesService(
+            machine, hub, self._node_watches, writer, streams, metrics, config.policy, in_etcd=config.etcd is not None
+        )
+        services = {"Resources": resources, "Operations": OperationsService(machine, writer), "Status": self._status}
+        served = [method for name, service in services.items() for method in service_methods(service, name)]
+        self._authorizer = Authorizer(machine, writer, self.is_leader)
+        node_methods = map(self._authorizer.wrap, service_methods(NodesService(config, streams, machine), "Nodes"))
+        self._nodes = NodesRouter(config, self.authenticate, self._forwarder, node_methods)
+        self._router = _Router(
+            self, map(self._authorizer.wrap, (*served, *extra_methods(writer))), self._nodes.handlers
+        )
+        local_watch = RpcMethod(
+            STATUS_WATCH, api_pb2.StatusRequest, api_pb2.StatusResponse, stream=self._status.watch_local
+        )
+        self._local_status = self._authorizer.wrap(local_watch)
+        self._health = HealthService(
+            SERVICES,
+            lambda: not self._is_isolated(),
+            local_services=("hasys.v1.Status",),
+            has_leader=lambda: self._engine.status().leader is not None and self._is_member(),
+        )
+        self._batcher = WriteBatcher()
+        self._was_leader = False
+        self.bound: dict[str, int] = {}
+        """The port on which the server listens, by address."""
+        self.listening = asyncio.Event()
+        """Set once the server listens on all configured addresses that this machine currently has."""
+        engine.on_change(self._on_engine_change)
+        self._machine = machine
+        machine.subscribe(self._on_applied)
+
+    def set_members(self, members: Sequence[Member]) -> None:
+        """Replace the set of members that are trusted and to which calls can be forwarded."""
+        removed = self._members - {m.name for m in members}
+        self._members = {m.name for m in members}
+        self._auth.set_members({m.name: m.has_store for m in members})
+        self._forwarder.set_members(members)
+        self._nodes.set_members(members)
+        if removed:  # a watch is authenticated only when it starts
+            self._end_watches("a member was removed: ask again")
+
+    def denial_reason(self, operation: pb.Operation) -> str:
+        """Return why the operation's requester is no longer authorized for it, or "" if they still are."""
+        return self._authorizer.denial_reason(operation)
+
+    def notify_status_change(self) -> None:
+        """Notify status watchers immediately of a change outside the replicated state, such as a lease."""
+        self._status.notify_change()
+
+    async def run(self) -> None:
+        """Listen on all of the node's addresses, and silently retry those that the machine does not have yet.
+
+        Raise ``Refused`` if the port is in use.
+        """
+        servers: dict[str, grpc.aio.Server] = {}
+        health_task = asyncio.get_running_loop().create_task(self._health.run())
+        try:
+            while True:
+                for address in self._config.me.addresses:
+                    if address not in servers and is_local_address(address, self._config.me.api_port):
+                        servers[address] = await self._listen(address)
+                if servers:
+                    self.listening.set()
+                if len(servers) == len(self._config.me.addresses):
+                    await asyncio.Event().wait()
+                await asyncio.sleep(BIND_RETRY_SECONDS)
+        finally:
+            health_task.cancel()
+            self._end_watches("the server stops")
+            await asyncio.gather(*(server.stop(STOP_GRACE_SECONDS) for server in servers.values()))
+            await self._forwarder.close()
+
+    async def _listen(self, address: str) -> grpc.aio.Server:
+        # Each server needs its own credentials: gRPC fetches the first certificate once and tells only one server of a
+        # renewal.
+        credentials = TlsIdentity(self._config.ca, self._config.certificate, self._config.key).server_credentials()
+        server = grpc.aio.server(options=list(SERVER_OPTIONS), maximum_concurrent_rpcs=MAX_CONCURRENT_CALLS)
+        server.add_generic_rpc_handlers((self._router,))
+        health_pb2_grpc.add_HealthServicer_to_server(self._health, server)
+        reflection.enable_server_reflection((*SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME), server)
+        host = f"[{address}]" if ":" in address else address
+        try:
+            port = server.add_secure_port(f"{host}:{self._config.me.api_port}", credentials)
+        except RuntimeError:
+            raise Refused(f"API: cannot listen on {address} port {self._config.me.api_port}") from None
+        await server.start()
+        self.bound[address] = port
+        return server
+
+    # ------------------------------------------------------------ leadership
+    def is_leader(self) -> bool:
+        """Return whether this member may respond from its own state, which needs a leadership proof for its own
+        term.
+        """
+        return self._engine.leadership_proof() is not None
+
+    def _on_engine_change(self) -> None:
+        is_leader = self.is_leader()
+        if self._was_leader and not is_leader:
+            self._end_watches("this server leads no longer: ask another")
+        self._was_leader = is_leader
+        self._update_route()
+        self._forwarder.on_leader_change()
+        self._status.notify_change()
+
+    def _end_watches(self, reason: str) -> None:
+        self._hub.end_all(reason)
+        self._node_watches.end_all(reason)
+        self._status.end_all(reason)
+
+    def _on_applied(self, index: int, changes: Sequence[ObjectChange]) -> None:
+        if not changes or any(change.ref.kind == "Node" for change in changes):
+            self._update_route()
+
+    def _update_route(self) -> None:
+        """Prefer the leader's other address if the stored state shows that the first path is down.
+
+        The loss of an interface is recorded within milliseconds, whereas a dead connection takes a second to notice. A
+        path that carries only small packets would be reconnected forever.
+        """
+        endpoints = (self._config.name, self._engine.status().leader or "")
+        nodes = [self._machine.get(Ref("Node", "", name)) for name in endpoints]
+        self._forwarder.prefer_last_address(any(node is not None and _is_first_path_down(node.node) for node in nodes))
+
+    def _is_isolated(self) -> bool:
+        """Return whether there is no leader to forward to, so that this member serves its last known status."""
+        return self._forwarder.is_leaderless() or not self._is_member()
+
+    def _responds_locally(self, status_request: bytes) -> bool:
+        """Return whether this member answers the request from its own state, without waiting for a leader."""
+        if self._is_isolated():
+            return True
+        return self._engine.status().leader is None and api_pb2.StatusRequest.FromString(status_request).no_wait
+
+    def _is_member(self) -> bool:
+        """Return whether this is still a member.
+
+        A leader is one by its majority; the check in the engine costs more.
+        """
+        return self.is_leader() or self._engine.status().is_member
+
+    def _check_member(self) -> None:
+        """Raise ``Unavailable`` if this member was removed, because its state is outdated and must not be relied on."""
+        if not self._is_member():
+            raise Unavailable(f"{self._config.name} is no member of the cluster any more: ask another server")
+
+    # ------------------------------------------------------------ handlers
+    def authenticate(self, context: Any) -> Caller:
+        auth_context, metadata = context.auth_context(), dict(context.invocation_metadata() or ())
+        subject, pem = (auth_context.get(key, (None,))[0] for key in ("x509_subject", "x509_pem_cert"))
+        return self._auth.authenticate(
+            subject,
+            metadata.get(FORWARDED_KEY),
+            pem=pem,
+            certificate=metadata.get(CERTIFICATE_KEY, ""),
+            on_behalf=metadata.get(ON_BEHALF_KEY),
+        )
+
+    def _forwarded_caller(self, path: str, context: Any) -> Caller:
+        """Return the identity to forward under, which is this member's own while the leader may not know users."""
+        caller = self.authenticate(context)
+        return Caller(NODE, self._config.name) if self._authorizer.needs_own_identity(path, caller) else caller
+
+    def unary_handler(self, method: RpcMethod) -> Callable[[Message, Any], Any]:
+        """Return the handler of a unary RPC on the leader."""
+        serve, batched = method.serve, method.path in BATCHED_METHODS
+        assert serve is not None
+
+        async def handle(request: Message, context: Any) -> Message:
+            try:
+                request_id = get_request_id(context.invocation_metadata())
+                call = CallContext(self.authenticate(context), context.time_remaining(), request_id=request_id)
+                if accepts_stale(request):
+                    return await serve(request, call)
+                if not self.is_leader():
+                    raise Unavailable(no_leader_message(self._engine, self._config.name))
+                if is_metrics_only_report(request):
+                    return await serve(request, call)
+                pending = self._batcher.run(partial(serve, request, call)) if batched else serve(request, call)
+                return await await_confirmed(self._engine, pending, call)
+            except HasysError as e:
+                await context.abort(*to_status(e))
+                raise AssertionError("unreachable") from None
+
+        return handle
+
+    def stream_handler(self, method: RpcMethod) -> Callable[[Message, Any], Any]:
+        """Return the handler of a streaming RPC on the leader."""
+        stream = method.stream
+        assert stream is not None
+
+        async def handle(request: Message, context: Any) -> AsyncIterator[Message]:
+            try:
+                call = CallContext(self.authenticate(context), context.time_remaining())
+                async for response in stream(request, call):
+                    yield response
+            except HasysError as e:
+                await context.abort(*to_status(e))
+
+        return handle
+
+    def forward_unary(self, method: RpcMethod) -> Callable[[bytes, Any], Any]:
+        """Return the handler of a unary RPC on a follower. Stale reads are served locally."""
+        path, serve = method.path, method.serve
+        assert serve is not None
+
+        async def handle(request: bytes, context: Any) -> bytes:
+            try:
+                if path == STATUS_GET and self._responds_locally(request):
+                    call = CallContext(self.authenticate(context), context.time_remaining())
+                    status = await serve(api_pb2.StatusRequest.FromString(request), call)
+                    if self._responds_locally(request):  # otherwise a leader has appeared in the meantime
+                        return status.SerializeToString()
+                self._check_member()
+                if (stale := parse_stale_request(method, request)) is not None:
+                    response = await serve(stale, CallContext(self.authenticate(context), context.time_remaining()))
+                    return response.SerializeToString()
+                return await self._forwarder.unary(path, request, self._forwarded_caller(path, context), context)
+            except HasysError as e:
+                await context.abort(*to_status(e))
+                raise AssertionError("unreachable") from None
+
+        return handle
+
+    def forward_stream(self, path: str) -> Callable[[bytes, Any], Any]:
+        """Return the handler of a streaming RPC on a follower."""
+
+        async def handle(request: bytes, context: Any) -> AsyncIterator[bytes]:
+            try:
+                if path == STATUS_WATCH and self._is_isolated():
+                    call = CallContext(self.authenticate(context), context.time_remaining())
+                    assert self._local_status.stream is not None
+                    async for response in self._local_status.stream(api_pb2.StatusRequest.FromString(request), call):
+                        if not self._is_isolated():  # this response would show quorum but no running group
+                            raise Unavailable("there is a leader again: ask anew")
+                        yield response.SerializeToString()
+                self._check_member()
+                async for item in self._forwarder.stream(path, request, self._forwarded_caller(path, context), context):
+                    yield item
+            except HasysError as e:
+                await context.abort(*to_status(e))
+
+        return handle
+
+
+def _is_first_path_down(node: pb.Node) -> bool:
+    """Return whether, by the leader's record, the node's first address is unreachable, or unreachable for large
+    packets.
+    """
+    first = node.spec.addresses[0] if node.spec.addresses else ""
+    return bool(node.status.networks) or any(
+        entry in (first, f"{first} {LARGE_PACKETS_SUFFIX}") for entry in node.status.cut
+    )
+
+
+def is_local_address(address: str, port: int) -> bool:
+    """Return whether this machine has the address. Raise ``Refused`` if it does but the port is in use."""
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    with socket.socket(family, socket.SOCK_STREAM) as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((address, port))
+            probe.listen(1)
+        except OSError as e:
+            if e.errno == errno.EADDRINUSE:
+                raise Refused(
+                    f"API: {address} port {port} is in use: stop the other process, or change the port"
+                ) from None
+            return False
+    return True
+
+
+class _Router(grpc.GenericRpcHandler):  # type: ignore[type-arg]  # generic only in the stubs
+    """The dispatcher that decides for each call whether to serve it here or to forward it unparsed."""
+
+    def __init__(self, server: ApiServer, methods: Iterable[RpcMethod], self_routing: Mapping[str, Any]) -> None:
+        """``self_routing`` holds the handlers that do their own routing, on the leader and on followers alike."""
+        self._is_leader = server.is_leader
+        self._leader_handlers = dict(self_routing)
+        self._follower_handlers = dict(self_routing)
+        for method in methods:
+            parse, serialize = method.request.FromString, method.response.SerializeToString
+            if method.stream is None:
+                self._leader_handlers[method.path] = grpc.unary_unary_rpc_method_handler(
+                    server.unary_handler(method), parse, serialize
+                )
+                self._follower_handlers[method.path] = grpc.unary_unary_rpc_method_handler(server.forward_unary(method))
+            else:
+                self._leader_handlers[method.path] = grpc.unary_stream_rpc_method_handler(
+                    server.stream_handler(method), parse, serialize
+                )
+                self._follower_handlers[method.path] = grpc.unary_stream_rpc_method_handler(
+                    server.forward_stream(method.path)
+                )
+
+    def service(self, handler_call_details: Any) -> Any:
+        return (self._leader_handlers if self._is_leader() else self._follower_handlers).get(
+            handler_call_details.method
+        )

@@ -1,0 +1,229 @@
+"""Filter responses so that a user sees only what concerns their groups.
+
+Nothing else may be revealed, not even in an error message. A user with a role in all groups sees everything except the
+commands that root ran. Only administrators see those, and their responses are not filtered.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Any
+
+from google.protobuf.message import Message
+
+from hasys.api.client.auth import Caller
+from hasys.api.schema.access import Permissions, Role, applies_to
+from hasys.api.schema.errors import Denied, Fault, Invalid
+from hasys.api.schema.kinds import Ref, copy_object, group_of, ref_of
+from hasys.model.errors import HasysError, NotFound
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import monitors_pb2 as mpb
+from hasys.v1 import objects_pb2 as pb
+
+_ROOT_OPERATIONS = (pb.OperationSpec.Run, pb.OperationSpec.Fence)
+"""The operations whose output only administrators may read."""
+_NAME = re.compile(r"(?<![\w-])[a-z0-9](?:[a-z0-9-]*[a-z0-9])?(?![\w-])")
+HIDDEN = "(hidden)"
+
+
+@dataclass
+class ResponseFilter:
+    """The filter for one caller, based on the caller's current permissions."""
+
+    caller: Caller
+    permissions: Permissions
+    machine: ClusterStateMachine
+
+    def apply(self, response: Any) -> Any:
+        """Return the response without the parts that the caller may not see.
+
+        Raise ``NotFound`` if nothing remains, and :class:`Denied` for a response type that has no filter.
+        """
+        filter_function = _FILTERS.get(type(response))
+        if filter_function is None:
+            raise Denied(f"{self.caller.actor} may not read this: it takes an administrator")
+        return filter_function(self, response)
+
+    def can_view(self, obj: pb.Object) -> bool:
+        """Return whether the caller may see the object.
+
+        Everyone sees the nodes and their events. Other objects outside any group require a role in all groups.
+        """
+        match obj.WhichOneof("kind"):
+            case "node" | "cluster":
+                return True
+            case "event" if obj.event.regarding.kind == "Node":  # searchable by text, so it must name no hidden group
+                event_text = f"{obj.event.message} {obj.event.cause}"
+                return self.redact(event_text) == event_text
+            case "operation" if obj.operation.spec.type in _ROOT_OPERATIONS:
+                return False
+            case "operation" if obj.operation.spec.actor == self.caller.actor:
+                # e.g. on a node whose groups are all the caller's
+                return True
+            case "access" if (user := self.caller.user) is not None and applies_to(obj.access, user.name, user.groups):
+                return True
+        return self.permissions.can_view(group_of(obj))
+
+    def redact_object(self, obj: pb.Object) -> pb.Object:
+        """Return a visible object without the fields that could reveal hidden groups."""
+        if not self._sees_all and obj.HasField("node"):
+            obj = copy_object(obj)
+            obj.node.status.ClearField("reboot")
+            obj.node.status.message = self.redact(obj.node.status.message)
+        return obj
+
+    @property
+    def _sees_all(self) -> bool:
+        return self.permissions.global_role >= Role.VIEWER
+
+    # ------------------------------------------------------------ text
+    def redact(self, text: str) -> str:
+        """Return the text with the names of hidden groups and of their members replaced."""
+        if self._sees_all or not text:
+            return text
+        return _NAME.sub(lambda match: HIDDEN if match[0] in self._hidden_names else match[0], text)
+
+    @cached_property
+    def _hidden_names(self) -> frozenset[str]:
+        by_visibility: dict[bool, set[str]] = {True: set(), False: set()}
+        for obj in self.machine.list("Group"):
+            group = obj.group.metadata.name
+            by_visibility[self.permissions.can_view(group)] |= {
+                group,
+                *(ref.name for ref in self.machine.members_of(group)),
+            }
+        return frozenset(by_visibility[False] - by_visibility[True])
+
+    def redact_error(self, error: HasysError) -> HasysError:
+        """Return the error with hidden names removed from its messages."""
+        if self._sees_all:
+            return error
+        if isinstance(error, Invalid):
+            return Invalid([self._redact_fault(fault) for fault in error.faults], self.redact(str(error)))
+        error.args = (self.redact(str(error)),)
+        return error
+
+    def _redact_fault(self, fault: Fault) -> Fault:
+        return Fault(fault.ref, fault.field, self.redact(fault.message))
+
+
+# ---------------------------------------------------------------- one filter for each response type
+def _filter_object(response_filter: ResponseFilter, obj: pb.Object) -> pb.Object:
+    if not response_filter.can_view(obj):
+        ref = ref_of(obj)
+        raise NotFound(f"{ref.kind} {ref.name!r} does not exist")
+    return response_filter.redact_object(obj)
+
+
+def _filter_list(response_filter: ResponseFilter, response: api.ListResponse) -> api.ListResponse:
+    visible = [response_filter.redact_object(obj) for obj in response.objects if response_filter.can_view(obj)]
+    return api.ListResponse(
+        objects=visible, resource_version=response.resource_version, missed_events=response.missed_events
+    )  # fmt: skip
+
+
+def _filter_watch(response_filter: ResponseFilter, response: api.WatchResponse) -> api.WatchResponse:
+    filtered = api.WatchResponse(resource_version=response.resource_version, missed_events=response.missed_events)
+    for change in response.changes:
+        if not change.HasField("object"):
+            filtered.changes.append(change)
+        elif response_filter.can_view(change.object):
+            filtered.changes.add(type=change.type, object=response_filter.redact_object(change.object))
+    return filtered
+
+
+def _filter_operation(response_filter: ResponseFilter, operation: pb.Operation) -> pb.Operation:
+    if not response_filter.can_view(pb.Object(operation=operation)):
+        raise NotFound(f"Operation {operation.metadata.name!r} does not exist, or ended too long ago")
+    return operation
+
+
+def _filter_operations(
+    response_filter: ResponseFilter, response: api.ListOperationsResponse
+) -> api.ListOperationsResponse:
+    visible = [entry for entry in response.operations if response_filter.can_view(pb.Object(operation=entry))]
+    return api.ListOperationsResponse(operations=visible)
+
+
+def _filter_status(response_filter: ResponseFilter, response: api.StatusResponse) -> api.StatusResponse:
+    filtered = api.StatusResponse(
+        cluster=response.cluster, resource_version=response.resource_version, changes=response.changes,
+        gone_nodes=response.gone_nodes, gone_groups=[name for name in response.gone_groups if response_filter.permissions.can_view(name)],
+    )  # fmt: skip
+    if response_filter.permissions.global_role >= Role.VIEWER:
+        filtered.cluster.role = str(response_filter.permissions.global_role)
+    for group in response.groups:
+        if response_filter.permissions.can_view(group.name):
+            filtered.groups.append(group)
+            filtered.groups[-1].role = str(response_filter.permissions.role_in(group.name))
+    filtered.nodes.extend(response.nodes)
+    for node in filtered.nodes:
+        node.message = response_filter.redact(node.message)
+        if node.guard.message:
+            node.guard.message = response_filter.redact(node.guard.message)
+        if node.HasField("figures"):
+            _filter_metrics(response_filter, node.figures)
+    for name, metrics in response.figures.items():
+        filtered.figures[name].CopyFrom(metrics)
+        _filter_metrics(response_filter, filtered.figures[name])
+    return filtered
+
+
+def _filter_metrics(response_filter: ResponseFilter, metrics: mpb.NodeFigures) -> None:
+    visible = [monitor for monitor in metrics.monitors if response_filter.permissions.can_view(monitor.group)]
+    if len(visible) != len(metrics.monitors):
+        metrics.ClearField("monitors")
+        metrics.monitors.extend(visible)
+
+
+def _filter_what_if(response_filter: ResponseFilter, response: api.WhatIfResponse) -> api.WhatIfResponse:
+    groups = [group for group in response.groups if response_filter.permissions.can_view(group.name)]
+    return api.WhatIfResponse(refused=response.refused, message=response_filter.redact(response.message), groups=groups)
+
+
+def _filter_apply(response_filter: ResponseFilter, response: api.ApplyResponse) -> api.ApplyResponse:
+    for result in response.results:
+        ref = Ref.of_key(result.waits_for)
+        if ref.kind and not response_filter.permissions.can_view(ref.group or ref.name):
+            result.waits_for.group = result.waits_for.name = HIDDEN
+    return response
+
+
+def _filter_inventory(response_filter: ResponseFilter, response: api.InventoryResponse) -> api.InventoryResponse:
+    """Keep only the interfaces, from which an editor has to choose. The rest concerns all users of the machine."""
+    interfaces = [
+        api.InterfaceFacts(name=entry.name, link=entry.link, speed=entry.speed) for entry in response.interfaces
+    ]
+    return api.InventoryResponse(node=response.node, interfaces=interfaces)
+
+
+def _filter_try_monitor(response_filter: ResponseFilter, response: api.TryMonitorResponse) -> api.TryMonitorResponse:
+    response.trouble, response.detail = (
+        response_filter.redact(response.trouble),
+        response_filter.redact(response.detail),
+    )
+    return response
+
+
+def _unfiltered(response_filter: ResponseFilter, response: Message) -> Message:
+    return response
+
+
+_FILTERS: Mapping[type[Message], Callable[[ResponseFilter, Any], Message]] = {
+    pb.Object: _filter_object,
+    api.ListResponse: _filter_list,
+    api.WatchResponse: _filter_watch,
+    pb.Operation: _filter_operation,
+    api.ListOperationsResponse: _filter_operations,
+    api.StatusResponse: _filter_status,
+    api.WhatIfResponse: _filter_what_if,
+    api.ApplyResponse: _filter_apply,
+    api.DeleteResponse: _unfiltered,
+    api.ListMembersResponse: _unfiltered,
+    api.InventoryResponse: _filter_inventory,
+    api.TryMonitorResponse: _filter_try_monitor,
+}

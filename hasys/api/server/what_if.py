@@ -1,0 +1,162 @@
+"""The WhatIf service, which predicts the effect of an operation or of the loss of a node without changing anything."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Iterable, Mapping
+from typing import TypeVar
+
+from hasys.api.schema.convert import duration, seconds
+from hasys.api.schema.errors import Invalid
+from hasys.api.schema.kinds import Ref
+from hasys.api.server.call_context import CallContext
+from hasys.api.server.operations import validate_operation
+from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.errors import NotFound, Unavailable
+from hasys.model.records import OperationState
+from hasys.placement import destinations, node_selection, what_if
+from hasys.store.leader.status import StatusBuilder
+from hasys.store.leader.view_conversion import operation_of
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+_EventT = TypeVar("_EventT")
+_ResultT = TypeVar("_ResultT")
+_MOVE, _FAILOVER = "MoveStarted", "FailoverStarted"
+"""The event reasons that start a graceful move and a forced one."""
+
+
+class WhatIfService:
+    """The handlers of the WhatIf service. They run only on the leader."""
+
+    def __init__(self, machine: ClusterStateMachine, status: StatusBuilder, clock: Callable[[], float]) -> None:
+        self._machine = machine
+        self._status = status
+        self._clock = clock
+        self._lock = asyncio.Lock()
+
+    async def ask(self, request: api.WhatIfRequest, call: CallContext) -> api.WhatIfResponse:
+        """Return the prediction. A new leader first waits briefly until it has heard from every node."""
+        if request.WhichOneof("event") == "operation":
+            return await self._predict_operation(request.operation, call.caller.actor, await self._settled_view())
+        node = request.lost or request.unplugged.node or request.site_of
+        if not node:
+            raise Invalid((), "name an operation, or a node that is lost")
+        view = await self._settled_view()
+        if node not in view.nodes:
+            raise NotFound(f"Node {node[:80]!r} does not exist")
+        response = api.WhatIfResponse()
+        if request.site_of:
+            outcomes = await self._simulate(what_if.predict_site_loss, node, view)
+        elif request.lost or self._is_only_link(node, request.unplugged.interface):
+            outcomes = await self._simulate(what_if.predict_node_loss, node, view)
+        else:
+            outcomes = await self._simulate(what_if.predict_link_loss, (node, request.unplugged.interface), view)
+        await self._fill_groups(response, view, outcomes)
+        return response
+
+    def _is_only_link(self, node: str, interface: str) -> bool:
+        """Return whether the other members reach the node only through this interface.
+
+        Raise ``NotFound`` if the node has no such interface.
+        """
+        report, stored = self._status.metrics.get(node), self._machine.node(node)
+        addresses = dict(report.addresses) if report is not None else {}
+        if interface not in addresses.values():
+            interfaces = ", ".join(sorted({*addresses.values()} - {"lo"})) or "it has told none yet"
+            raise NotFound(f"{node} has no interface {interface[:40]!r}: {interfaces}")
+        return stored is not None and all(addresses.get(address) == interface for address in stored.spec.addresses)
+
+    async def _settled_view(self) -> ClusterView:
+        while True:
+            view = self._status.view(self._clock())
+            if view is None:
+                raise Unavailable("this server does not lead any more: ask again")
+            if (wait := what_if.reliable_at(view) - view.now) <= 0:
+                return view
+            await asyncio.sleep(wait)
+
+    async def _simulate(
+        self, simulate: Callable[[_EventT, ClusterView], _ResultT], event: _EventT, view: ClusterView
+    ) -> _ResultT:
+        """Run a simulation in a thread, one at a time.
+
+        With a thousand groups it takes a second, and the event loop has to send heartbeats.
+        """
+        async with self._lock:
+            return await asyncio.to_thread(simulate, event, view)
+
+    async def _predict_operation(self, spec: pb.OperationSpec, actor: str, view: ClusterView) -> api.WhatIfResponse:
+        operation = pb.Operation(spec=spec)
+        operation.spec.ClearField("at")  # as if it started now
+        operation.metadata.name, operation.spec.actor = "what-if", actor
+        validate_operation(Ref("Operation", "", operation.metadata.name), spec, self._machine)
+        requested = operation_of(operation, view.now)
+        record, outcomes = await self._simulate(what_if.predict_operation, requested, view)
+        response = api.WhatIfResponse(refused=record.state is OperationState.FAILED, message=record.message)
+        if response.refused:
+            response.needs = await self._simulate(what_if.find_required_flag, requested, view)
+        await self._fill_groups(response, view, outcomes)
+        return response
+
+    async def _fill_groups(
+        self, response: api.WhatIfResponse, view: ClusterView, outcomes: Mapping[str, what_if.Prediction]
+    ) -> None:
+        durations = last_move_durations(obj.event for obj in reversed(self._machine.list("Event"))) if outcomes else {}
+        for name, outcome in sorted(outcomes.items()):
+            await asyncio.sleep(0)  # there may be many groups
+            group = view.groups[name]
+            if group.owner and not outcome.is_graceful:
+                continue  # the farm's other nodes keep serving
+            entry = response.groups.add(
+                name=name,
+                node=outcome.current_node,
+                target=outcome.node,
+                reason=outcome.reason,
+                alone=outcome.redundancy_problem,
+            )
+            for node in node_selection.rank_nodes(group):
+                target = destinations.assume_prepared(group, node, view) if node == outcome.node else group
+                obstacle = node_selection.find_obstacle(node, target, view) or node_selection.find_preflight_problem(
+                    node, group, view
+                )
+                if node != outcome.current_node and obstacle:
+                    entry.obstacles[node] = obstacle
+                if precondition := node_selection.find_unmet_precondition(node, group):
+                    entry.gates[node] = precondition
+            if outcome.node in ("", outcome.current_node):
+                continue
+            if (name, outcome.is_graceful) in durations:
+                entry.expected.CopyFrom(duration(durations[name, outcome.is_graceful]))
+            if (longest := self._max_duration(group, outcome, view)) < math.inf:
+                entry.longest.CopyFrom(duration(round(longest, 3)))
+
+    def _max_duration(self, group: Group, outcome: what_if.Prediction, view: ClusterView) -> float:
+        """Return the upper bound that follows from the settings.
+
+        With two nodes, the leader knows one only for a graceful move.
+        """
+        if outcome.is_graceful:
+            return group.stop_timeout + self._status.failover_bound(group, view)
+        return math.inf if view.by_tokens or outcome.reason else self._status.failover_bound(group, view)
+
+
+def last_move_durations(newest_first: Iterable[pb.Event]) -> dict[tuple[str, bool], float]:
+    """Return the seconds that the last move of each group took, keyed by the group and whether it was graceful.
+
+    A duration runs from the start of the move, or the first sign of a fault, until the group ran again.
+    """
+    start_durations: dict[tuple[str, int], float] = {}
+    durations: dict[tuple[str, bool], float] = {}
+    for event in newest_first:
+        group = event.regarding.name
+        if event.regarding.kind != "Group":
+            continue
+        if event.reason == "GroupRunning":
+            start_durations[group, event.epoch] = seconds(event.duration)
+        elif event.reason in (_MOVE, _FAILOVER) and (group, event.epoch) in start_durations:
+            detection = seconds(event.duration) if event.reason == _FAILOVER else 0.0
+            durations.setdefault((group, event.reason == _MOVE), detection + start_durations[group, event.epoch])
+    return durations

@@ -1,0 +1,1 @@
+"""The commands of the ``hasys`` program. They parse arguments and print results."""

@@ -1,0 +1,303 @@
+"""The ``hasys apply`` and ``hasys delete`` commands."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import AsyncIterator, Collection, Iterable, Sequence
+from dataclasses import dataclass
+
+import click
+
+from hasys.api.schema.errors import Invalid
+from hasys.api.schema.kinds import KINDS, Ref, copy_object, metadata, ref_of
+from hasys.api.schema.manifest import Manifests, load, to_json, to_yaml
+from hasys.api.schema.rules import fill_defaults
+from hasys.cli.context import context_option
+from hasys.cli.lazy_group import KubectlFlagsCommand
+from hasys.cli.manifest_sources import file_option, read_manifest_files
+from hasys.cli.name_completion import group_option
+from hasys.cli.object_selection import Selection, complete_selection, parse_targets, raise_if_not_found
+from hasys.cli.output.manifest_warnings import find_warnings
+from hasys.cli.output.printing import output_option, print_json
+from hasys.cli.session import ClusterClient, run_with_client, timeout_option
+from hasys.cli.wait import wait_until_gone, wait_until_running
+from hasys.model.errors import NotFound, Refused, TimedOut, Unavailable
+from hasys.v1 import objects_pb2 as pb
+
+
+@click.command(cls=KubectlFlagsCommand)
+@click.argument("files", metavar="[FILE|DIR|-]...", nargs=-1, type=click.Path())
+@file_option(required=False)
+@click.option("--dry-run", is_flag=True, help="Check and show what would change; change nothing.")
+@click.option("--prune", is_flag=True, help="Remove resources that the input does not name, of groups that it names.")
+@click.option("--wait", is_flag=True, help="Until all of it runs.")
+@timeout_option("60s", "with --wait, and for what another group gives up")
+@output_option("text", "json")
+@context_option
+def apply(
+    files: Sequence[str], names: Sequence[str], dry_run: bool, prune: bool, wait: bool, timeout: float, output: str
+) -> None:
+    """Create or update objects from manifests.
+
+    Either the whole input is accepted or none of it. Prints "KIND/NAME created|configured|unchanged|pruned" for each
+    object. If an address or a disk moves from one group to another, the new owner is stored after the previous node has
+    released it.
+    """
+    if not (files or names):
+        raise click.UsageError("say what to apply: -f FILE, or -f - for standard input")
+    manifests = load(read_manifest_files([*names, *files]))
+    request = ApplyRequest(manifests, dry_run=dry_run, prune=prune, wait=wait, timeout=timeout)
+    run_with_client(
+        lambda cluster: (request.run_with_json_output if output == "json" else request.run_with_text_output)(cluster)
+    )
+
+
+@click.command(cls=KubectlFlagsCommand)
+@click.argument("what", metavar="[KIND NAME...]", nargs=-1, shell_complete=complete_selection)
+@group_option("The group it belongs to, when several have the name.")
+@file_option(required=False)
+@click.option("--wait/--no-wait", default=True, show_default=True, help="Until no node can have it any more.")
+@click.option("--dry-run", is_flag=True, help="Say what would be deleted; change nothing.")
+@click.option("--ignore-not-found", "gone_is_fine", is_flag=True, help="What is not there is no fault.")
+@timeout_option("90s", "for it to be gone")
+@output_option("text", "json")
+@context_option
+def delete(
+    what: Sequence[str], group: str, names: Sequence[str], wait: bool, dry_run: bool, gone_is_fine: bool,
+    timeout: float, output: str,
+) -> None:  # fmt: skip
+    """Delete objects by name or from manifests.
+
+    Name the objects as KIND NAME... or KIND/NAME..., or pass manifests with -f. Deleting a group also deletes its
+    resources, which are stopped gracefully first.
+    """
+    if bool(what) == bool(names):
+        raise click.UsageError("give KIND NAME..., or -f FILE")
+    request = DeleteRequest(gone_is_fine, dry_run, timeout=timeout if wait else 0.0, output=output)
+    if names:
+        refs = [ref_of(obj) for obj in load(read_manifest_files(names), names_only=True).objects]
+        run_with_client(lambda cluster: request.delete_refs(cluster, refs))
+        return
+    selection = Selection(parse_targets(what), group)
+    if not selection.has_names:
+        raise click.UsageError("delete needs a NAME")
+    run_with_client(lambda cluster: request.delete_selection(cluster, selection))
+
+
+@dataclass(frozen=True, slots=True)
+class ApplyRequest:
+    """The manifests and options of one ``hasys apply`` invocation."""
+
+    manifests: Manifests
+    dry_run: bool
+    prune: bool
+    wait: bool
+    timeout: float
+
+    async def run_with_text_output(self, cluster: ClusterClient) -> None:
+        """Apply the manifests and print the result for each object as soon as it is known.
+
+        With ``wait``, return only when all objects are running.
+        """
+        desired = self._desired_objects()
+        before = await _fetch_current(cluster, desired) if self.dry_run else {}
+        async for ref, action in self._apply(cluster, dry_run=self.dry_run):
+            click.echo(f"{ref} {action}{' (dry run)' if self.dry_run else ''}")
+            if self.dry_run:
+                _print_diff(action, before.get(ref), desired.get(ref))
+        for line in find_warnings(self.manifests.objects):
+            click.echo(line, err=True)
+        if self.wait and not self.dry_run:
+            for line in await wait_until_running(cluster, desired, self.timeout):
+                click.echo(line, err=True)
+
+    async def run_with_json_output(self, cluster: ClusterClient) -> None:
+        """Apply the manifests, then print one JSON object with the old and new version of every object."""
+        actions = {ref: action async for ref, action in self._apply(cluster, dry_run=True)}
+        before, desired = await _fetch_current(cluster, actions), self._desired_objects()
+        if not self.dry_run:
+            actions = {ref: action async for ref, action in self._apply(cluster, dry_run=False)}
+        changes = [_change_json(ref, action, before.get(ref), desired.get(ref)) for ref, action in actions.items()]
+        warnings = [*find_warnings(self.manifests.objects)]
+        if self.wait and not self.dry_run:  # Scripts reapply even while an operator has stopped a group.
+            groups = (await cluster.list("Group")).objects
+            stopped = {obj.group.metadata.name for obj in groups if obj.group.status.assignment.stopped}
+            warnings += [
+                f"{name} stays stopped: 'hasys start {name}'" for name in sorted(stopped & _group_names(desired))
+            ]
+            awaited = [ref for ref in desired if not _group_names([ref]) <= stopped]
+            warnings += await wait_until_running(cluster, awaited, self.timeout)
+        print_json({"objects": changes, "warnings": warnings})
+
+    def _desired_objects(self) -> dict[Ref, pb.Object]:
+        return {ref_of(obj): obj for obj in self.manifests.objects}
+
+    async def _apply(self, cluster: ClusterClient, *, dry_run: bool) -> AsyncIterator[tuple[Ref, str]]:
+        """Send the manifests and yield each object's action: ``created``, ``configured``, ``unchanged`` or ``pruned``.
+
+        If an object must wait until another group releases something, wait for the release and send the manifests
+        again.
+        """
+        reported: set[Ref] = set()
+        while True:
+            try:
+                response = await cluster.apply(self.manifests.objects, dry_run=dry_run, prune=self.prune, in_steps=True)
+            except Invalid as error:
+                raise Refused(_format_faults(error, self.manifests)) from None
+            for result in response.results:
+                ref = Ref.of_key(result.key)
+                if result.action != "waiting" and ref not in reported:
+                    reported.add(ref)
+                    yield ref, result.action
+            blockers = {Ref.of_key(entry.waits_for) for entry in response.results if entry.HasField("waits_for")}
+            if not blockers:
+                return
+            await _wait_for_release(cluster, blockers, self.timeout)
+
+
+def _group_names(refs: Iterable[Ref]) -> set[str]:
+    """Return the names of the groups that the objects are or belong to."""
+    return {ref.name if ref.kind == "Group" else ref.group for ref in refs}
+
+
+async def _wait_for_release(cluster: ClusterClient, blockers: Collection[Ref], timeout: float) -> None:
+    """Wait until the objects that another group gives up are gone.
+
+    Raises ``TimedOut``, in which case only a part of the input is stored.
+    """
+    try:
+        await wait_until_gone(cluster, blockers, timeout)
+    except TimedOut as error:
+        raise TimedOut(f"applied in part: {error}; the same command again does the rest") from None
+
+
+async def _fetch_current(cluster: ClusterClient, refs: Iterable[Ref]) -> dict[Ref, pb.Object]:
+    """Return the stored objects of every kind and group that occurs in ``refs``."""
+    responses = [await cluster.list(kind, group) for kind, group in sorted({(ref.kind, ref.group) for ref in refs})]
+    return {ref_of(obj): obj for response in responses for obj in response.objects}
+
+
+def _format_faults(error: Invalid, manifests: Manifests) -> str:
+    """Return the validation errors that the server found, each with its file and line."""
+    return "\n".join(manifests.format_fault(fault) for fault in error.faults) or str(error)
+
+
+def _change_json(ref: Ref, action: str, before: pb.Object | None, after: pb.Object | None) -> dict[str, object]:
+    """Return the JSON description of a change, with the object before and after it (null if absent)."""
+    return {
+        "kind": ref.kind,
+        "group": ref.group,
+        "name": ref.name,
+        "action": action,
+        "before": to_json(before, status=False) if before is not None else None,
+        "after": to_json(_as_stored(after, before), status=False) if after is not None else None,
+    }
+
+
+def _print_diff(action: str, before: pb.Object | None, after: pb.Object | None) -> None:
+    """Print the pending change of an object as a unified diff of its manifest."""
+    if action not in ("created", "configured") or after is None:
+        return
+    old = to_yaml(before, status=False).splitlines() if before is not None else []
+    new = to_yaml(_as_stored(after, before), status=False).splitlines()
+    for line in list(difflib.unified_diff(old, new, lineterm="", n=2))[2:]:
+        click.secho(f"  {line}", fg={"+": "green", "-": "red"}.get(line[:1]))
+
+
+def _as_stored(after: pb.Object, before: pb.Object | None) -> pb.Object:
+    """Return ``after`` with the defaults and metadata that the store adds, so that a diff shows only real changes."""
+    stored = copy_object(after)
+    fill_defaults(stored)
+    if before is not None:
+        metadata(stored).CopyFrom(metadata(before))
+        metadata(stored).labels.clear()
+        metadata(stored).labels.update(metadata(after).labels)
+    return stored
+
+
+@dataclass(frozen=True, slots=True)
+class DeleteRequest:
+    """The options of one ``hasys delete`` invocation."""
+
+    ignore_not_found: bool
+    dry_run: bool
+    timeout: float
+    """Seconds to wait until no node can have the objects any longer; 0 disables waiting."""
+    output: str
+
+    async def delete_selection(self, cluster: ClusterClient, selection: Selection) -> None:
+        """Delete the objects that are named on the command line."""
+        objects, not_found = await selection.fetch_named(cluster)
+        if objects or self.output == "json":
+            await self.delete_refs(cluster, [ref_of(obj) for obj in objects])
+        if not self.ignore_not_found:
+            raise_if_not_found(not_found)
+
+    async def delete_refs(self, cluster: ClusterClient, refs: Sequence[Ref]) -> None:
+        """Delete the objects. An object that is already gone is reported and does not stop the others."""
+        before = (
+            await _fetch_current(cluster, refs)
+            if self.output == "json" or self.dry_run or self.ignore_not_found
+            else {}
+        )
+        targets = [ref for ref in refs if ref in before] if self.ignore_not_found else refs
+        changes = []
+        async for ref in (
+            _delete_dry_run(targets, before) if self.dry_run else _delete_objects(cluster, targets, self.timeout)
+        ):
+            if self.output == "json":
+                changes.append(_change_json(ref, "deleted", before.get(ref), None))
+            else:
+                click.echo(f"{ref} deleted{' (dry run)' if self.dry_run else ''}")
+        if self.output == "json":
+            print_json({"objects": changes, "warnings": []})
+
+
+async def _delete_dry_run(refs: Sequence[Ref], existing: Collection[Ref]) -> AsyncIterator[Ref]:
+    """Yield the objects that would be deleted, then raise ``NotFound`` for those that do not exist."""
+    for ref in refs:
+        if ref in existing:
+            yield ref
+    if not_found := [f"{ref}: no such object" for ref in refs if ref not in existing]:
+        raise NotFound("\n".join(not_found))
+
+
+async def _delete_objects(cluster: ClusterClient, refs: Sequence[Ref], timeout: float) -> AsyncIterator[Ref]:
+    """Delete the objects and yield each one, then raise ``NotFound`` for those that were already gone.
+
+    Deleting a group deletes its resources. Among the other resources, a dependent resource is deleted before the one
+    that it depends on.
+    """
+    groups = {ref.name for ref in refs if ref.kind == "Group"}
+    cascaded = [ref for ref in refs if KINDS[ref.kind].grouped and ref.group in groups]
+    existing = await _fetch_current(cluster, cascaded)
+    cascaded_existing = [ref for ref in cascaded if ref in existing]
+    not_found = [f"{ref}: no such object in group {ref.group}" for ref in cascaded if ref not in cascaded_existing]
+    pending = [ref for ref in refs if ref not in cascaded]
+    deleted_any = False
+    while pending:
+        blocked: list[tuple[Ref, Invalid]] = []
+        for ref in pending:
+            try:
+                await cluster.delete(ref)
+            except NotFound as error:
+                not_found.append(str(error))
+            except Invalid as rejection:
+                blocked.append((ref, rejection))
+            except Unavailable as outage:
+                if not deleted_any:
+                    raise
+                hint = "the same command again deletes the rest"
+                raise TimedOut(f"deleted in part: {ref} is not: {outage}; {hint}") from None
+            else:
+                deleted_any = True
+                yield ref
+        if len(blocked) == len(pending):
+            raise blocked[0][1]
+        pending = [ref for ref, _ in blocked]
+    for ref in cascaded_existing:
+        yield ref
+    if not_found:
+        raise NotFound("\n".join(not_found))
+    if timeout:
+        await wait_until_gone(cluster, refs, timeout)

@@ -1,0 +1,94 @@
+"""The ``hasys backup`` and ``hasys restore`` commands."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from hasys.cli import session
+from hasys.cli.context import context_option
+from hasys.config.reading import load
+from hasys.model.errors import Refused
+from hasys.util.files import replace_file
+from hasys.v1.api_pb2 import BackupHeader
+
+
+@click.command()
+@click.argument("file", type=click.Path(path_type=Path))
+@context_option
+def backup(file: Path) -> None:
+    """Write a snapshot of the cluster's store to FILE.
+
+    The file contains every object, including secrets in manifests. Keep it in a safe place.
+    """
+    header, data = asyncio.run(_download_backup())
+    from hasys.store.restore import Backup, encode_backup
+
+    _write_file(file, encode_backup(Backup(header, data)))
+    click.echo(f"{file}: cluster {header.cluster} at version {header.resource_version}, {len(data)} bytes")
+
+
+async def _download_backup() -> tuple[BackupHeader, bytes]:
+    """Receive a backup from the cluster and verify its size and checksum."""
+    header, data, digest = BackupHeader(), bytearray(), b""
+    async with session.connect() as client:
+        async for chunk in client.backup():
+            if chunk.HasField("header"):
+                header = chunk.header
+            data += chunk.data
+            digest = chunk.sha256 or digest
+    if len(data) != header.size or hashlib.sha256(data).digest() != digest:
+        raise Refused("the backup did not arrive whole: try again")
+    return header, bytes(data)
+
+
+def _write_file(file: Path, content: bytes) -> None:
+    """Write the file atomically and durably. Raise ``Refused`` on an I/O error."""
+    try:
+        replace_file(file, content)
+    except OSError as e:
+        raise Refused(f"{file}: {e.strerror}") from None
+
+
+@click.command()
+@click.argument("files", nargs=-1, required=True, metavar="FILE...", type=click.Path(path_type=Path))
+@click.option("--config", "path", required=True, type=click.Path(path_type=Path), metavar="NODE.YAML",
+              help="Of the member whose empty data folder is filled.")  # fmt: skip
+def restore(files: Sequence[Path], path: Path) -> None:
+    """Restore the cluster's store from a backup.
+
+    Run this command on one stopped member whose data directory is empty. Every other member must be stopped and then
+    started with an empty data directory; it copies the restored log and votes again. Changes made after the backup are
+    lost. If etcd holds the state, the backup is restored into an empty etcd namespace, and you then start every member.
+
+    After 'hasys store hold', pass the files of all members. The newest one is used, so nothing is lost.
+    """
+    from hasys.store.restore import decode_backup, list_managers
+    from hasys.store.restore import restore as fill
+    from hasys.store.write_hold import select_newest
+
+    config = load(path)
+    try:
+        snapshot = select_newest([decode_backup(file.read_bytes()) for file in files])
+        others = () if config.etcd is not None else fill(config, snapshot)
+        if config.etcd is not None:
+            from hasys.store.etcd.initial_state import restore as fill_etcd
+
+            fill_etcd(config, snapshot)
+    except OSError as e:
+        raise Refused(f"{e.filename or path}: {e.strerror}") from None
+    header = snapshot.header
+    destination = f"etcd, {config.etcd.space}" if config.etcd is not None else config.data_dir
+    click.echo(f"{destination}: cluster {header.cluster} as of version {header.resource_version}")
+    if config.etcd is None:
+        click.echo(f"start {config.name} first: alone it leads")
+    else:
+        click.echo("start hasys on every member")
+    if others:
+        click.echo(f"then, on {', '.join(others)}: remove the data folder, and start; each votes once it has caught up")
+    if not header.held and (managers := list_managers(snapshot)):
+        click.echo(f"at last let in again the web managers that may be: hasys manager invite {'|'.join(managers)}")

@@ -1,0 +1,221 @@
+"""The ``hasys cert`` commands, which show, renew and issue certificates."""
+
+from __future__ import annotations
+
+import datetime
+import stat
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+import yaml
+from cryptography import x509
+
+from hasys.api.schema import formats
+from hasys.cli.context import context_option, context_path
+from hasys.cli.output.printing import output_option, print_json, print_table, stdout_console
+from hasys.config import DNS_LABEL
+from hasys.config.reading import load, read_yaml
+from hasys.model.errors import ConfigRefused, Refused
+from hasys.node.certificate_renewal import renew_and_report
+from hasys.node.member_directories import write_client_dir
+from hasys.node.pki import (
+    CertificateAuthority,
+    IssuedCertificate,
+    common_name,
+    organization,
+    organizational_unit,
+    read_certificate,
+)
+from hasys.util.files import read_text, replace_files
+
+_EXPIRY_WARNING_PERIOD = datetime.timedelta(days=60)
+_CA_OPTION = click.option(
+    "--ca", "ca", required=True, type=click.Path(path_type=Path), metavar="DIR", help="The folder 'ca' that init wrote."
+)
+
+
+@click.group()
+def cert() -> None:
+    """Show, renew and issue certificates."""
+
+
+@cert.command(short_help="Whose they are and when they end.")
+@click.argument("paths", nargs=-1, type=click.Path(path_type=Path), metavar="[FOLDER|FILE]...")
+@output_option("table", "json")
+@context_option
+def show(paths: Sequence[Path], output: str) -> None:
+    """Show the owner and expiry date of certificates.
+
+    Without arguments, shows the certificates of the current context. The command fails if a certificate has expired, so
+    you can use it in a nightly check.
+    """
+    files = [file for path in paths or [context_path().parent] for file in _find_certificates(path)]
+    rows = [_certificate_json(file) for file in files]
+    if output == "json":
+        print_json(rows)
+    else:
+        columns = ("FILE", "ROLE", "NAME", "CLUSTER", "NOT AFTER", "DAYS LEFT", "STATE")
+        keys = ("file", "role", "name", "clusterId", "notAfter", "daysLeft", "state")
+        if stdout_console().is_terminal:  # On a terminal, the date is precise enough.
+            rows = [{**row, "notAfter": row["notAfter"][:10]} for row in rows]
+        print_table(columns, [[str(row[key]) for key in keys] for row in rows], optional=("CLUSTER", "ROLE"))
+    expired = [row["file"] for row in rows if row["state"] == "expired"]
+    if expired:
+        raise Refused(f"expired: {', '.join(expired)}: hasys cert renew FOLDER --ca DIR")
+
+
+@cert.command(short_help="A new key and two more years.")
+@click.argument("folders", nargs=-1, required=True, type=click.Path(path_type=Path), metavar="FOLDER...")
+@_CA_OPTION
+def renew(folders: Sequence[Path], ca: Path) -> None:
+    """Renew the node or client certificate in each FOLDER.
+
+    The new certificate has a new key and is valid for two years. Running processes use it for their next connections,
+    so no restart is needed.
+    """
+    for directory in folders:
+        kind = "node" if (directory / "node.crt").exists() else "client"
+        _renew_certificate(directory / f"{kind}.crt", directory / f"{kind}.key", directory / "ca.crt", ca)
+
+
+def _renew_certificate(certificate: Path, key: Path, ca_file: Path, ca_dir: Path) -> None:
+    """Replace a certificate, its key and the CA certificate file together, using the CA in ``ca_dir``."""
+    authority = CertificateAuthority.load(ca_dir)
+    old = read_certificate(certificate)
+    if organization(old) != authority.organization:
+        raise Refused(f"{certificate} is of another cluster than {ca_dir}")
+    new = _reissue(authority, old, certificate)
+    replace_files({
+        key: (new.key_pem, 0o600),
+        certificate: (new.certificate_pem, 0o644),
+        ca_file: (authority.issued.certificate_pem, 0o644),
+    })  # fmt: skip
+    click.echo(f"{certificate} renewed until {_format_date(new.certificate.not_valid_after_utc)}")
+
+
+def _reissue(authority: CertificateAuthority, old: x509.Certificate, file: Path) -> IssuedCertificate:
+    """Issue a new certificate with the same name and role as ``old``. Raise ``Refused`` for a web manager's."""
+    name = common_name(old)
+    match organizational_unit(old):
+        case "node":
+            return authority.issue_node(name, _ip_addresses(old))
+        case "admin":
+            return authority.issue_admin(name)
+        case "person":
+            return authority.issue_person(name)
+    raise Refused(f"{file} is a web manager's: 'hasys manager invite {name}' gives it a new one")
+
+
+@cert.command(hidden=True)
+@click.option("--config", "path", required=True, type=click.Path(path_type=Path), metavar="FILE")
+def keep(path: Path) -> None:
+    """Renew this member's certificate if the CA key is on this machine, and report its expiry date to the cluster.
+
+    The member runs this command itself when a renewal or a warning is due.
+    """
+    import asyncio
+
+    from hasys.api.client.certificates import report_certificate
+
+    config = load(path)
+    renew_and_report(
+        config,
+        _renew_certificate,
+        lambda expires_at, days, renewed: asyncio.run(report_certificate(config, expires_at, days, renewed=renewed)),
+    )
+
+
+@cert.command(short_help="A certificate for another administrator, or a person with rights.")
+@click.argument("name")
+@click.option("--person", is_flag=True, help="For who may do what kind Access says of NAME, and nothing else.")
+@_CA_OPTION
+@click.option("--out", required=True, type=click.Path(path_type=Path), metavar="FOLDER", help="A new folder.")
+@context_option
+def issue(name: str, person: bool, ca: Path, out: Path) -> None:
+    """Issue a client certificate for NAME.
+
+    The certificate is an administrator's unless you pass --person. Client settings like those of the current context
+    are written next to it.
+    """
+    if person:
+        _check_user_name(name)
+    elif not DNS_LABEL.match(name):
+        raise ConfigRefused(f"{name!r} is no DNS label: use a-z, 0-9 and '-', at most 63 characters")
+    settings_file = _find_client_settings(ca)
+    try:
+        settings = read_yaml(read_text(settings_file))
+        cluster, servers = str(settings["cluster"]), [str(server) for server in settings["servers"]]
+    except (yaml.YAMLError, KeyError, TypeError):
+        raise ConfigRefused(f"{settings_file}: not client settings: cluster and servers are needed") from None
+    authority = CertificateAuthority.load(ca)
+    if out.exists():
+        raise ConfigRefused(f"{out} exists: nothing is overwritten, choose another folder")
+    issued = authority.issue_person(name) if person else authority.issue_admin(name)
+    write_client_dir(out, authority, issued, cluster, servers)
+    click.echo(f"{out}/client.yaml written for {name}: export HASYS_CONTEXT={(out / 'client.yaml').resolve()}")
+
+
+def _check_user_name(name: str) -> None:
+    """Raise ``ConfigRefused`` unless ``name`` is a valid user name that fits into a certificate's subject."""
+    if fault := formats.check_user_name(name):
+        raise ConfigRefused(fault)
+    if len(name) > 64 or {*name} & {*"=#/"}:
+        raise ConfigRefused(f"{name!r}: a certificate holds a name of at most 64 characters, without '=', '#' and '/'")
+
+
+def time_until_expiry(certificate: x509.Certificate) -> datetime.timedelta:
+    """Return how long the certificate remains valid. The result is negative after it has expired."""
+    return certificate.not_valid_after_utc - datetime.datetime.now(datetime.UTC)
+
+
+def _find_client_settings(ca_dir: Path) -> Path:
+    """Return the client settings to copy: those that ``hasys init`` wrote next to the CA, or the current context."""
+    candidate = ca_dir.resolve().parent / "client" / "client.yaml"
+    return candidate if candidate.exists() else context_path()
+
+
+def _find_certificates(path: Path) -> list[Path]:
+    if not path.is_dir():
+        return [path]
+    files = sorted(path.glob("*.crt"))
+    if not files:
+        raise ConfigRefused(f"{path}: no certificate (*.crt) in this folder")
+    return files
+
+
+def _certificate_json(file: Path) -> dict[str, Any]:
+    certificate = read_certificate(file)
+    time_left = time_until_expiry(certificate)
+    state = (
+        "expired" if time_left.total_seconds() < 0 else "ends soon" if time_left < _EXPIRY_WARNING_PERIOD else "valid"
+    )
+    return {
+        "file": str(file),
+        "role": organizational_unit(certificate) or "authority",
+        "name": common_name(certificate),
+        "clusterId": organization(certificate).removeprefix("hasys:"),
+        "notAfter": certificate.not_valid_after_utc.strftime("%Y-%m-%dT%H:%M:%SZ"),
+        "daysLeft": round(time_left / datetime.timedelta(days=1)),
+        "addresses": _ip_addresses(certificate),
+        "keyReadableByOthers": _is_key_exposed(file.with_suffix(".key")),
+        "state": state,
+    }
+
+
+def _is_key_exposed(key: Path) -> bool:
+    """Return whether the key file grants any permission to its group or to other users."""
+    return key.exists() and bool(key.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO))
+
+
+def _ip_addresses(certificate: x509.Certificate) -> list[str]:
+    try:
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound:
+        return []
+    return [str(address) for address in names.get_values_for_type(x509.IPAddress)]
+
+
+def _format_date(moment: datetime.datetime) -> str:
+    return moment.strftime("%Y-%m-%d")

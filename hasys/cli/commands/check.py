@@ -1,0 +1,151 @@
+"""The ``hasys check`` command, a monitoring plugin for Nagios, Icinga, Zabbix and compatible systems.
+
+It follows the Monitoring Plugins guidelines: one line of the form ``SERVICE STATUS - summary | performance data``, and
+an exit status from 0 to 3.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from enum import IntEnum
+from typing import NoReturn
+
+import click
+
+from hasys.cli.context import context_option
+from hasys.cli.name_completion import group_option
+from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE
+from hasys.cli.session import DurationParam, run_with_client
+from hasys.model.errors import HasysError, NotFound, Refused
+from hasys.model.records import Phase
+from hasys.model.timing import format_seconds
+from hasys.v1 import api_pb2 as api
+
+CERTIFICATE_WARNING_PERIOD = timedelta(days=14)
+"""A certificate that expires within this period causes a warning. hasys normally renews it much earlier."""
+MAX_REPLICA_LAG_SECONDS = 600
+"""The lag from which a remote replica is further behind than a slow WAN link explains."""
+_WARNING_PHASES = (Phase.STARTING, Phase.STOPPING, Phase.DEGRADED)
+
+
+class PluginStatus(IntEnum):
+    """The status of a monitoring plugin. The value is the exit status, and the name is printed."""
+
+    OK = 0
+    WARNING = 1
+    CRITICAL = 2
+    UNKNOWN = 3
+
+
+def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[PluginStatus, str]]:
+    """Yield the severity and description of each problem in the cluster.
+
+    A problem is critical if a group does not serve its clients or if no failover is possible.
+    """
+    if not status.cluster.quorum:
+        yield PluginStatus.CRITICAL, "no majority: nothing would fail over"
+    for group in status.groups:
+        if group.stopped:
+            continue
+        detail = f": {group.reason}" if group.reason else ""
+        if group.phase not in (Phase.RUNNING, *_WARNING_PHASES):
+            yield PluginStatus.CRITICAL, f"{group.name} is {group.phase}{detail}"
+        elif group.phase != Phase.RUNNING:
+            yield PluginStatus.WARNING, f"{group.name} is {group.phase}{detail}"
+        elif not group.redundant:
+            yield (
+                PluginStatus.WARNING,
+                f"{group.name} would not survive the loss of its node: {group.alone or 'no other node'}",
+            )
+        if group.paused:
+            yield PluginStatus.WARNING, f"{group.name}: automatic failover is off"
+        if group.drill.trouble:
+            yield PluginStatus.WARNING, f"{group.name} would not come up on {group.drill.node}: {group.drill.trouble}"
+        if group.drill_overdue:
+            yield PluginStatus.WARNING, f"{group.name}: {DRILL_OVERDUE_MESSAGE}"
+        for resource_view in group.resources:
+            for replica in resource_view.copies:
+                if problem := _replica_problem(replica):
+                    detail = f": {replica.why}" if replica.why else ""
+                    yield PluginStatus.WARNING, f"the copy of {group.name} on {replica.node} is {problem}{detail}"
+        for monitor in group.monitors:
+            if monitor.state == "Failed":
+                yield (
+                    PluginStatus.WARNING,
+                    f"{group.name}: {monitor.name} on {monitor.node}: {monitor.message or 'failed'}",
+                )
+    for node in status.nodes:
+        if node.state not in ("Ready", "Drained"):
+            yield PluginStatus.WARNING, f"{node.name} is {node.state}{f': {node.message}' if node.message else ''}"
+        elif node.state == "Ready" and node.message and not node.message.startswith("its certificate"):
+            yield PluginStatus.WARNING, f"{node.name}: {node.message}"
+        expires_at = node.certificate_ends.ToDatetime(UTC) if node.HasField("certificate_ends") else None
+        if expires_at is not None and expires_at - now < CERTIFICATE_WARNING_PERIOD:
+            yield PluginStatus.WARNING, f"the certificate of {node.name} ends on {expires_at:%Y-%m-%d}"
+
+
+def _replica_problem(replica: api.CopyView) -> str:
+    """Describe a replica that is stale or broken, or return "" if it is neither.
+
+    Without this check, such a replica would be noticed only after the loss of a whole site.
+    """
+    if replica.state == "Following" and replica.age.seconds >= MAX_REPLICA_LAG_SECONDS:
+        return f"{format_seconds(replica.age.seconds)} old"
+    return "of no use" if replica.state == "Broken" else ""
+
+
+def format_result(status: api.StatusResponse, now: datetime) -> tuple[PluginStatus, str]:
+    """Return the overall status and the output line, which lists the worst problem first.
+
+    A ``|`` in a message is replaced, because that character starts the performance data.
+    """
+    problems = sorted(find_problems(status, now), key=lambda problem: -problem[0])
+    level = problems[0][0] if problems else PluginStatus.OK
+    groups, nodes = status.groups, status.nodes
+    running = sum(group.phase == Phase.RUNNING for group in groups)
+    ready = sum(node.state == "Ready" for node in nodes)
+    summary = "; ".join(text for _, text in problems) or f"{running} groups run on {ready} nodes"
+    performance_data = f"groups={running};;;0;{len(groups)} nodes={ready};;;0;{len(nodes)}"
+    return level, f"HASYS {level.name} - {' '.join(summary.replace('|', '/').split())} | {performance_data}"
+
+
+class PluginCommand(click.Command):
+    """A command that reports usage errors as UNKNOWN, because click's exit status 2 would mean CRITICAL."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.UsageError as e:
+            _print_and_exit(*_format_error(PluginStatus.UNKNOWN, e.format_message()))
+
+
+@click.command(cls=PluginCommand)
+@group_option("This group alone.")
+@click.option("--timeout", type=DurationParam(), default="10s", show_default=True, help="For the cluster's answer.")
+@context_option
+def check(group: str, timeout: float) -> None:
+    """Check the cluster as a monitoring plugin.
+
+    Prints one line for Nagios, Icinga or Zabbix. Exit status: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN.
+    """
+    try:
+        status = run_with_client(lambda cluster: cluster.status(group, timeout=timeout))
+        if group and not any(view.name == group for view in status.groups):
+            raise NotFound(f"there is no group {group!r}")
+        level, text = format_result(status, datetime.now(UTC))
+    except Refused as e:
+        level, text = _format_error(PluginStatus.UNKNOWN, str(e))
+    except HasysError as e:  # All servers may be down; UNKNOWN is only for faults of the plugin.
+        level, text = _format_error(PluginStatus.CRITICAL, str(e))
+    _print_and_exit(level, text)
+
+
+def _format_error(level: PluginStatus, message: str) -> tuple[PluginStatus, str]:
+    return level, f"HASYS {level.name} - {' '.join(message.replace('|', '/').split())}"
+
+
+def _print_and_exit(level: PluginStatus, text: str) -> NoReturn:
+    click.echo(text)
+    sys.exit(level)

@@ -1,0 +1,170 @@
+"""The ``hasys directory`` commands, which show and verify the replicas of replicated directories."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import click
+
+from hasys.api.schema.convert import format_duration
+from hasys.cli.context import context_option
+from hasys.cli.name_completion import fetch_object_names
+from hasys.cli.output.printing import (
+    TimeFormatter,
+    make_time_formatter,
+    output_option,
+    print_json,
+    print_message,
+    print_table,
+)
+from hasys.cli.output.status import replica_json
+from hasys.cli.session import ClusterClient, DurationParam, run_with_client
+from hasys.model.errors import NotFound, Refused
+from hasys.model.rates import format_bytes
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+COLUMNS = ("DIRECTORY", "NODE", "COPY", "SINCE", "LEFT", "RATE", "TIME LEFT", "WHY")
+TIMEOUT_MARGIN_SECONDS = 10.0
+"""How much longer than the comparison's own timeout the client waits for the result."""
+
+
+class DirectoryNameParam(click.ParamType[str]):
+    """The name of a replicated directory: ``GROUP/NAME``, or ``NAME`` if that is unique.
+
+    Completion queries the cluster.
+    """
+
+    name = "directory"
+
+    def shell_complete(
+        self, ctx: click.Context, param: click.Parameter, incomplete: str
+    ) -> list[click.shell_completion.CompletionItem]:
+        from click.shell_completion import CompletionItem
+
+        return [CompletionItem(n) for n in fetch_object_names(ctx, ["ReplicatedDirectory"]) if n.startswith(incomplete)]
+
+
+@click.group("directory")
+def directory() -> None:
+    """Inspect and verify replicated directories.
+
+    A replicated directory has the same content on every server of its group.
+
+    \b
+    hasys new directory /var/lib/mysql --unit mariadb.service --address 192.0.2.170/24
+    hasys directory status
+    """
+
+
+@directory.command()
+@click.argument("name", type=DirectoryNameParam(), default="", metavar="[GROUP/]NAME")
+@output_option("table", "json")
+@context_option
+def status(name: str, output: str) -> None:
+    """Show the state of each replica.
+
+    Lists which replicas are in sync, since when, and how much data remains to be sent. Without NAME, all replicated
+    directories are shown.
+    """
+
+    async def fetch_directories(cluster: ClusterClient) -> Sequence[tuple[str, api.ResourceView]]:
+        return [(group.name, resource_view) for group, resource_view in _find_directories(await cluster.status(), name)]
+
+    directories = run_with_client(fetch_directories)
+    if output == "json":
+        print_json([
+            {"group": group, "name": resource_view.name, "copies": [replica_json(replica) for replica in resource_view.copies]}
+            for group, resource_view in directories
+        ])  # fmt: skip
+    elif directories:
+        time_formatter = make_time_formatter()
+        print_table(
+            COLUMNS,
+            [
+                row
+                for group, resource_view in directories
+                for row in _replica_rows(group, resource_view, time_formatter)
+            ],
+        )
+    else:
+        print_message("no replicated directories: hasys new directory writes the manifest for one")
+
+
+@directory.command()
+@click.argument("name", type=DirectoryNameParam(), metavar="[GROUP/]NAME")
+@click.option(
+    "--timeout", type=DurationParam(), default="1h", show_default=True, metavar="DURATION", help="Give up after it."
+)
+@context_option
+def compare(name: str, timeout: float) -> None:
+    """Verify that all replicas have the same content.
+
+    Reads all data on every server while the directory stays in use. A replica that differs is dropped from the in-sync
+    set and repaired, and the command exits with status 1.
+    """
+
+    async def run_comparison(cluster: ClusterClient) -> pb.Operation:
+        from hasys.cli.commands.operations import run_operation
+
+        group, resource_view = _find_directories(await cluster.status(), name)[0]
+        if resource_view.state != "Running":
+            raise Refused(
+                f"{group.name}/{resource_view.name} is {resource_view.state}: it is compared while its group runs"
+            )
+        argv = ["hasys", "directory", "compare", group.name]
+        spec = pb.OperationSpec(
+            type=pb.OperationSpec.Run, node=resource_view.node, command=argv, reason=f"hasys directory compare {name}"
+        )
+        spec.timeout.FromSeconds(int(timeout))
+        return await run_operation(cluster, spec, timeout + TIMEOUT_MARGIN_SECONDS)
+
+    operation = run_with_client(run_comparison)
+    output = operation.status.run.output.strip()
+    if operation.status.state == "Failed" or operation.status.run.exit_code:
+        raise Refused(output or operation.status.message)
+    print_message(output)
+
+
+def _find_directories(status: api.StatusResponse, name: str) -> Sequence[tuple[api.GroupView, api.ResourceView]]:
+    """Return the replicated directories that match ``name``, or all of them if ``name`` is empty.
+
+    Raises :class:`NotFound` if a name matches none, and :class:`Refused` if it matches several.
+    """
+    group_name, _, directory_name = name.rpartition("/")
+    matches = [
+        (group, resource_view)
+        for group in status.groups
+        for resource_view in group.resources
+        if resource_view.kind == "ReplicatedDirectory"
+        and directory_name in ("", resource_view.name)
+        and group_name in ("", group.name)
+    ]
+    if name and not matches:
+        raise NotFound(f"there is no replicated directory {name}: hasys directory status lists them")
+    if name and len(matches) > 1:
+        names = ", ".join(f"{group.name}/{resource_view.name}" for group, resource_view in matches)
+        raise Refused(f"{name} is in several groups: choose one of {names}")
+    return matches
+
+
+def _replica_rows(
+    group: str, resource_view: api.ResourceView, time_formatter: TimeFormatter
+) -> Iterator[Sequence[str]]:
+    for replica in resource_view.copies:
+        yield (
+            f"{group}/{resource_view.name}",
+            replica.node,
+            replica.state,
+            time_formatter(replica.since) if replica.HasField("since") else "-",
+            format_bytes(replica.bytes_left) if replica.bytes_left else "-",
+            f"{format_bytes(replica.rate)}/s" if replica.rate else "-",
+            format_duration(replica.time_left) if replica.HasField("time_left") else "-",
+            _format_reason(replica),
+        )
+
+
+def _format_reason(replica: api.CopyView) -> str:
+    """Return the reason for a replica's state, preceded by the age of its data if it is a remote replica."""
+    age = f"as the files were {format_duration(replica.age)} ago" if replica.age.seconds else ""
+    return "; ".join(filter(None, (age, replica.why))) or "-"

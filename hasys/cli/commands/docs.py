@@ -1,0 +1,75 @@
+"""The ``hasys docs`` command, which prints the manual that is installed with this version."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from shutil import get_terminal_size
+
+import click
+
+from hasys.cli.output.markdown import reflow_markdown
+from hasys.model.errors import NotFound
+
+PACKAGE_DIR = Path(__file__).parents[2]
+_DIRECTORIES = {"": PACKAGE_DIR / "pages", "examples/": PACKAGE_DIR / "examples"}
+_SUFFIXES = (".md", ".yaml", ".json")
+
+
+def list_pages() -> list[str]:
+    """Return the names of all pages and examples, such as ``two-nodes``, ``reference/events`` or
+    ``examples/web.yaml``.
+    """
+    return [
+        prefix + path.relative_to(directory).as_posix().removesuffix(".md")
+        for prefix, directory in _DIRECTORIES.items()
+        for path in sorted(directory.rglob("*"))
+        if path.suffix in _SUFFIXES
+    ]
+
+
+def _resolve_page(name: str) -> str | None:
+    """Return the page that ``name`` refers to, or None.
+
+    The candidates are, in order: the page of that name, the table of contents of the directory of that name, and the
+    only page with that name in any directory.
+    """
+    pages = list_pages()
+    suffix_matches = [page for page in pages if page.endswith(f"/{name}")]
+    return next(
+        (page for page in (name, f"{name}/README") if page in pages),
+        suffix_matches[0] if len(suffix_matches) == 1 else None,
+    )
+
+
+def _complete_page(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+    return [name for name in list_pages() if name.startswith(incomplete)]
+
+
+@click.command()
+@click.argument("page", default="README", shell_complete=_complete_page)
+@click.option("--list", "listed", is_flag=True, help="Print the name of every page and example.")
+def docs(page: str, listed: bool) -> None:
+    """Print a page of the manual or an example.
+
+    Without PAGE, prints the table of contents.
+
+    \b
+    hasys docs two-nodes
+    hasys docs examples/web.yaml > web.yaml
+    """
+    if listed:
+        click.echo("\n".join(list_pages()))
+        return
+    name = _resolve_page(page.removeprefix("docs/").removesuffix(".md").strip("/"))
+    if name is None:
+        raise NotFound(f"no page {page!r}: 'hasys docs --list' prints the name of each")
+    prefix = "examples/" if name.startswith("examples/") else ""
+    path = _DIRECTORIES[prefix] / name.removeprefix(prefix)
+    text = (path if path.suffix in _SUFFIXES[1:] else path.with_name(f"{path.name}.md")).read_text("utf-8")
+    if sys.stdout.isatty():
+        click.echo_via_pager(
+            reflow_markdown(text, get_terminal_size().columns) if path.suffix not in _SUFFIXES[1:] else text
+        )
+    else:
+        click.echo(text, nl=False)

@@ -1,0 +1,168 @@
+"""The ``hasys doctor`` command, which checks this machine and a node's configuration and suggests fixes."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Iterable
+from pathlib import Path
+
+import click
+from rich.text import Text
+
+from hasys.cli import context
+from hasys.cli.language import translate
+from hasys.cli.output.printing import output_option, print_all, print_json, print_table
+from hasys.config import NodeConfig
+from hasys.config.reading import load
+from hasys.guard.arbiter_disk import slot_from_config
+from hasys.lease.rights import LOCK_LIFETIME_TTLS
+from hasys.model.errors import ConfigRefused, Refused
+from hasys.node.doctor import host_checks
+from hasys.node.doctor.connectivity import check_connectivity
+from hasys.node.doctor.dns import check_dns_names
+from hasys.node.doctor.file_owners import check_file_owners
+from hasys.node.doctor.firewall import check_firewall
+from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
+from hasys.node.doctor.remote_site_space import check_batch_space
+from hasys.node.doctor.replication_ports import replication_ports
+from hasys.node.doctor.saved_rules import check_saved_rulesets
+from hasys.node.machine_identity import load_local_members
+from hasys.util.quarantine import Quarantine
+
+_STATE_LABELS = {GOOD: ("ok", "green"), WARN: ("look", "yellow"), BAD: ("BAD", "bold red")}
+
+
+@click.command()
+@click.option(
+    "--config",
+    "path",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="node.yaml: checks it as well. Default: this machine's in /etc/hasys.",
+)
+@output_option("table", "json")
+def doctor(path: Path | None, output: str) -> None:
+    """Check this machine for problems and suggest fixes.
+
+    With --config, the configuration of that node is checked as well. The command changes nothing. It fails if a problem
+    would keep hasys from working; findings marked "look" are warnings.
+    """
+    findings = list(run_checks(path or _local_config_path()))
+    if output == "json":
+        print_json([{"check": f.check, "state": f.state, "found": f.detail, "mend": f.fix} for f in findings])
+    else:
+        rows: list[list[str | Text]] = [
+            [_state_label(f), Text(translate(f.check)), Text(translate(f.detail))] for f in findings
+        ]
+        print_table(("", "CHECK", "FOUND"), rows)
+        for finding in findings:
+            if finding.fix:
+                print_all([Text(f"{_state_label(finding)}: {translate(finding.check)}: {translate(finding.fix)}")])
+    failed = [f.check for f in findings if f.state == BAD]
+    if failed:
+        raise Refused(f"{len(failed)} of {len(findings)} checks failed: {', '.join(failed)}")
+
+
+def _state_label(finding: Finding) -> Text:
+    label, color = _STATE_LABELS[finding.state]
+    return Text(translate(label), color)
+
+
+def _local_config_path() -> Path | None:
+    """Return the path of node.yaml if this machine is exactly one member, and None otherwise."""
+    try:
+        members = load_local_members(context.CLUSTERS_DIR.glob("*/*/node.yaml"))
+    except ConfigRefused:  # Reported when the user names the file.
+        return None
+    return members[0].path if len(members) == 1 else None
+
+
+def run_checks(path: Path | None) -> Iterable[Finding]:
+    """Run all checks and yield their findings, those about the machine first."""
+    yield host_checks.check_root()
+    yield host_checks.check_python()
+    yield host_checks.check_libraries()
+    yield host_checks.check_kernel()
+    yield host_checks.check_nftables()
+    yield from check_saved_rulesets()
+    yield host_checks.check_cgroups()
+    yield host_checks.check_clock()
+    yield from host_checks.check_network_managers()
+    yield host_checks.check_nonlocal_bind()
+    if path is None:
+        yield Finding(WARN, "node settings", "not given", "add --config node.yaml to check a node's settings too")
+        return
+    try:
+        config = load(path)
+    except ConfigRefused as error:
+        yield Finding(
+            BAD, "node settings", str(error), "mend the file, or copy the folder that 'hasys init' wrote again"
+        )
+        return
+    yield Finding(GOOD, "node settings", f"{config.name} of {config.cluster}, {len(config.members)} members")
+    yield from _run_node_checks(config)
+
+
+def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
+    """Yield the findings of the checks that need the node's configuration."""
+    yield host_checks.check_certificate("node certificate", config.certificate)
+    yield host_checks.check_certificate("authority", config.ca)
+    if config.etcd is not None:
+        from hasys.node.doctor.etcd import check_etcd_latency, check_etcd_versions
+
+        yield check_etcd_latency(config.etcd)
+        if (version := check_etcd_versions(config.etcd)) is not None:
+            yield version
+    yield host_checks.check_addresses(config)
+    yield host_checks.check_ports(config)
+    replicates = has_directory_replica(config)
+    if (firewall_finding := check_firewall(config.me, *replication_ports(config))) is not None:
+        yield firewall_finding
+    if config.me.runs_groups:
+        yield host_checks.check_fuse(needed=replicates)
+        if replicates and (owner_finding := check_file_owners(config)) is not None:
+            yield owner_finding
+        yield from check_dns_names(config)
+        yield from check_batch_space(config)
+        yield from _check_quarantine(config)
+    yield from check_connectivity(config)
+    if config.me.runs_groups:
+        yield host_checks.check_watchdog(config.watchdog)
+    if (slot := slot_from_config(config)) is not None:
+        yield host_checks.check_arbiter_disk(slot, LOCK_LIFETIME_TTLS * config.seed_timing().ttl)
+    if config.me.has_store:
+        yield host_checks.check_fsync_latency(_nearest_writable_dir(config.data_dir), config.seed_timing().fsync)
+        yield _check_free_space(_nearest_writable_dir(config.data_dir))
+
+
+def has_directory_replica(config: NodeConfig) -> bool:
+    """Return whether this node has, or is supposed to have, a replica of a replicated directory.
+
+    The second case matters because the doctor must also find problems that prevent the first replica from being
+    created.
+    """
+    return any((directory / "directories").exists() for directory in (config.data_dir, config.run_dir))
+
+
+def _check_quarantine(config: NodeConfig) -> Iterable[Finding]:
+    if entries := Quarantine(config.quarantine_index).entries():
+        detail = f"entries: {len(entries)}; disk space in use until they are deleted"
+        yield Finding(
+            WARN, "quarantine", detail, "recover what you need and delete the rest; see 'hasys quarantine list'"
+        )
+
+
+def _check_free_space(directory: Path) -> Finding:
+    free_mib = shutil.disk_usage(directory).free / 2**20
+    state = GOOD if free_mib > 1024 else WARN if free_mib > 100 else BAD
+    return Finding(
+        state, "disk space", f"{free_mib:.0f} MiB free at {directory}", "" if state == GOOD else "make room: 1 GiB"
+    )
+
+
+def _nearest_writable_dir(directory: Path) -> Path:
+    """Return ``directory`` or its nearest existing ancestor, or ``/tmp`` if that is not writable."""
+    while not directory.exists() and directory != directory.parent:
+        directory = directory.parent
+    return directory if os.access(directory, os.W_OK) else Path("/tmp")  # noqa: S108  # Better than no measurement.

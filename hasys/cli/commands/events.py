@@ -1,0 +1,310 @@
+"""The ``hasys events`` and ``hasys history`` commands."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+import click
+from google.protobuf.timestamp_pb2 import Timestamp
+from rich.text import Text
+
+from hasys.api.schema.convert import format_time
+from hasys.api.schema.event_filter import EVENT_TYPES, compile_filter
+from hasys.api.schema.failover_timeline import START_REASONS, Timeline, build_timelines
+from hasys.api.schema.kinds import metadata, wrap
+from hasys.cli.context import context_option
+from hasys.cli.language import translate
+from hasys.cli.name_completion import GROUP, NODE, argument_or_option, group_option
+from hasys.cli.object_selection import Selection, Target, complete_event_subject, parse_targets, raise_if_not_found
+from hasys.cli.output.printing import (
+    RowPrinter,
+    TimeFormatter,
+    exact_option,
+    format_elapsed,
+    make_time_formatter,
+    output_option,
+    pick_fields,
+    print_all,
+    print_json,
+    print_table,
+    styled_state,
+)
+from hasys.cli.output.status import EVENT_COLUMNS, EVENT_OPTIONAL_COLUMNS, event_row
+from hasys.cli.output.timelines import TIMELINE_COLUMNS, render_svg, timeline_json, timeline_rows, timeline_title
+from hasys.cli.session import ClusterClient, run_with_client
+from hasys.cli.time_arguments import TimeParam, to_timestamp
+from hasys.model.errors import NotFound
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+_HISTORY_REASONS = frozenset({
+    "GroupAssigned", "FailoverStarted", "MoveStarted", "RestartOnNode", "GroupUnassigned", "GroupRunning",
+    "GroupFailed", "GroupBlocked", "GroupStopped", "Fenced", "ObjectCreated", "ObjectChanged", "ObjectDeleted",
+    "MoreChanged",
+})  # fmt: skip
+"""The event reasons (see hasys/model/events.py) that ``hasys history`` shows: group moves and object changes."""
+
+_MAX_EVENTS = 5000
+"""The number of events that a cluster retains."""
+
+
+@click.command()
+@click.argument("what", metavar="[GROUP|KIND/NAME]", nargs=-1, shell_complete=complete_event_subject)
+@group_option("Only those about this group.")
+@click.option("-f", "--follow", "-w", "--watch", "follow", is_flag=True, help="Then every new one, until Ctrl-C.")
+@click.option(
+    "--limit", type=click.IntRange(1, _MAX_EVENTS), default=100, show_default=True, help="At most the newest N."
+)
+@click.option("--since", type=TimeParam(future=False), metavar="TIME", help="Not older: 06:00, 2h, '2026-12-24 06:00'.")
+@click.option("--until", type=TimeParam(future=False), metavar="TIME", help="Only those before this time.")
+@click.option(
+    "--type",
+    "types",
+    type=click.Choice(EVENT_TYPES, case_sensitive=False),
+    multiple=True,
+    help="Only these; Warning includes Critical. Repeatable.",
+)
+@click.option("--reason", "reasons", metavar="REASON", multiple=True, help="Only these, as NodeLost; repeatable.")
+@click.option("--node", "nodes", type=NODE, metavar="NODE", multiple=True, help="Only those of this node; repeatable.")
+@click.option("--grep", "text", metavar="TEXT", default="", help="Only those with this text, in English.")
+@click.option("--after", metavar="EVENT", default="", help="Only those after this one, as e1234: 'name' in JSON.")
+@exact_option
+@output_option("table", "json")
+@context_option
+def events(
+    what: Sequence[str],
+    group: str,
+    follow: bool,
+    limit: int,
+    since: datetime | None,
+    until: datetime | None,
+    exact: bool,
+    output: str,
+    **filters: Any,
+) -> None:
+    """List events, oldest first.
+
+    Shows all events, or only those about one group, node or resource. With -o json -f, prints one object per line.
+    """
+    filters = {name: value for name, value in filters.items() if value}
+    if "Warning" in filters.get("types", ()):  # A search for problems must include the worst ones.
+        filters["types"] = sorted({*filters["types"], "Critical"})
+    filters |= {name: to_timestamp(time) for name, time in (("since", since), ("until", until)) if time is not None}
+    event_filter = api.EventFilter(**filters)
+    if len(what) == 1 and "/" not in what[0]:
+        query = _EventQuery(argument_or_option(what[0], group), event_filter=event_filter)
+    else:
+        query = _EventQuery(group, Selection(parse_targets(what), group) if what else None, event_filter)
+    limit = _MAX_EVENTS if follow and query.event_filter.after else limit
+    run_with_client(
+        lambda cluster: _show_events(cluster, query, follow, limit, output, make_time_formatter(exact=exact))
+    )
+
+
+@click.command()
+@click.argument("name", metavar="[GROUP]", type=GROUP, required=False, default="")
+@group_option("The same as GROUP.")
+@click.option(
+    "--limit", type=click.IntRange(1, _MAX_EVENTS), default=100, show_default=True, help="At most the newest N."
+)
+@exact_option
+@output_option("table", "json")
+@click.option(
+    "--svg",
+    type=click.Path(path_type=Path, allow_dash=True),
+    metavar="FILE",
+    help="Also draw the timelines of GROUP as a picture ('-': standard output, and nothing else).",
+)
+@context_option
+def history(name: str, group: str, limit: int, exact: bool, output: str, svg: Path | None) -> None:
+    """Show operations and group moves.
+
+    Lists each operation with its user and result, and each move of a group with its cause. With GROUP, also shows the
+    timeline of each move: detection, decision, release, each start step and the first response.
+    """
+    group = argument_or_option(name, group)
+    if svg is not None and not group:
+        raise click.UsageError("--svg draws the timelines of one group: name it")
+    run_with_client(lambda cluster: _show_history(cluster, group, limit, output, svg, make_time_formatter(exact=exact)))
+
+
+@dataclass(frozen=True)
+class _EventQuery:
+    """The events to show: all events, those of a group, or those about the objects in ``selection``."""
+
+    group: str = ""
+    selection: Selection | None = None
+    event_filter: api.EventFilter = field(default_factory=api.EventFilter)
+    """The filter that is sent to the server. It is also applied here, because an older leader ignores it."""
+
+    @cached_property
+    def _predicate(self) -> Callable[[pb.Object], bool]:
+        return compile_filter(self.event_filter)
+
+    def matches(self, event: pb.Event) -> bool:
+        return (self.selection is None or self.selection.matches_event(event)) and self._predicate(wrap(event))
+
+    async def fetch_initial(self, cluster: ClusterClient, limit: int) -> tuple[list[pb.Event], int]:
+        """Return the matching events, oldest first, and the resource version at which they were read.
+
+        Raises ``NotFound`` if the query names an object that does not exist and has no events.
+        """
+        needs_all = self.selection is not None or bool(self.event_filter.ListFields())
+        response = await cluster.list("Event", self.group, limit=0 if needs_all else limit, events=self.event_filter)
+        matching = [o.event for o in response.objects if self.matches(o.event)]
+        if response.missed_events:
+            click.echo(
+                translate(f"{response.missed_events} events after {self.event_filter.after} are no longer kept"),
+                err=True,
+            )
+        if not matching and self.selection is not None and self.selection.has_names:
+            raise_if_not_found((await self.selection.fetch_named(cluster))[1])
+        elif self.selection is None and not self.event_filter.ListFields():
+            await _require_known_group(cluster, self.group, matching)
+        matching.sort(key=lambda event: event.metadata.resource_version)
+        return matching[:limit] if self.event_filter.after else matching[-limit:], response.resource_version
+
+
+async def _show_events(
+    cluster: ClusterClient, query: _EventQuery, follow: bool, limit: int, output: str, time_formatter: TimeFormatter
+) -> None:
+    if query.group and query.selection is None and await _is_node_name(cluster, query.group):
+        query = _EventQuery(selection=Selection((Target(("Node",), query.group),)), event_filter=query.event_filter)
+    initial, version = await query.fetch_initial(cluster, limit)
+    if output == "json" and not follow:
+        print_json([event_json(event) for event in initial])
+    elif output == "json":
+        for event in initial:
+            print_json(event_json(event), compact=True)
+    else:
+        print_table(EVENT_COLUMNS, [event_row(event, time_formatter) for event in initial], EVENT_OPTIONAL_COLUMNS)
+    if not follow:
+        return
+    printer = RowPrinter(EVENT_COLUMNS, [event_row(event, time_formatter) for event in initial], EVENT_OPTIONAL_COLUMNS)
+    async for response in cluster.watch(["Event"], query.group, events=query.event_filter):
+        for change in response.changes:
+            event = change.object.event
+            is_new = event.metadata.resource_version > version
+            if is_new and change.type != api.WatchResponse.DELETED and query.matches(event):
+                _print_new_event(event, output, printer, time_formatter)
+
+
+async def _is_node_name(cluster: ClusterClient, name: str) -> bool:
+    """Return whether ``name`` is the name of a node and not also the name of a group."""
+    nodes, groups = [
+        {metadata(obj).name for obj in (await cluster.list(kind)).objects} for kind in ("Node", "Group")
+    ]  # fmt: skip
+    return name in nodes - groups
+
+
+async def _require_known_group(cluster: ClusterClient, group: str, records: Sequence[object]) -> None:
+    """Raise ``NotFound`` if the group does not exist and has no records, which indicates a typo.
+
+    A deleted group still has its records and is accepted.
+    """
+    if group and not records:
+        groups = [o.group.metadata.name for o in (await cluster.list("Group")).objects]
+        if group not in groups:
+            raise NotFound(f"Group/{group}: no such group, and nothing is recorded about one")
+
+
+def _print_new_event(event: pb.Event, output: str, printer: RowPrinter, time_formatter: TimeFormatter) -> None:
+    if output == "json":
+        print_json(event_json(event), compact=True)
+    else:
+        printer.print(event_row(event, time_formatter))
+
+
+def event_json(event: pb.Event) -> dict[str, Any]:
+    """Return the JSON representation of an event."""
+    return {
+        "name": event.metadata.name,
+        "time": format_time(event.time),
+        **pick_fields(event, "type", "reason"),
+        "regarding": pick_fields(event.regarding, "kind", "group", "name"),
+        **pick_fields(event, "node", "epoch", "actor", "message", "cause"),
+        "duration": format_elapsed(event.duration),
+        "clock": event.clock,
+    }
+
+
+async def _show_history(
+    cluster: ClusterClient, group: str, limit: int, output: str, svg: Path | None, time_formatter: TimeFormatter
+) -> None:
+    operations = [o.operation for o in (await cluster.list("Operation", group)).objects]
+    events = [o.event for o in (await cluster.list("Event", group)).objects]
+    changes = [event for event in events if event.reason in _HISTORY_REASONS]
+    await _require_known_group(cluster, group, [*operations, *changes])
+    recent = build_timelines(events)[-limit:]
+    if svg is not None:
+        with click.open_file(str(svg), "w", encoding="utf-8") as file:
+            file.write(render_svg(recent))
+        if str(svg) == "-":
+            return
+    by_epoch = {(timeline.group, timeline.epoch): timeline for timeline in recent}
+    rows = [(_start_time(operation), _operation_json(operation)) for operation in operations]
+    rows += [(event.time, _change_json(event, by_epoch)) for event in changes]
+    rows = sorted(rows, key=lambda row: str(row[1]["time"]))[-limit:]
+    if output == "json":
+        print_json([row for _, row in rows])
+        return
+    columns = ("TIME", "GROUP", "WHAT", "STATE", "NODE", "EPOCH", "TOOK", "ACTOR", "MESSAGE")
+    optional_columns = ("NODE", "EPOCH", *(["GROUP"] if group else []))
+    print_table(columns, [_history_row(time_formatter(time), row) for time, row in rows], optional_columns)
+    for timeline in recent if group else ():
+        print_all([Text(f"\n{translate(timeline_title(timeline, time_formatter))}")])
+        print_table(TIMELINE_COLUMNS, timeline_rows(timeline))
+
+
+def _start_time(operation: pb.Operation) -> Timestamp:
+    return operation.status.started if operation.status.HasField("started") else operation.metadata.created
+
+
+def _operation_json(operation: pb.Operation) -> dict[str, Any]:
+    spec, status = operation.spec, operation.status
+    return {
+        "time": format_time(_start_time(operation)),
+        "group": spec.group,
+        "what": pb.OperationSpec.Type.Name(spec.type),
+        "state": status.state or "Pending",
+        "node": spec.node,
+        "epoch": status.epoch,
+        "duration": format_elapsed(status.duration),
+        "actor": spec.actor,
+        "reason": spec.reason,
+        "message": status.message,
+        "operation": operation.metadata.name,
+    }
+
+
+def _change_json(event: pb.Event, by_epoch: Mapping[tuple[str, int], Timeline]) -> dict[str, Any]:
+    group = event.regarding.group or (event.regarding.name if event.regarding.kind == "Group" else "")
+    timeline = by_epoch.get((group, event.epoch)) if event.reason in START_REASONS else None
+    return {
+        "time": format_time(event.time),
+        "group": group,
+        "what": event.reason,
+        "state": "",
+        "node": event.node,
+        "epoch": event.epoch,
+        "duration": format_elapsed(event.duration),
+        "actor": event.actor,
+        "reason": "",
+        "message": event.message,
+        "operation": "",
+        **({"timeline": timeline_json(timeline)} if timeline is not None else {}),
+    }
+
+
+def _history_row(time: str, row: dict[str, Any]) -> list[str | Text]:
+    message = f"{row['reason']}: {row['message']}".strip(": ") if row["reason"] else row["message"]
+    plain_cells = [str(row[key] or "-") for key in ("node", "epoch", "duration", "actor")]
+    return [
+        Text(time), Text(row["group"] or "-"), Text(translate(row["what"])), styled_state(row["state"] or "-"), *map(Text, plain_cells),
+        Text(translate(message)),
+    ]  # fmt: skip

@@ -1,0 +1,122 @@
+"""The ``hasys import`` commands, which translate the configuration of other products into manifests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from hasys.api.schema.manifest import load
+from hasys.cli.manifest_sources import read_manifest_files
+from hasys.importing import hasys_v5, keepalived
+from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_fault, to_comment_text
+from hasys.model.errors import Refused
+
+_Command = TypeVar("_Command", bound=Callable[..., Any])
+_SAMPLE_LINES = 10
+"""The number of untranslated lines that are shown for a file from which nothing could be imported."""
+
+
+def _validate_nodes(context: click.Context, parameter: click.Parameter, values: Sequence[str]) -> Sequence[str]:
+    for value in values:
+        if problem := node_fault(value):
+            raise click.BadParameter(problem)
+    return values
+
+
+def _common_options(command: _Command) -> _Command:
+    node_option = click.option(
+        "--node", "nodes", multiple=True, required=True, callback=_validate_nodes, metavar="NAME[=PRIORITY]",
+        help="A node of the cluster that may run the groups, the preferred one first. Repeat it.",
+    )  # fmt: skip
+    return click.argument("file", metavar="FILE|-", type=click.Path())(node_option(command))
+
+
+@click.group("import")
+def import_() -> None:
+    """Translate another product's configuration into manifests.
+
+    The manifests are printed and not applied. Settings that could not be translated are listed in a comment at the top
+    and on stderr. Check the result with 'hasys apply --dry-run -f FILE'.
+    """
+
+
+@import_.command("keepalived")
+@_common_options
+def keepalived_(file: str, nodes: Sequence[str]) -> None:
+    """Import a keepalived.conf.
+
+    FILE must be the configuration of the first node that you name. Its VRRP instances become groups with their
+    addresses.
+    """
+    name, text = _read_input(file)
+    result = keepalived.translate(text, nodes, _read_script)
+    if not result.objects:
+        _report_untranslated(result.skipped[:_SAMPLE_LINES])
+        raise Refused(
+            f"{name} has no usable vrrp_instance or virtual_server, so nothing was imported; name a keepalived.conf,"
+            " or the file that it includes"
+        )
+    _print_manifest(result, name)
+
+
+@import_.command("hasys-v5")
+@_common_options
+@click.option("--group", default="ha-group", show_default=True, metavar="NAME", help="Name of the group.")
+@click.option("--cluster", default="", metavar="NAME", help="Name of the cluster, to set its profile.")
+@click.option("--device", default="", metavar="PATH", help="The shared disk, with --mount-point.")
+@click.option("--mount-point", default="", metavar="PATH", help="Where it is mounted.")
+def hasys_v5_(
+    file: str, nodes: Sequence[str], group: str, cluster: str, device: str, mount_point: str
+) -> None:  # fmt: skip
+    """Import the settings of HA_SYS.
+
+    FILE is its hasys_variable_opt.sh. The file is parsed and never executed.
+    """
+    name, text = _read_input(file)
+    if not hasys_v5.is_settings_file(text):
+        raise Refused(f"{name} sets no variable of HA_SYS, so nothing was imported; name its hasys_variable_opt.sh")
+    options = hasys_v5.ImportOptions(group, nodes, cluster, device, mount_point)
+    _print_manifest(hasys_v5.translate(text, options), name)
+
+
+def _read_input(file: str) -> tuple[str, str]:
+    """Return the name and text of the input. Raise ``Refused`` unless it is one readable file within the size limit."""
+    inputs = read_manifest_files([file])
+    name, text = inputs[0]
+    if len(inputs) > 1 or len(text) > MAX_INPUT_CHARS:
+        raise Refused(f"{file}: expected one settings file of at most {MAX_INPUT_CHARS >> 10} KiB")
+    return name, text
+
+
+def _read_script(path: str) -> str | None:
+    """Implement :data:`hasys.importing.keepalived.shutdown.ScriptReader`. Devices and pipes are never opened."""
+    try:
+        if not Path(path).is_file():
+            return None
+        with Path(path).open("rb") as file:
+            data = file.read(MAX_INPUT_CHARS)
+    except (OSError, ValueError):
+        return None
+    return "" if b"\0" in data else data.decode("utf-8", "replace")
+
+
+def _report_untranslated(untranslated: Sequence[str]) -> None:
+    for line in untranslated:
+        click.echo(f"not translated: {to_comment_text(line)}", err=True)
+
+
+def _print_manifest(result: ImportResult, source: str) -> None:
+    """Print the manifest, and the importer's warnings on stderr.
+
+    Raises ``Refused`` if the result is not a valid manifest, which indicates a bug in the importer or an invalid name
+    on the command line.
+    """
+    manifest = result.render_manifest(source)
+    load([("what was made", manifest)])
+    _report_untranslated(result.skipped)
+    for line in result.notes:
+        click.echo(f"different from now on: {to_comment_text(line)}", err=True)
+    click.echo(manifest, nl=False)

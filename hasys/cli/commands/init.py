@@ -1,0 +1,214 @@
+"""The ``hasys init`` command, which creates the CA, the keys and one directory for each member.
+
+Either all of them are written or none.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from hasys.api.join.token import JOIN_PORT
+from hasys.cli import context
+from hasys.cli.commands.install import install_service
+from hasys.cli.language import echo
+from hasys.config import ALONE_ALLOWED, ARBITER, POLICIES, SAFE, Member, endpoint
+from hasys.model.errors import HasysError, Refused
+from hasys.model.timing import PROFILES
+from hasys.node import systemd
+from hasys.node.cluster_plan import ClusterPlan, assign_sites, parse_member, plan_cluster
+from hasys.node.doctor.host_checks import is_port_in_use
+from hasys.node.etcd_settings import ETCD_PROFILE, access_from_options, check_etcd_compatibility
+from hasys.node.join_server_launcher import JOIN_PORT_OPTION, invite_members, print_tokens
+from hasys.node.machine_identity import filter_local_addresses
+from hasys.node.member_directories import check_not_written, start_command, write_cluster
+from hasys.util.files import PUBLIC_MODE, write_new
+
+_POLICY_NOTICES = {
+    SAFE: "a lost node is not taken over by itself",
+    ARBITER: "a lock on a shared disk decides who goes on; hasys doctor checks the disk on each node",
+    ALONE_ALLOWED: "a lost node is taken over, and BOTH serve while only the link between them is cut",
+}
+"""What an operator must know about each two-node policy, in one line."""
+
+
+@click.command()
+@click.option("--cluster", metavar="NAME", help="Name of the cluster, a DNS label.")
+@click.option("--node", "nodes", multiple=True, metavar="NAME=ADDR[:PORT][,ADDR2]",
+              help="A server. The second address is on the second network (heartbeat).")  # fmt: skip
+@click.option("--witness", "witnesses", multiple=True, metavar="NAME=ADDR[:PORT][,ADDR2]",
+              help="A small machine that votes and runs nothing.")  # fmt: skip
+@click.option("--observer", "observers", multiple=True, metavar="NAME=ADDR[:PORT][,ADDR2]",
+              help="A server that runs groups and does not vote.")  # fmt: skip
+@click.option("--site", "sites", multiple=True, metavar="NAME=SITE",
+              help="That member stands at another site, as in dr1=busan: groups come there by an operator's word"
+                   " alone.")  # fmt: skip
+@click.option("--profile", type=click.Choice(list(PROFILES)), show_default="default",
+              help="Timings: default (failover about 1.1 s), fast (about 0.6 s, quiet networks),"
+                   " wan (about 5 s, slow networks).")  # fmt: skip
+@click.option("--policy", metavar="NAME", default="",
+              shell_complete=lambda _context, _parameter, text: [p for p in POLICIES if p.startswith(text)],
+              help="Two nodes without a witness: what happens when one does not hear the other. safe (the default"
+                   " there): the Active goes on, nothing is taken over before an operator says so. arbiter: a lock on"
+                   " a shared disk decides. alone-allowed: the other takes over, and both serve when only the link"
+                   " between them is cut.")  # fmt: skip
+@click.option("--arbiter", metavar="PATH", default="",
+              help="With --policy arbiter: the disk that both nodes write to, named as both see it: 128 KiB, zeros"
+                   " at first.")  # fmt: skip
+@click.option(
+    "--store",
+    type=click.Choice(["members", "etcd"]),
+    default="members",
+    show_default=True,
+    help="Who keeps the state: the members themselves, or an etcd that you run ('hasys docs reference/etcd').",
+)
+@click.option("--etcd", "etcd_servers", multiple=True, metavar="HOST:PORT",
+              help="With --store etcd: each of its servers.")  # fmt: skip
+@click.option("--etcd-ca", type=click.Path(path_type=Path), metavar="FILE", help="The authority that etcd trusts.")
+@click.option("--etcd-cert", type=click.Path(path_type=Path), metavar="FILE", help="Certificate of a client of etcd.")
+@click.option("--etcd-key", type=click.Path(path_type=Path), metavar="FILE", help="Its key.")
+@click.option("--out", type=click.Path(path_type=Path), metavar="DIR",
+              help="Folder to write to. Default, for root: /etc/hasys/CLUSTER.")  # fmt: skip
+@click.option("--start/--no-start", "start", default=None,
+              help="On a member: start its service and let the others join ('hasys join'). Default: with the default"
+                   " folder; on a terminal it asks.")  # fmt: skip
+@JOIN_PORT_OPTION
+def init(
+    cluster: str | None,
+    nodes: Sequence[str],
+    witnesses: Sequence[str],
+    observers: Sequence[str],
+    sites: Sequence[str],
+    profile: str | None,
+    policy: str,
+    arbiter: str,
+    store: str,
+    etcd_servers: Sequence[str],
+    etcd_ca: Path | None,
+    etcd_cert: Path | None,
+    etcd_key: Path | None,
+    out: Path | None,
+    start: bool | None,
+    door_port: int | None,
+) -> None:
+    """Create a cluster, with keys and settings for every member.
+
+    When run on one of the members, this command starts the service there and prints a 'hasys join TOKEN' command for
+    each of the other members. On a terminal, it prompts for required settings that were not given as options.
+
+    With --out, it only writes DIR/NODE/ for every node and the witness, DIR/client/ and DIR/ca/.
+
+    \b
+    hasys init --cluster shop --node n1=192.0.2.11 --node n2=192.0.2.12 \\
+               --witness w=192.0.2.13
+    """
+    members = [parse_member(n, "Voter") for n in nodes]
+    members += [parse_member(w, "Witness") for w in witnesses]
+    members += [parse_member(o, "Observer") for o in observers]
+    members = assign_sites(members, sites)
+    etcd = None
+    if store == "etcd":
+        check_etcd_compatibility(profile, policy, sites)
+        etcd, profile = access_from_options(etcd_servers, etcd_ca, etcd_cert, etcd_key), ETCD_PROFILE
+    elif etcd_servers or etcd_ca or etcd_cert or etcd_key:
+        raise click.UsageError("--etcd and its files go with --store etcd")
+    if cluster and (nodes or observers) and (out is not None or os.geteuid() == 0):
+        plan, first_group = plan_cluster(cluster, members, profile or "default", policy, arbiter, etcd), None
+        if out is None:
+            _require_local_member(plan)
+        start = start if start is not None or out is None else False
+        out = out or context.CLUSTERS_DIR / cluster
+        check_not_written(plan, out)
+    elif _is_interactive() and etcd is None:
+        from hasys.cli.init_prompts import InitOptions, prompt_for_cluster
+
+        options = InitOptions(cluster, tuple(members), profile, policy, arbiter, out)
+        plan, out, first_group = prompt_for_cluster(options, check_not_written)
+    else:
+        raise click.UsageError("--cluster, --node and --out are needed (on a terminal, init asks for them)")
+    local_member = _find_local_member(plan) if start is not False else None
+    if local_member and start is None and _is_interactive():
+        question = "Install its service and start it now" if systemd.is_running() else "Let the others join from here"
+        local_member = (
+            local_member if click.confirm(f"This machine is {local_member.name}. {question}", default=True) else None
+        )
+    if local_member:
+        _check_ports_free(local_member, door_port or JOIN_PORT)
+    write_cluster(plan, out)
+    _print_summary(plan, out)
+    if first_group:
+        write_new(out / first_group.filename, first_group.render_manifest(plan), PUBLIC_MODE)
+    if local_member:
+        _start_and_invite(plan, out, local_member, door_port)
+    else:
+        _print_copy_instructions(plan, out)
+    if first_group:
+        echo(f"  then: hasys apply -f {out / first_group.filename} --wait")
+
+
+def _find_local_member(plan: ClusterPlan) -> Member | None:
+    """Return the member that has an address on this machine, or None unless there is exactly one."""
+    matches = [m for m in plan.members if filter_local_addresses(m.addresses)]
+    return matches[0] if len(matches) == 1 else None
+
+
+def _require_local_member(plan: ClusterPlan) -> None:
+    """Raise :class:`Refused` unless this machine is a member, because only members keep a directory in /etc/hasys.
+
+    The usual cause is a mistyped address.
+    """
+    if not any(filter_local_addresses(m.addresses) for m in plan.members):
+        raise Refused(
+            "this machine has none of these addresses: type it on a member, or write the folders to --out DIR"
+        )
+
+
+def _check_ports_free(local_member: Member, join_port: int) -> None:
+    """Raise :class:`Refused` if a port that this machine needs is in use. Call this before anything is written."""
+    address = local_member.addresses[0]
+    for port in (local_member.api_port, local_member.raft_port):
+        if is_port_in_use(address, port):
+            raise Refused(f"{endpoint(address, port)} is in use: stop what uses it (ss -ltnp), or give ADDR:PORT")
+    if is_port_in_use(address, join_port):
+        raise Refused(f"{endpoint(address, join_port)} is in use: choose another --door-port")
+
+
+def _start_and_invite(plan: ClusterPlan, out: Path, local_member: Member, join_port: int | None) -> None:
+    """Start the service on this machine, and invite the other members."""
+    others = [m.name for m in plan.members if m is not local_member]
+    try:
+        if systemd.is_running():
+            install_service(out / local_member.name, start=True, brief=True)
+        else:
+            echo(f"this machine is {local_member.name}; start it: {start_command(local_member, out)}")
+        if others:
+            print_tokens(invite_members(out, others, join_port))
+    except HasysError as e:
+        remaining_steps = f"hasys install --config {out / local_member.name} --start; hasys invite {' '.join(others)}"
+        raise Refused(f"{e}. The cluster is written to {out}; go on with: {remaining_steps}") from None
+
+
+def _is_interactive() -> bool:
+    return sys.stdin.isatty()
+
+
+def _print_summary(plan: ClusterPlan, out: Path) -> None:
+    echo(f"cluster {plan.cluster}: {len(plan.members)} members, {len(plan.voters)} of them vote; written to {out}")
+    if plan.etcd is not None:
+        echo(f"  its state is kept by etcd at {', '.join(plan.etcd.servers)}; 'hasys doctor' on a member tries it")
+    if plan.policy:
+        echo(
+            f"  two nodes, policy {plan.policy}: {_POLICY_NOTICES[plan.policy]} ('hasys docs two-nodes');"
+            " --witness NAME=ADDR makes failover automatic and safe"
+        )
+
+
+def _print_copy_instructions(plan: ClusterPlan, out: Path) -> None:
+    for member in plan.members:
+        echo(f"  on {member.name}: copy {out / member.name}/, then: {start_command(member)}")
+    echo(f"  here: export HASYS_CONTEXT={(out / 'client' / 'client.yaml').resolve()}; hasys status -w")
+    echo(f"  keep {out / 'ca'}/ in a safe place, off the servers")

@@ -1,0 +1,121 @@
+"""The output of ``hasys node inventory``, which lists the hardware, services and users of a machine."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import click
+from google.protobuf.message import Message
+from rich.text import Text
+
+from hasys.api.schema.convert import format_time
+from hasys.cli.language import translate
+from hasys.cli.output.printing import pick_fields, print_all, print_json, print_table
+from hasys.cli.session import run_with_client
+from hasys.v1 import api_pb2 as api
+
+_JSON_LIST_FIELDS: Mapping[str, tuple[str, ...]] = {
+    "interfaces": ("name", "link", "speed", "mac", "addresses"),
+    "disks": (
+        "path", "stable", "kind", "size", "model", "file_system", "label", "uuid", "mounted", "parent",
+    ),
+    "file_systems": ("point", "source", "type", "size", "free", "writable"),
+    "units": ("name", "state"),
+    "paths": ("path", "kind", "executable"),
+}  # fmt: skip
+
+
+def print_inventory(node: str, paths: Sequence[str], output: str) -> None:
+    """Fetch and print a node's inventory. If ``paths`` are given, the table shows only what exists at those paths."""
+    inventory = run_with_client(lambda cluster: cluster.inventory(node, paths))
+    if output == "json":
+        print_json(inventory_json(inventory))
+        return
+    if paths:
+        print_table(("PATH", "WHAT"), [[entry.path, _describe_path(entry)] for entry in inventory.paths])
+        return
+    for heading, rows in _build_tables(inventory):
+        print_table(heading, rows)
+        click.echo()
+    units = [unit.name.removesuffix(".service") for unit in inventory.units]
+    for label, names in (("services", units), ("users", inventory.users), ("DRBD", inventory.drbd)):
+        if names:
+            print_all([Text(f"{translate(label)}: {', '.join(names)}")])
+    for line in inventory.missing:
+        click.echo(translate(f"not found out: {line}"), err=True)
+
+
+def inventory_json(inventory: api.InventoryResponse) -> dict[str, Any]:
+    """Return the JSON representation of an inventory, as documented in docs/reference/json.md."""
+    return {
+        "node": inventory.node,
+        "time": format_time(inventory.time),
+        **{
+            _json_name(name): [_entry_json(entry, fields) for entry in getattr(inventory, name)]
+            for name, fields in _JSON_LIST_FIELDS.items()
+        },
+        "users": list(inventory.users),
+        "drbd": list(inventory.drbd),
+        "settings": inventory.settings,
+        "missing": list(inventory.missing),
+    }
+
+
+def _json_name(name: str) -> str:
+    return api.InventoryResponse.DESCRIPTOR.fields_by_name[name].json_name
+
+
+def _entry_json(entry: Message, fields: Sequence[str]) -> dict[str, Any]:
+    values = pick_fields(entry, *fields)
+    return {name: list(value) if name == "addresses" else value for name, value in values.items()}
+
+
+def _describe_path(entry: api.PathFacts) -> str:
+    return f"{translate(entry.kind) or '-'}{', ' + translate('executable') if entry.executable else ''}"
+
+
+def _build_tables(inventory: api.InventoryResponse) -> list[tuple[tuple[str, ...], list[list[str]]]]:
+    interfaces = [
+        [
+            entry.name,
+            "up" if entry.link else "down",
+            f"{entry.speed} Mbit/s" if entry.speed else "-",
+            ", ".join(entry.addresses),
+        ]
+        for entry in inventory.interfaces
+    ]
+    disks = [
+        [
+            entry.path,
+            entry.kind,
+            format_size(entry.size),
+            entry.file_system or "-",
+            entry.mounted or "-",
+            entry.model or "-",
+            entry.stable,
+        ]
+        for entry in inventory.disks
+    ]
+    file_systems = [
+        [
+            entry.point,
+            entry.type,
+            format_size(entry.size),
+            f"{100 * (1 - entry.free / entry.size):.0f}%" if entry.size else "-",
+        ]
+        for entry in inventory.file_systems
+    ]
+    return [
+        (("INTERFACE", "LINK", "SPEED", "ADDRESSES"), interfaces),
+        (("DISK", "KIND", "SIZE", "HOLDS", "MOUNTED", "MODEL", "STABLE NAME"), disks),
+        (("MOUNTED", "TYPE", "SIZE", "USED"), file_systems),
+    ]
+
+
+def format_size(size: int) -> str:
+    """Return a size in binary units, such as ``931.5 GiB``, or ``-`` for zero."""
+    amount, units = float(size), ["B", "KiB", "MiB", "GiB", "TiB"]
+    while amount >= 1024 and len(units) > 1:
+        amount, units = amount / 1024, units[1:]
+    return f"{amount:.1f} {units[0]}" if size else "-"

@@ -1,0 +1,42 @@
+"""The ``hasys logs`` command, which prints the log of hasys's own processes on a node."""
+
+from __future__ import annotations
+
+import sys
+
+import click
+
+from hasys.cli.context import context_option
+from hasys.cli.language import translate
+from hasys.cli.name_completion import NODE
+from hasys.cli.session import ClusterClient, run_with_client
+from hasys.model.farms import node_of
+
+
+@click.command()
+@click.argument("node", type=NODE)
+@click.option("-f", "--follow", is_flag=True, help="Then every new line, until Ctrl-C.")
+@click.option("-n", "--lines", type=click.IntRange(1, 100_000), default=100, show_default=True, help="The newest N.")
+@context_option
+def logs(node: str, follow: bool, lines: int) -> None:
+    """Print the log of hasys's own processes on NODE.
+
+    To see what happened to a service, use 'hasys events'. To see the output of a resource, use 'hasys describe KIND
+    NAME'.
+    """
+
+    node = node_of(node) or node  # The name of a farm instance selects its node.
+
+    async def stream_logs(cluster: ClusterClient) -> None:
+        received = False
+        async for response in cluster.logs(node, lines=lines, follow=follow):
+            received = True
+            sys.stdout.buffer.write(response.text)
+            sys.stdout.buffer.flush()
+        if not received:
+            click.echo(
+                translate(f"{node} has no log: neither 'hasys node run' nor a unit of 'hasys install' runs there"),
+                err=True,
+            )
+
+    run_with_client(stream_logs)

@@ -1,0 +1,63 @@
+"""The ``hasys manager`` commands, which run and administer the web manager on any machine."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import click
+
+from hasys.cli.commands import manager_enrollment, manager_service, notifier
+from hasys.cli.optional_dependencies import requires_extra
+from hasys.model.log_format import log_to_stderr
+
+
+@click.group()
+def manager() -> None:
+    """Run and administer the web manager.
+
+    The web manager is a browser interface for the people who operate services. One manager serves many clusters and can
+    run on any machine.
+    """
+
+
+for _command in (
+    manager_enrollment.invite,
+    manager_enrollment.join,
+    manager_enrollment.list_,
+    manager_enrollment.revoke,
+    manager_service.install,
+    manager_service.link,
+    notifier.notifier,
+):
+    manager.add_command(_command)
+
+
+@manager.command()
+@click.option(
+    "--listen", metavar="ADDRESS:PORT", default="0.0.0.0:7443", show_default=True, help="Where browsers find it."
+)
+@click.option("--data", metavar="DIR", type=click.Path(path_type=Path), help="Its folder.  [default: of this user]")
+@click.option("--database", metavar="URL", default="", help="A PostgreSQL for it instead of a file in its folder.")
+@click.option("--certificate", metavar="FILE", type=click.Path(path_type=Path), help="Of the page, with --key.")
+@click.option("--key", metavar="FILE", type=click.Path(path_type=Path), help="Its private key.")
+@click.option("--proxy", metavar="ADDRESS", default="", help="Of a reverse proxy on another machine.")
+def run(listen: str, data: Path | None, database: str, certificate: Path | None, key: Path | None, proxy: str) -> None:
+    """Run the web manager in the foreground.
+
+    No configuration is needed. The first start creates the data directory, a certificate, and a login link for the
+    first administrator.
+    """
+    address, _, port = listen.rpartition(":")
+    if not port.isdecimal() or not 0 < int(port) < 65536:
+        raise click.BadParameter("give ADDRESS:PORT, for example 0.0.0.0:7443", param_hint="--listen")
+    if (certificate is None) != (key is None):
+        raise click.UsageError("give --certificate and --key together, or neither")
+    with requires_extra("manager"):
+        from hasys.manager.data_directory import DataDirectory, default_data_directory
+        from hasys.manager.server import ManagerSettings, serve
+    log_to_stderr(role="manager")
+    data_dir = DataDirectory((data or default_data_directory()).expanduser().resolve())
+    tls_files = (certificate, key) if certificate and key else None
+    settings = ManagerSettings(data_dir, address.strip("[]") or "0.0.0.0", int(port), database, tls_files, proxy)  # noqa: S104
+    asyncio.run(serve(settings, click.echo))

@@ -1,0 +1,167 @@
+"""The ``hasys manager invite``, ``list``, ``revoke`` and ``join`` commands, which enroll web managers in a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import click
+
+from hasys.api.schema.access import Role
+from hasys.api.schema.convert import format_time
+from hasys.api.schema.kinds import Ref, wrap
+from hasys.cli.context import context_option, current_cluster_dir
+from hasys.cli.language import echo
+from hasys.cli.name_completion import ObjectNameParam
+from hasys.cli.output.printing import output_option, print_json, print_table
+from hasys.cli.session import ClusterClient, run_with_client
+from hasys.config import DNS_LABEL
+from hasys.config.members import member_from
+from hasys.model import cluster_level
+from hasys.model.errors import ConfigRefused, NotFound
+from hasys.node.cluster_plan import api_endpoints
+from hasys.node.invitations import MANAGER_SUFFIX
+from hasys.node.join_server_launcher import JOIN_PORT_OPTION, invite_members
+from hasys.node.member_directories import write_client_dir
+from hasys.node.pki import CertificateAuthority, fingerprint
+from hasys.v1 import objects_pb2 as pb
+
+_CEILINGS = tuple(str(role).lower() for role in (Role.VIEWER, Role.OPERATOR, Role.EDITOR))
+_DEFAULT_NAMES = ("manager", *(f"manager-{number}" for number in range(2, 1000)))
+"""Candidate names for a manager that is invited without a name."""
+MANAGER_NAME = ObjectNameParam("Manager")
+
+
+@click.command(short_help="Let a web manager in: prints a token for it.")
+@click.argument("name", required=False, metavar="[NAME]")
+@click.option("--ceiling", type=click.Choice(_CEILINGS), default="operator", show_default=True,
+              help="Nobody may do more through it.")  # fmt: skip
+@click.option("--ca", type=click.Path(path_type=Path), metavar="FOLDER",
+              help="The authority that 'hasys init' wrote. Default: 'ca' beside the client settings.")  # fmt: skip
+@JOIN_PORT_OPTION
+@context_option
+def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | None) -> None:
+    """Invite a web manager to this cluster.
+
+    Prints a token to paste into the manager. The token can be used once, within an hour.
+
+    Run this command on the machine on which 'hasys init' ran, because it needs the CA key, or name the CA directory
+    with --ca. The cluster's history refers to the manager as NAME. If that manager is already enrolled, it gets a new
+    certificate, and the previous one is no longer accepted.
+    """
+    cluster_dir = current_cluster_dir()
+    ca = ca or cluster_dir / "ca"
+    if not (ca / "ca.key").is_file():
+        raise ConfigRefused(f"{ca / 'ca.key'} is not here: type it where 'hasys init' was typed, or give --ca FOLDER")
+    authority = CertificateAuthority.load(ca)
+    if name is not None and not DNS_LABEL.match(name):
+        raise ConfigRefused(f"{name!r} is no DNS label: use a-z, 0-9 and '-', at most 63 characters")
+    cluster = run_with_client(_fetch_cluster_info)
+    manager_name = name or next(candidate for candidate in _DEFAULT_NAMES if candidate not in cluster.managers)
+    issued = authority.issue_manager(manager_name)
+    directory = cluster_dir / (manager_name + MANAGER_SUFFIX)
+    shutil.rmtree(directory, ignore_errors=True)  # Left over from an unused invitation.
+    directory.mkdir(mode=0o700)
+    write_client_dir(directory / "client", authority, issued, cluster.name, cluster.servers)
+    ((_, token),) = invite_members(cluster_dir, [directory.name], door_port)
+    if cluster.level < cluster_level.kind_level("Manager"):
+        echo("look: this cluster is being upgraded: until that has ended the manager may look at everything, and change"
+             " nothing; then type this again", err=True)  # fmt: skip
+    else:
+        run_with_client(
+            lambda client: client.apply(
+                [_manager_object(manager_name, Role[ceiling.upper()], fingerprint(issued.certificate))]
+            )
+        )
+    echo(f"Paste this into the manager {manager_name} within an hour, or type there: hasys manager join TOKEN")
+    click.echo(str(token))
+
+
+@dataclass(frozen=True, slots=True)
+class _ClusterInfo:
+    """The facts about a cluster that are needed to invite a manager."""
+
+    name: str
+    level: int
+    managers: frozenset[str]
+    servers: Sequence[str]
+
+
+async def _fetch_cluster_info(cluster: ClusterClient) -> _ClusterInfo:
+    (cluster_object,) = (await cluster.list("Cluster")).objects
+    managers: frozenset[str] = frozenset()
+    # Members that are not yet upgraded lack this kind.
+    if cluster_object.cluster.status.level >= cluster_level.kind_level("Manager"):
+        managers = frozenset(obj.manager.metadata.name for obj in (await cluster.list("Manager")).objects)
+    nodes = [obj.node for obj in (await cluster.list("Node")).objects]
+    endpoints = api_endpoints(member_from(node.metadata.name, node.spec) for node in nodes)
+    return _ClusterInfo(cluster_object.cluster.metadata.name, cluster_object.cluster.status.level, managers, endpoints)
+
+
+def _manager_object(name: str, ceiling: Role, certificate: str) -> pb.Object:
+    spec = pb.ManagerSpec(ceiling=pb.Access.Role.Value(str(ceiling)), certificate=certificate)
+    return wrap(pb.Manager(metadata=pb.Metadata(name=name), spec=spec))
+
+
+@click.command("list", short_help="The managers that are let in.")
+@output_option("table", "json")
+@context_option
+def list_(output: str) -> None:
+    """List the enrolled web managers and the time of their last request."""
+    objects = run_with_client(lambda cluster: cluster.list("Manager")).objects
+    rows = [
+        {
+            "name": manager.metadata.name,
+            "ceiling": str(Role(manager.spec.ceiling)),
+            "seen": format_time(manager.status.seen) if manager.status.HasField("seen") else "",
+        }
+        for manager in (obj.manager for obj in objects)
+    ]
+    if output == "json":
+        print_json(rows)
+    else:
+        print_table(
+            ("NAME", "CEILING", "LAST SEEN"), [(row["name"], row["ceiling"], row["seen"] or "never") for row in rows]
+        )
+
+
+@click.command(short_help="Shut one out, at once.")
+@click.argument("name", type=MANAGER_NAME)
+@context_option
+def revoke(name: str) -> None:
+    """Revoke a web manager's access immediately."""
+    try:
+        run_with_client(lambda cluster: cluster.delete(Ref("Manager", "", name)))
+    except NotFound:
+        raise NotFound(f"no manager {name!r} is let in: 'hasys manager list' shows those that are") from None
+    if directory := next(current_cluster_dir().glob(f"{name}{MANAGER_SUFFIX}"), None):
+        shutil.rmtree(directory, ignore_errors=True)
+    echo(f"{name} is shut out")
+
+
+@click.command(short_help="Let this machine's manager into a cluster.")
+@click.argument("token", required=False)
+@click.option("--out", type=click.Path(path_type=Path), metavar="FOLDER",
+              help="A new folder for settings and keys.  [default: one of this user's manager]")  # fmt: skip
+def join(token: str | None, out: Path | None) -> None:
+    """Enroll this machine's web manager in a cluster.
+
+    TOKEN is the token that 'hasys manager invite' printed on the cluster. If you omit it, the command prompts for it,
+    which keeps it out of the process list.
+    """
+    from hasys.api.client import join_manager
+
+    directory = asyncio.run(join_manager(token or click.prompt("Token"), out or _default_settings_dir))
+    echo(f"{directory / 'client.yaml'} written" + ("" if out else ": a manager that runs shows the cluster now"))
+
+
+def _default_settings_dir(cluster: str) -> Path:
+    """Return an unused directory for a cluster's settings, in the place that ``hasys manager run`` reads at startup."""
+    from hasys.manager.data_directory import DataDirectory, default_data_directory
+
+    clusters = DataDirectory(default_data_directory()).clusters
+    names = (cluster, *(f"{cluster}-{number}" for number in range(2, 1000)))
+    return next(clusters / name for name in names if not (clusters / name).exists())

@@ -1,0 +1,156 @@
+"""The ``hasys manager install`` and ``link`` commands: the web manager's systemd service and one-time login links."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+import click
+
+from hasys.cli.commands.install import UNIT_DIR
+from hasys.cli.language import echo
+from hasys.cli.optional_dependencies import requires_extra
+from hasys.model.errors import Refused
+from hasys.node import systemd, unit_files
+
+
+@dataclass(frozen=True, slots=True)
+class SandboxedService:
+    """A systemd service that runs as a user of its own and can write only to /var/lib/NAME."""
+
+    name: str
+    description: str
+
+    @property
+    def unit(self) -> str:
+        return f"{self.name}.service"
+
+    def render_unit(self, arguments: list[str], certificate: tuple[Path, Path] | None = None) -> str:
+        """Return the unit that runs hasys with these arguments."""
+        command = [sys.executable, "-P", "-m", "hasys", *arguments]
+        credentials, tls_options = "", ""
+        if certificate is not None:  # The service user cannot read root's files, so systemd passes them in.
+            credentials = f"LoadCredential=page.crt:{certificate[0]}\nLoadCredential=page.key:{certificate[1]}\n"
+            tls_options = " --certificate %d/page.crt --key %d/page.key"
+        text = f"""\
+[Unit]
+Description=hasys {self.description}
+Wants=network-online.target
+After=network-online.target
+StartLimitIntervalSec=0
+
+[Service]
+Type=notify
+SyslogIdentifier={self.name}
+ExecStart={shlex.join(command).replace("%", "%%")}{tls_options}
+{credentials}Restart=always
+RestartSec=1s
+DynamicUser=yes
+StateDirectory={self.name}
+StateDirectoryMode=0700
+AmbientCapabilities=CAP_NET_BIND_SERVICE
+CapabilityBoundingSet=CAP_NET_BIND_SERVICE
+NoNewPrivileges=yes
+ProtectSystem=strict
+ProtectHome=read-only
+PrivateTmp=yes
+PrivateDevices=yes
+ProtectKernelTunables=yes
+ProtectKernelModules=yes
+ProtectControlGroups=yes
+RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK
+MemoryMax=1G
+
+[Install]
+WantedBy=multi-user.target
+"""
+        return unit_files.with_header(self.unit, text)
+
+    def start(self, text: str) -> None:
+        """Write the unit, enable it and start it."""
+        if not os.access(UNIT_DIR, os.W_OK):
+            raise Refused(f"{UNIT_DIR}: cannot be written: type the same as root")
+        unit_files.write_units({self.unit: text}, UNIT_DIR, Path("/etc/hasys"))
+        systemd.enable_and_start(self.unit)
+        echo(f"{self.unit} runs; its log: journalctl -u {self.unit}")
+
+    def remove(self) -> None:
+        """Stop the service and remove its unit."""
+        file = UNIT_DIR / self.unit
+        if not file.exists():
+            echo(f"no {self.unit} in {UNIT_DIR}")
+            return
+        if not os.access(UNIT_DIR, os.W_OK):
+            raise Refused(f"{UNIT_DIR}: cannot be written: type the same as root")
+        if systemd.is_running():
+            systemd.stop_and_disable(self.unit, [self.unit], systemd.TIMEOUT_SECONDS)
+        file.unlink()
+        if systemd.is_running():
+            systemd.reload()
+        echo(f"{self.unit} is stopped and removed; its data stay in /var/lib/{self.name}")
+
+
+MANAGER_SERVICE = SandboxedService("hasys-manager", "manager: the web page for people")
+
+
+@click.command()
+@click.option("--listen", metavar="ADDRESS:PORT", default="0.0.0.0:7443", show_default=True,
+              help="Where browsers find it.")  # fmt: skip
+@click.option("--certificate", metavar="FILE", type=click.Path(path_type=Path, exists=True, resolve_path=True),
+              help="Of the page, with --key.")  # fmt: skip
+@click.option("--key", metavar="FILE", type=click.Path(path_type=Path, exists=True, resolve_path=True),
+              help="Its private key.")  # fmt: skip
+@click.option("--proxy", metavar="ADDRESS", default="", help="Of a reverse proxy on another machine.")
+@click.option("--start", is_flag=True, help="Write it, start it now and at each boot, and print the page (root).")
+@click.option("--remove", is_flag=True, help="Stop it and remove the unit; its data stay (root).")
+def install(listen: str, certificate: Path | None, key: Path | None, proxy: str, start: bool, remove: bool) -> None:
+    """Install the web manager as a systemd service.
+
+    Without --start or --remove, the unit is only printed. The service runs as its own user, which can write only to
+    /var/lib/hasys-manager.
+    """
+    if (certificate is None) != (key is None):
+        raise click.UsageError("give --certificate and --key together, or neither")
+    if remove:
+        MANAGER_SERVICE.remove()
+        return
+    options = ["--listen", listen, *(["--proxy", proxy] if proxy else [])]
+    arguments = ["manager", "run", "--data", "/var/lib/hasys-manager", *options]
+    text = MANAGER_SERVICE.render_unit(arguments, (certificate, key) if certificate and key else None)
+    if not start:
+        click.echo(text)
+        return
+    with requires_extra("manager"):
+        from hasys.manager.data_directory import DataDirectory, default_data_directory
+    MANAGER_SERVICE.start(text)
+    _print_link(DataDirectory(default_data_directory()), "", "")
+
+
+@click.command()
+@click.argument("name", required=False, default="")
+@click.option("--data", metavar="DIR", type=click.Path(path_type=Path), help="Its folder.  [default: of this user]")
+@click.option("--database", metavar="URL", default="", help="As 'hasys manager run' was given it.")
+def link(name: str, data: Path | None, database: str) -> None:
+    """Print a one-time link with which the user NAME can set a new password.
+
+    Use it when a user has forgotten their password. Without NAME, prints the link that creates the first administrator,
+    as long as there is none.
+    """
+    with requires_extra("manager"):
+        from hasys.manager.data_directory import DataDirectory, default_data_directory
+    _print_link(DataDirectory((data or default_data_directory()).expanduser().resolve()), database, name)
+
+
+def _print_link(data_dir: object, database: str, name: str) -> None:
+    from hasys.manager.auth.login_links import create_login_link
+    from hasys.manager.data_directory import DataDirectory
+
+    assert isinstance(data_dir, DataDirectory)
+    login_link = asyncio.run(create_login_link(data_dir, database, name))
+    if login_link.token:
+        echo("Open this once, within a day:")
+    click.echo(login_link.url)

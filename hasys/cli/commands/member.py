@@ -1,0 +1,378 @@
+"""The ``hasys member`` commands, which list and change the membership of a running cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import shutil
+import tempfile
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import click
+
+from hasys.cli import context, session
+from hasys.cli.context import context_option, context_path, current_cluster_dir
+from hasys.cli.language import echo
+from hasys.cli.name_completion import NODE
+from hasys.cli.output.join_status import probe_raft_port
+from hasys.cli.output.printing import format_role, output_option, pick_fields, print_json, print_table
+from hasys.cli.session import ClusterClient, timeout_option
+from hasys.config import Member, endpoint
+from hasys.config.members import member_from
+from hasys.config.reading import load
+from hasys.lease.wire import parse_secret
+from hasys.model.errors import ConfigRefused, HasysError, Refused, TimedOut, Unavailable, Unknown
+from hasys.node.cluster_plan import ClusterPlan, check_label, parse_member
+from hasys.node.etcd_settings import ETCD_PROFILE, access_from_config
+from hasys.node.join_server_launcher import invite_members, load_local_member, print_tokens
+from hasys.node.machine_identity import load_local_members
+from hasys.node.member_directories import start_command, write_member_dir
+from hasys.node.pki import CertificateAuthority
+from hasys.util.role_lock import RoleLock
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+POLL_SECONDS = 0.5
+"""Interval between two status checks of a member that is catching up."""
+
+_ROLES = ("Voter", "Witness", "Observer")
+_CA_OPTION = click.option("--ca", type=click.Path(path_type=Path), metavar="FOLDER",
+                   help="The authority that 'hasys init' wrote. Default: 'ca' beside the client settings.")  # fmt: skip
+_ADDRESS_OPTION = click.option("--address", required=True, metavar="ADDR[:PORT][,ADDR2]", help="One IP per network.")
+_ROLE_OPTION = click.option("--role", type=click.Choice(_ROLES), default="Voter", show_default=True)
+_SITE_OPTION = click.option("--site", metavar="SITE", default="",
+                     help="Where it stands, if not at home: groups come there by an operator's word alone. An Observer"
+                          " of another site copies the log.")  # fmt: skip
+_OUT_OPTION = click.option("--out", type=click.Path(path_type=Path), metavar="DIR",
+                    help="Where to write the new member's folder (DIR/NAME), to copy it by hand. Default: beside the"
+                         " client settings, and the line to type on NAME is printed.")  # fmt: skip
+_SECRET_OPTION = click.option("--lease-secret", "secret", type=click.Path(path_type=Path), metavar="FILE",
+                       help="The cluster's lease.secret; else the one beside the authority.")  # fmt: skip
+
+
+@click.group()
+def member() -> None:
+    """List, add, remove and replace cluster members."""
+
+
+@member.command("list")
+@output_option("table", "json")
+@context_option
+def list_(output: str) -> None:
+    """List the members of the cluster with their roles and states."""
+    response = asyncio.run(_list_members())
+    if output == "json":
+        print_json({"members": [_member_json(view) for view in response.members]})
+        return
+    print_table(
+        ("NAME", "ROLE", "STATE", "ADDRESSES"),
+        [
+            (
+                v.name,
+                format_role(v),
+                v.state,
+                ",".join(endpoint(a, v.api_port) for a in v.addresses),
+            )
+            for v in response.members
+        ],
+    )
+
+
+@member.command()
+@output_option("table", "json")
+def here(output: str) -> None:
+    """Show which member this machine is and whether it is running.
+
+    The command does not contact any server.
+    """
+    from hasys.cli.commands.join import JoinMarker
+    from hasys.cli.commands.processes import member_roles
+
+    rows = []
+    for config in load_local_members(context.CLUSTERS_DIR.glob("*/*/node.yaml")):
+        marker = JoinMarker.read(config.path.parent)
+        if marker is None or marker.confirmed:  # Otherwise 'hasys join' was interrupted.
+            is_running = any(RoleLock(config.run_dir, role).is_held() for role in member_roles(config))
+            rows.append((config.name, config.cluster, str(config.path), is_running))
+    if output == "json":
+        print_json({"members": [dict(zip(("name", "cluster", "config", "runs"), row, strict=True)) for row in rows]})
+        return
+    print_table(("NAME", "CLUSTER", "CONFIG", "RUNS"), [(*row[:3], "yes" if row[3] else "no") for row in rows])
+
+
+@dataclass(frozen=True, slots=True)
+class NewMember:
+    """A member to be added, and the paths that ``add`` and ``replace`` need to create its directory."""
+
+    member: Member
+    ca_dir: Path
+    out: Path
+    secret_file: Path
+    uses_token: bool
+    """True if the member fetches its directory with ``hasys join``; False if an administrator copies it."""
+
+    def print_instructions(self) -> None:
+        """Print how the directory gets to the member's machine, and issue a join token if the member uses one."""
+        name = self.member.name
+        if self.uses_token:
+            print_tokens(invite_members(self.out, [name]))
+        else:
+            echo(f"copy {self.out / name}/ to {name} and start it there: {start_command(self.member)}")
+
+
+@member.command()
+@click.argument("name")
+@_ROLE_OPTION
+@_SITE_OPTION
+@_ADDRESS_OPTION
+@_CA_OPTION
+@_OUT_OPTION
+@_SECRET_OPTION
+@context_option
+def add(name: str, role: str, site: str, address: str, ca: Path | None, out: Path | None, secret: Path | None) -> None:
+    """Add a member to the cluster.
+
+    Registers the member and prints the command to run on its machine. Run this command on the machine on which 'hasys
+    init' ran, because it needs the CA key. A voter or witness first copies the log and votes once it has caught up. If
+    the member already exists, its addresses are changed.
+    """
+    new = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
+    response, created = asyncio.run(_add_member(new))
+    _print_membership(response)
+    if not created:
+        return
+    new.print_instructions()
+    if new.member.is_voter:
+        echo("it votes once it has caught up: 'hasys member list' shows Joining until then")
+
+
+@member.command()
+@click.argument("name", type=NODE)
+@context_option
+def remove(name: str) -> None:
+    """Remove a member permanently.
+
+    The command is refused if the cluster would lose its majority of live members, or while any group can run on the
+    member.
+    """
+    _print_membership(asyncio.run(_remove_member(name)))
+    echo(f"{name} is no member any more: stop hasys there, and delete its folder")
+
+
+@member.command()
+@click.argument("old", type=NODE)
+@click.argument("name", metavar="NEW")
+@_ROLE_OPTION
+@_SITE_OPTION
+@_ADDRESS_OPTION
+@_CA_OPTION
+@_OUT_OPTION
+@_SECRET_OPTION
+@timeout_option("10m", "until NEW votes; the same command again goes on")
+@context_option
+def replace(
+    old: str,
+    name: str,
+    role: str,
+    site: str,
+    address: str,
+    ca: Path | None,
+    out: Path | None,
+    secret: Path | None,
+    timeout: float,
+) -> None:
+    """Replace the failed member OLD with NEW.
+
+    Adds NEW, waits until it votes, and then removes OLD.
+    """
+    new = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
+    _print_membership(asyncio.run(_replace_member(old, new, timeout)))
+
+
+def _member_from_options(name: str, role: str, site: str, address: str) -> Member:
+    return parse_member(f"{name}={address}", role, check_label("--site", site) if site else "")
+
+
+def _prepare_new_member(new: Member, ca: Path | None, out: Path | None, secret: Path | None) -> NewMember:
+    """Return a :class:`NewMember` whose missing paths default to the current cluster directory.
+
+    Raises :class:`Refused` if no CA is named and that directory has no CA key.
+    """
+    if ca is None:
+        ca = current_cluster_dir() / "ca"
+        if not (ca / "ca.key").exists():
+            raise Refused(f"{ca}: no authority here: type it where 'hasys init' was typed, or name it with --ca")
+    return NewMember(new, ca, out or current_cluster_dir(), secret or ca / "lease.secret", uses_token=out is None)
+
+
+# ---------------------------------------------------------------- API requests
+async def _list_members() -> api.ListMembersResponse:
+    async with session.connect() as client:
+        return await client.members()
+
+
+async def _add_member(new: NewMember) -> tuple[api.ChangeMemberResponse, bool]:
+    """Add the member, and return the response and whether a directory was created.
+
+    No directory is created for an existing member.
+    """
+    async with session.connect() as client:
+        membership = await client.members()
+        exists = any(view.name == new.member.name for view in membership.members)
+        directory = None if exists else _create_member_dir(new, membership)
+        try:
+            return await client.add_member(
+                new.member.name, pb.NodeSpec(**_member_fields(new.member))
+            ), directory is not None
+        except (Refused, Unavailable):  # The member was certainly not added.
+            if directory is not None:
+                shutil.rmtree(directory, ignore_errors=True)
+            raise
+        except HasysError as error:
+            if directory is None:
+                raise
+            raise Unknown(f"{error}; {_unknown_outcome_advice(new.member.name, directory)}") from None
+        except BaseException:  # Typically Ctrl-C, which ends the wait but not the change.
+            if directory is not None:
+                echo(_unknown_outcome_advice(new.member.name, directory), err=True)
+            raise
+
+
+def _unknown_outcome_advice(name: str, directory: Path) -> str:
+    """Return advice for the case that it is unknown whether the member was added.
+
+    Its directory must not be deleted automatically, because it holds the only copy of the member's keys.
+    """
+    return (
+        f"{directory} is kept: if 'hasys member list' shows {name}, go on with it;"
+        " if not, remove the folder and repeat the command"
+    )
+
+
+async def recreate_member_dir(name: str) -> None:
+    """Create a new directory, with a new certificate, for a member whose machine has lost its own.
+
+    Raises :class:`Refused` while the member is running, because two machines must never be the same member.
+    """
+    async with session.connect() as client:
+        try:
+            membership = await client.members()
+            alive = {node.name for node in (await client.status()).nodes if node.state in ("Ready", "Drained")}
+        except Unavailable:  # A new cluster has no leader until this member is up.
+            local_config = load_local_member(current_cluster_dir())
+            views = [api.MemberView(name=m.name, **_member_fields(m)) for m in local_config.members]
+            membership = api.ListMembersResponse(cluster_id=local_config.cluster_id, members=views)
+            alive = {m.name for m in local_config.voters if m.name == name and not probe_raft_port(m)}
+    view = next((view for view in membership.members if view.name == name), None)
+    if view is None:
+        raise Refused(f"{name} is no member of this cluster: 'hasys member add {name} --address ADDR' adds it")
+    if name in alive or view.state in ("Leader", "Follower"):
+        raise Refused(f"{name} has joined and runs: a new token is for a machine that lost its keys")
+    _create_member_dir(_prepare_new_member(member_from(view.name, view), None, None, None), membership)
+
+
+def _member_fields(m: Member) -> dict[str, Any]:
+    """Return the fields of a member that ``NodeSpec`` and ``MemberView`` have in common."""
+    return {
+        "role": m.role, "addresses": m.addresses, "api_port": m.api_port, "raft_port": m.raft_port,
+        "lease_port": m.lease_port, "site": m.site, "copies": m.copies,
+    }  # fmt: skip
+
+
+async def _remove_member(name: str) -> api.ChangeMemberResponse:
+    async with session.connect() as client:
+        return await client.remove_member(name)
+
+
+async def _replace_member(old: str, new: NewMember, timeout: float) -> api.ChangeMemberResponse:
+    name = new.member.name
+    async with session.connect() as client:
+        added = not any(view.name == name for view in (await client.members()).members)
+        if added:
+            await _add_member(new)
+        if added or (new.uses_token and (new.out / name).exists()):  # The directory has not been fetched yet.
+            new.print_instructions()
+        try:
+            if new.member.is_voter:
+                echo(f"waiting until {name} votes ...")
+                await _wait_until_voting(client, name, timeout)
+            response = await client.remove_member(old)
+        except Unavailable as error:
+            if not added:
+                raise
+            hint = "the same command again goes on"
+            raise TimedOut(f"{name} is added, {old} is not removed: {error}; {hint}") from None
+        echo(f"{old} is replaced by {name}")
+        return response
+
+
+async def _wait_until_voting(client: ClusterClient, name: str, timeout: float) -> None:
+    deadline = asyncio.get_running_loop().time() + timeout
+    while True:
+        states = {view.name: view.state for view in (await client.members()).members}
+        if states.get(name) in ("Follower", "Leader"):
+            return
+        if asyncio.get_running_loop().time() >= deadline:
+            raise TimedOut(f"{name} does not vote yet ({states.get(name, 'no member')}); nothing was removed")
+        await asyncio.sleep(POLL_SECONDS)
+
+
+# ---------------------------------------------------------------- Member directory
+def _create_member_dir(new: NewMember, membership: api.ListMembersResponse) -> Path:
+    """Write the new member's directory atomically and return its path. Raises ``ConfigRefused``."""
+    authority = CertificateAuthority.load(new.ca_dir)
+    if authority.organization != f"hasys:{membership.cluster_id}":
+        raise ConfigRefused(f"{new.ca_dir} is the authority of another cluster")
+    target = new.out / new.member.name
+    if target.exists():
+        raise ConfigRefused(f"{target} exists: nothing is overwritten, choose another --out")
+    try:
+        secret = parse_secret(new.secret_file.read_bytes())
+    except OSError as e:
+        raise ConfigRefused(f"{new.secret_file}: {e.strerror}: give a voter's file with --lease-secret") from None
+    others = [member_from(view.name, view) for view in membership.members if view.name != new.member.name]
+    config_files = sorted(current_cluster_dir().glob("*/node.yaml"))
+    local_config = next(iter(load_local_members(config_files)), None)
+    plan = ClusterPlan(_cluster_name(), membership.cluster_id, (*others, new.member), "default")
+    if local_config is not None:
+        plan = dataclasses.replace(
+            plan, profile=local_config.profile, policy=local_config.policy, arbiter=str(local_config.arbiter or "")
+        )
+    etcd = next((config.etcd for config in map(load, config_files) if config.etcd is not None), None)
+    if etcd is not None:
+        plan = dataclasses.replace(plan, profile=ETCD_PROFILE, etcd=access_from_config(etcd))
+    new.out.mkdir(parents=True, exist_ok=True)
+    staging_dir = Path(tempfile.mkdtemp(prefix=".member-", dir=new.out))
+    try:
+        write_member_dir(staging_dir / new.member.name, new.member, authority, plan, secret)
+        (staging_dir / new.member.name).rename(target)
+    finally:
+        shutil.rmtree(staging_dir, ignore_errors=True)
+    return target
+
+
+def _cluster_name() -> str:
+    from hasys.api.client import load_context
+
+    return load_context(context_path()).cluster
+
+
+# ---------------------------------------------------------------- Output
+def _print_membership(response: api.ChangeMemberResponse) -> None:
+    if not response.members:  # An earlier attempt succeeded; its response was lost in a leader change.
+        return
+    names: Sequence[str] = [f"{view.name} ({view.state})" for view in response.members]
+    echo(f"members: {', '.join(names)}")
+    for warning in response.warnings:
+        echo(f"warning: {warning}", err=True)
+
+
+def _member_json(view: api.MemberView) -> dict[str, object]:
+    return {
+        **pick_fields(view, "name", "role", "site", "state"),
+        "addresses": list(view.addresses),
+        **pick_fields(view, "api_port", "raft_port", "lease_port"),
+    }

@@ -1,0 +1,85 @@
+"""The small commands ``hasys version``, ``hasys completion`` and ``hasys demo``."""
+
+from __future__ import annotations
+
+import json
+import textwrap
+
+import click
+
+from hasys import __version__
+from hasys.cli.optional_dependencies import requires_extra
+
+_WRAP_COLUMNS = 100
+_NO_BREAK_SPACE = "\xa0"
+"""Keeps a library's name and version on one line when the text is wrapped."""
+
+
+@click.command()
+@click.option(
+    "-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True, help="Form of the output."
+)
+def version(output: str) -> None:
+    """Print the version of hasys and of the software that it runs on.
+
+    The first line contains only the version of hasys. `hasys --version` prints just that line.
+    """
+    from hasys.node.doctor import software_versions
+
+    facts = dict(software_versions.system_facts())
+    libraries = {library.name: library.installed_version for library in software_versions.list_libraries()}
+    if output == "json":
+        click.echo(json.dumps({"version": __version__, **facts, "libraries": libraries}, indent=2))
+        return
+    click.echo(f"hasys {__version__}")
+    facts["libraries"] = ", ".join(
+        f"{name}{_NO_BREAK_SPACE}{installed or 'missing'}" for name, installed in libraries.items()
+    )
+    for name, value in facts.items():
+        lines = textwrap.wrap(value, _WRAP_COLUMNS, break_long_words=False, break_on_hyphens=False)
+        click.echo(f"{name:<11}" + f"\n{'':11}".join(lines).replace(_NO_BREAK_SPACE, " "))
+
+
+_INSTALL_HINTS = {
+    "bash": 'eval "$(hasys completion bash)"      # in ~/.bashrc',
+    "zsh": 'eval "$(hasys completion zsh)"       # in ~/.zshrc, after compinit',
+    "fish": "hasys completion fish | source     # in ~/.config/fish/config.fish",
+}
+
+
+@click.command()
+@click.argument("shell", type=click.Choice(list(_INSTALL_HINTS)))
+def completion(shell: str) -> None:
+    """Print the completion script for a shell.
+
+    \b
+    bash:  eval "$(hasys completion bash)"      in ~/.bashrc
+    zsh:   eval "$(hasys completion zsh)"       in ~/.zshrc, after compinit
+    fish:  hasys completion fish | source      in ~/.config/fish/config.fish
+    """
+    from click.shell_completion import get_completion_class
+
+    from hasys.cli.main import app
+
+    completion_class = get_completion_class(shell)
+    assert completion_class is not None, "click knows every shell of the choice"
+    click.echo(f"# {_INSTALL_HINTS[shell]}")
+    click.echo(completion_class(app, {}, "hasys", "_HASYS_COMPLETE").source())
+
+
+@click.command()
+@click.option("--keep", is_flag=True, help="Leave the cluster running and print commands to try.")
+@click.option("--data", is_flag=True, help="A PostgreSQL with its data on both servers; its rows are counted.")
+@click.option("--manager", is_flag=True, help="Open the web page on it: pull the plugs there.")
+def demo(keep: bool, data: bool, manager: bool) -> int:
+    """Run a demo cluster on this machine (root).
+
+    Creates three machines from Linux namespaces and a web server behind a virtual IP address, then simulates a power
+    failure so that you can watch the failover.
+    """
+    from hasys.lab.demo import run
+
+    if manager:
+        with requires_extra("manager"):
+            import hasys.manager.server  # noqa: F401  # Fail before the cluster is created.
+    return int(run(keep, data, manager))

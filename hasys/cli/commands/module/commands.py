@@ -1,0 +1,389 @@
+"""The ``hasys module`` commands: install and upgrade modules, and write, test and distribute them."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+import click
+
+from hasys.api.schema.manifest import Manifests, load
+from hasys.cli.commands.apply import ApplyRequest
+from hasys.cli.commands.module import parameters, sources, volumes
+from hasys.cli.commands.module.sources import localized
+from hasys.cli.commands.new import sites
+from hasys.cli.commands.new.common import check_servers, eligible_nodes, parse_virtual_address
+from hasys.cli.commands.new.replicated_postgresql import local_node_name
+from hasys.cli.commands.new.sites import GroupAddresses, site_address_option
+from hasys.cli.context import context_option, current_cluster_dir
+from hasys.cli.output.printing import print_message, print_table
+from hasys.cli.session import ClusterClient, run_with_client, timeout_option
+from hasys.model.errors import NotFound, Refused
+from hasys.modules import builtin, signed_archive, templates
+from hasys.modules.definition import Module, is_condition_met
+from hasys.modules.site_addresses import add_site_addresses
+from hasys.modules.test_spec import parse_tests
+from hasys.modules.test_spec import values_for_test as lab_values
+from hasys.util.files import PUBLIC_MODE, write_new
+from hasys.v1 import objects_pb2 as pb
+
+READY_TIMEOUT_SECONDS = 60
+"""The timeout for each readiness command on a server. Such a command may have to start a daemon."""
+SITE_ADDRESS_KEY = "site-address"
+"""The key under which a group's addresses at other sites are saved with its parameter values."""
+PREPARE_TIMEOUT_SECONDS = 600
+"""The timeout for each preparation command before the first apply. A database must flush its data before it stops."""
+
+_ADDRESS_FREE_COMMAND = (
+    "bash", "-c",
+    'ip neigh flush to "$0"; echo >"/dev/udp/$0/9"; sleep 1;'
+    ' ! { ip -o address show to "$0"; ip neigh show to "$0"; } | grep -E "inet|lladdr"',
+)  # fmt: skip
+"""Fails if a host has the address that is appended as an argument.
+
+Sending a packet makes that host reveal its MAC address.
+"""
+
+
+def _complete_module_name(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+    return [name for name in builtin.builtin_modules() if name.startswith(incomplete)]
+
+
+@click.group("module")
+def module() -> None:
+    """Make a service highly available from a few parameters.
+
+    \b
+    hasys module list
+    hasys module install mariadb --set address=192.0.2.120/24
+    hasys module upgrade db
+    """
+
+
+@module.command("list")
+def list_modules() -> None:
+    """List the modules that ship with hasys."""
+    rows = [
+        (definition.name, localized(definition.title), "yes" if definition.proven else "no")
+        for definition in builtin.builtin_modules().values()
+    ]
+    print_table(("MODULE", "PROTECTS", "PLAYED HERE"), rows)
+    print_message(
+        "PLAYED HERE: killed, moved and powered off with the real program; the others are written from its documents"
+    )
+
+
+@module.command()
+@click.argument("name", metavar="MODULE", shell_complete=_complete_module_name)
+def show(name: str) -> None:
+    """Show a module's description and parameters."""
+    definition = sources.load_module(name, None)
+    print_message(f"{definition.name} {definition.version}: {localized(definition.title)}")
+    if definition.about:
+        print_message(localized(definition.about))
+    rows = []
+    for parameter in definition.parameters:
+        condition = ", ".join(f"{name}={required}" for name, required in parameter.when.items())
+        kind = "|".join(parameter.choices) or parameter.type
+        default = (
+            "found"
+            if parameter.find and not parameter.optional
+            else parameter.default or ("-" if parameter.optional else "asked")
+        )
+        rows.append(
+            (
+                parameter.name,
+                kind,
+                default,
+                localized(parameter.title) + (f" (only with {condition})" if condition else ""),
+            )
+        )
+    print_table(("PARAMETER", "TYPE", "DEFAULT", "MEANING"), rows)
+
+
+@module.command()
+@click.argument("name", metavar="MODULE|FOLDER|FILE", shell_complete=_complete_module_name)
+@click.option("--set", "settings", multiple=True, metavar="NAME=ANSWER", help="An answer; what is missing is asked.")
+@site_address_option
+@click.option("--group", default="", metavar="NAME", help="Name of the group. Default: that of the module.")
+@click.option("--node", "nodes", multiple=True, metavar="NODE", help="Servers, the preferred one first. Default: all.")
+@click.option("--out", type=click.Path(path_type=Path), metavar="FILE", help="Write the manifest, change nothing.")
+@click.option("--key", default="", metavar="FINGERPRINT", help="Of who signed FILE: trust it from now on.")
+@click.option("--yes", is_flag=True, help="Do not ask before it is applied.")
+@timeout_option("5m", "for all of it to run")
+@context_option
+def install(
+    name: str, settings: Sequence[str], elsewhere: Sequence[str], group: str, nodes: Sequence[str], out: Path | None,
+    key: str, yes: bool, timeout: float,
+) -> None:  # fmt: skip
+    """Make a service highly available with a module.
+
+    Prompts for missing parameters, checks that every server is ready, shows the objects to be created, and applies
+    them. Run this command on the server that currently has the service.
+    """
+    definition = sources.load_module(name, partial(_confirm_signer, key))
+    _install(
+        definition,
+        group or definition.name,
+        settings,
+        elsewhere,
+        nodes,
+        out,
+        yes=yes,
+        timeout=timeout,
+        is_upgrade=False,
+    )
+
+
+@module.command()
+@click.argument("group", metavar="GROUP")
+@click.option("--set", "settings", multiple=True, metavar="NAME=ANSWER", help="Another answer than the last time.")
+@site_address_option
+@click.option("--from", "name", default="", metavar="FOLDER|FILE", help="The module, if it does not come with hasys.")
+@click.option("--key", default="", metavar="FINGERPRINT", help="Of who signed FILE: trust it from now on.")
+@click.option("--yes", is_flag=True, help="Do not ask before it is applied.")
+@timeout_option("5m", "for all of it to run")
+@context_option
+def upgrade(
+    group: str, settings: Sequence[str], elsewhere: Sequence[str], name: str, key: str, yes: bool, timeout: float
+) -> None:
+    """Upgrade a group to the current version of its module.
+
+    Use --set to change parameters. Only new parameters are prompted for.
+    """
+    installed = run_with_client(lambda cluster: _installed_module(cluster, group))
+    if not installed.name:
+        raise Refused(f"{group} was made from no module: change its manifest, 'hasys get group {group} -o yaml'")
+    definition = sources.load_module(name or installed.name, partial(_confirm_signer, key))
+    if definition.name != installed.name:
+        raise Refused(f"{group} was made from {installed.name}, not from {definition.name}")
+    _install(definition, group, settings, elsewhere, (), None, yes=yes, timeout=timeout, is_upgrade=True)
+
+
+@module.command("new")
+@click.argument("folder", type=click.Path(path_type=Path))
+def new_module(folder: Path) -> None:
+    """Create an example module as a starting point for your own."""
+    if folder.exists():
+        raise Refused(f"{folder} exists: nothing is overwritten")
+    shutil.copytree(builtin.LIBRARY_DIR / "mirror", folder)
+    module_file = folder / "module.yaml"
+    text = module_file.read_text("utf-8").replace("name: mirror", f"name: {folder.name}", 1)
+    module_file.write_text(text.replace("proven: true\n", ""), "utf-8")
+    print_message(f"{folder}: read module.yaml and objects.yaml; then: hasys module check {folder}")
+
+
+@module.command()
+@click.argument("name", metavar="MODULE|FOLDER", shell_complete=_complete_module_name)
+@click.option("--set", "settings", multiple=True, metavar="NAME=ANSWER", help="An answer that its test does not give.")
+@click.option(
+    "--times", type=click.IntRange(0), default=1, show_default=True, metavar="N",
+    help="How often each fault is played; 0: only its files are looked at.",
+)  # fmt: skip
+def check(name: str, settings: Sequence[str], times: int) -> int:
+    """Validate a module's objects and run its test.
+
+    The test installs the service on two servers simulated with namespaces on this computer, as described in test.yaml,
+    and needs root. While a client writes, the service is killed, moved, and loses its server. The exit status is 1 if
+    the module is invalid or data was lost.
+    """
+    definition = sources.load_module(name, None)
+    tests = parse_tests(definition)
+    explicit = parameters.parse_settings(settings, definition)
+    for test in tests or (None,):
+        test_values = lab_values(definition, test) if test else {}
+        values = parameters.resolve_values(
+            definition, {**test_values, **explicit}, {}, definition.name, interactive=False
+        )
+        manifests = _render_objects(definition, values, definition.name, ["n1", "n2"])
+        print_message(f"{name}: {len(manifests.objects)} objects, nothing wrong")
+    if not times or not tests:
+        return 0
+    from hasys.cli.commands.module.module_test import run_tests  # only this command needs the lab
+
+    source = name if name in builtin.builtin_modules() else str(Path(name).resolve())
+    return run_tests(definition, source, [replace(test, set={**test.set, **explicit}) for test in tests], times)
+
+
+@module.command()
+@click.argument("folder", type=click.Path(path_type=Path, exists=True, file_okay=False))
+@click.option("--out", type=click.Path(path_type=Path), metavar="FILE", help="Default: NAME-VERSION.hasys.")
+@context_option
+def pack(folder: Path, out: Path | None) -> None:
+    """Package a module as a signed file for distribution."""
+    files = signed_archive.read_directory(folder)
+    definition = builtin.parse_with_parts(files, str(folder))
+    key = signed_archive.load_or_create_key(current_cluster_dir() / "module.key")
+    file = out or Path(f"{definition.name}-{definition.version}.hasys")
+    if file.exists():
+        raise Refused(f"{file} exists: nothing is overwritten; choose another --out")
+    write_new(file, signed_archive.pack(files, key), PUBLIC_MODE)
+    print_message(f"{file}: signed by {signed_archive.fingerprint(key.public_key().public_bytes_raw())}")
+    print_message("  tell that to those who install it, by another way than the file")
+
+
+def _confirm_signer(expected: str, module_name: str, signer: str) -> bool:
+    """Return whether the user trusts the signer of a module to run commands here.
+
+    ``expected`` is the fingerprint given with ``--key``. Without one, the user is prompted if possible.
+    """
+    if expected or not parameters.can_prompt():
+        return expected.replace(" ", "") == signer.replace(" ", "")
+    return click.confirm(f"{module_name} is signed by {signer}. Is that its maker's key?")
+
+
+def _install(
+    definition: Module, group: str, settings: Sequence[str], site_addresses: Sequence[str], requested_nodes: Sequence[str],
+    out: Path | None, *, yes: bool, timeout: float, is_upgrade: bool,
+) -> None:  # fmt: skip
+    """Collect the parameters, check and prepare the servers, and apply the manifest or write it to ``out``."""
+    if out is not None and out.exists():
+        raise Refused(f"{out} exists: nothing is overwritten; choose another --out")
+    local_node = "" if requested_nodes or is_upgrade else local_node_name()
+    nodes, saved = run_with_client(
+        lambda cluster: _select_nodes(cluster, group, requested_nodes, local_node, is_upgrade=is_upgrade)
+    )
+    explicit = parameters.parse_settings(settings, definition)
+    values = parameters.resolve_values(
+        definition, explicit, saved, group, interactive=parameters.can_prompt() and not yes
+    )
+    addresses = _resolve_addresses(definition, values, nodes, site_addresses or saved.get(SITE_ADDRESS_KEY, "").split())
+    variables = {**values, "group": group}
+    requirements = {
+        _render_command(need.test, variables): need.message
+        for need in definition.requirements
+        if is_condition_met(need.when, values)
+    }
+    steps = [_render_command(step.run, variables) for step in definition.prepare if is_condition_met(step.when, values)]
+    if not is_upgrade:
+        requirements |= _free_address_checks(definition, values, addresses)
+    run_with_client(lambda cluster: check_servers(cluster, nodes, requirements, READY_TIMEOUT_SECONDS))
+    volume = None
+    if templates.needs_new_volume(values):
+        if is_upgrade or out is not None:
+            raise Refused(f"{values['device']} is no volume of DRBD yet: 'hasys module install' without --out makes it")
+        volume = run_with_client(lambda cluster: volumes.plan_volume(cluster, group, values, nodes))
+        values["device"] = volume.plan.device
+    text = templates.render_manifest(definition, values, group, nodes)
+    if addresses is not None and addresses.remote_nodes:
+        remote_sites = {
+            site: (str(address), addresses.nodes_at(site)) for site, address in addresses.site_addresses.items()
+        }
+        text = add_site_addresses(
+            text, str(addresses.address), [node for node in nodes if node not in addresses.remote_nodes], remote_sites
+        )
+        addresses.print_hints()
+    if out is not None:
+        write_new(out, text, PUBLIC_MODE)
+        for step in steps if not is_upgrade else ():
+            print_message(f"  on every server: {step}")
+        print_message(f"  now: hasys apply -f {out} --wait")
+        return
+    manifests = _load_manifest(definition, text)
+    # Dry-run even with --yes: a rejection by the cluster must be known before any service is stopped.
+    run_with_client(
+        ApplyRequest(manifests, dry_run=True, prune=is_upgrade, wait=False, timeout=timeout).run_with_text_output
+    )
+    if not yes:
+        if volume is not None:
+            print_message(
+                f"before: {volume.plan.device} is made on both servers, and gets what {volume.directory} has on {nodes[0]}"
+            )
+        for step in steps if not is_upgrade else ():
+            print_message(f"before, on {', '.join(nodes)}: {step}")
+        if not parameters.can_prompt():
+            raise Refused("nothing was changed: type --yes to apply it")
+        click.confirm("Apply this?", default=True, abort=True)
+    if volume is not None:
+        run_with_client(lambda cluster: volumes.create_volume(cluster, volume))
+    if not is_upgrade:
+        run_with_client(
+            lambda cluster: check_servers(
+                cluster, nodes, {step: f"failed: {step}" for step in steps}, PREPARE_TIMEOUT_SECONDS
+            )
+        )
+    if volume is not None:
+        run_with_client(lambda cluster: volumes.copy_data(cluster, volume))
+    run_with_client(
+        ApplyRequest(manifests, dry_run=False, prune=is_upgrade, wait=True, timeout=timeout).run_with_text_output
+    )
+    if definition.notes:
+        print_message(localized(templates.render_notes(definition, values, group)))
+
+
+def _resolve_addresses(
+    definition: Module, values: dict[str, str], nodes: Sequence[str], site_addresses: Sequence[str]
+) -> GroupAddresses | None:
+    """Return the group's client addresses, or None if it has none.
+
+    Also stores ``site_addresses`` in ``values``, so that they are saved with the group.
+    """
+    address = next(
+        filter(
+            None, (values.get(parameter.name) for parameter in definition.parameters if parameter.type == "address")
+        ),
+        None,
+    )
+    if address is None:
+        return None
+    if site_addresses:
+        values[SITE_ADDRESS_KEY] = " ".join(site_addresses)
+    return run_with_client(
+        lambda cluster: sites.resolve_addresses(cluster, nodes, parse_virtual_address(address), site_addresses)
+    )
+
+
+def _free_address_checks(
+    definition: Module, values: Mapping[str, str], addresses: GroupAddresses | None
+) -> dict[str, str]:
+    """Return commands that check that no host uses the group's addresses, each with its error message.
+
+    Such a host would lose its connections, and clients would reach either it or the group.
+    """
+    message = "a machine has {} already: choose a free address, or take it away there"
+    hosts = [values.get(item.name, "").partition("/")[0] for item in definition.parameters if item.type == "address"]
+    hosts += [str(item.ip) for item in addresses.site_addresses.values()] if addresses is not None else []
+    return {shlex.join([*_ADDRESS_FREE_COMMAND, host]): message.format(host) for host in hosts if host}
+
+
+def _render_objects(definition: Module, values: dict[str, str], group: str, nodes: Sequence[str]) -> Manifests:
+    return _load_manifest(definition, templates.render_manifest(definition, values, group, nodes))
+
+
+def _load_manifest(definition: Module, text: str) -> Manifests:
+    return load([(f"{definition.name} (with these answers)", text)])
+
+
+async def _select_nodes(
+    cluster: ClusterClient, group: str, requested: Sequence[str], local_node: str, *, is_upgrade: bool
+) -> tuple[list[str], dict[str, str]]:
+    """Return the nodes of the group and its saved parameter values. Raises :class:`Refused`.
+
+    By default a new group gets all servers, starting with ``local_node``, which holds the authoritative data.
+    """
+    servers = list(await eligible_nodes(cluster))
+    unknown = [name for name in (*requested, *filter(None, [local_node])) if name not in servers]
+    if unknown:
+        raise Refused(f"{unknown[0]} runs no groups: choose from {', '.join(servers)}")
+    groups = {obj.group.metadata.name: obj.group for obj in (await cluster.list("Group")).objects}
+    if group in groups and not is_upgrade:
+        raise Refused(f"there is a group {group} already: 'hasys module upgrade {group}', or another --group")
+    if is_upgrade:
+        spec = groups[group].spec
+        return [node.name for node in sorted(spec.nodes, key=lambda n: -n.priority)], dict(spec.module.answers)
+    return list(requested) or [local_node, *(name for name in servers if name != local_node)], {}
+
+
+async def _installed_module(cluster: ClusterClient, group: str) -> pb.Module:
+    for obj in (await cluster.list("Group")).objects:
+        if obj.group.metadata.name == group:
+            return obj.group.spec.module
+    raise NotFound(f"there is no group {group!r}")
+
+
+def _render_command(argv: Sequence[str], values: Mapping[str, str]) -> str:
+    return shlex.join(templates.substitute(argument, values) for argument in argv)

@@ -1,0 +1,113 @@
+"""Determine a module's parameter values from options, saved values, detection on this host, or prompts."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+
+import click
+
+from hasys.api.schema.manifest_hints import suggest_name
+from hasys.cli.commands.module.sources import localized
+from hasys.cli.output.printing import print_message
+from hasys.model.errors import Refused
+from hasys.modules import templates
+from hasys.modules.definition import Module, Parameter, is_condition_met
+
+DETECT_TIMEOUT_SECONDS = 10.0
+"""The timeout for a command that detects a parameter's value."""
+
+
+def parse_settings(settings: Sequence[str], module: Module) -> dict[str, str]:
+    """Parse the ``name=value`` arguments of ``--set``. Raises :class:`Refused`."""
+    values = {}
+    names = [parameter.name for parameter in module.parameters]
+    for setting in settings:
+        name, equals, value = setting.partition("=")
+        if not equals:
+            raise Refused(f"--set {setting}: write it as name=answer")
+        if name not in names:
+            raise Refused(f"--set {setting}: {module.name} has no parameter {name!r}{suggest_name(name, names)}")
+        values[name] = value
+    return values
+
+
+def resolve_values(
+    module: Module, explicit: Mapping[str, str], saved: Mapping[str, str], group: str, *, interactive: bool
+) -> dict[str, str]:
+    """Return a value for every parameter whose condition holds.
+
+    ``explicit`` values take precedence over those ``saved`` by the previous installation, and neither are prompted for
+    again. Raises :class:`Refused` with a list of all missing parameters.
+    """
+    values: dict[str, str] = {}
+    missing = []
+    for parameter in module.parameters:
+        if not is_condition_met(parameter.when, values):
+            if parameter.name in explicit:
+                condition = ", ".join(f"{name}={required}" for name, required in parameter.when.items())
+                raise Refused(f"--set {parameter.name}: counts only with {condition}")
+            continue
+        value = explicit.get(parameter.name, saved.get(parameter.name))
+        if value is None:
+            detected = detect_value(parameter, {**values, "group": group})
+            default = detected or parameter.default
+            if interactive and not (parameter.optional and not default):
+                value = prompt_value(parameter, default)
+            elif default or parameter.optional:
+                value = default
+                if detected:
+                    print_message(f"found here: {parameter.name}={detected}")
+        if value is None:
+            missing.append(f"--set {parameter.name}=...: {localized(parameter.title)}")
+            continue
+        try:
+            parameter.parse(value)
+        except Refused as e:
+            raise Refused(f"{parameter.name}: {e}") from None
+        values[parameter.name] = value
+    if missing:
+        raise Refused("\n".join(missing))
+    return values
+
+
+def prompt_value(parameter: Parameter, default: str) -> str:
+    """Prompt on the terminal until the user enters a valid value."""
+    if parameter.help:
+        click.echo(localized(parameter.help))
+
+    def validate(text: str) -> str:
+        try:
+            parameter.parse(text)
+        except Refused as e:
+            raise click.UsageError(str(e)) from None
+        return text
+
+    choices = f" ({', '.join(parameter.choices)})" if parameter.choices else ""
+    return str(click.prompt(localized(parameter.title) + choices, default=default or None, value_proc=validate))
+
+
+def detect_value(parameter: Parameter, values: Mapping[str, str]) -> str:
+    """Run the parameter's ``find`` command on this host, and return its first line if that is a valid value, else "".
+
+    ``values`` holds the preceding parameters and the name of the group.
+    """
+    if not parameter.find:
+        return ""
+    try:
+        argv = [templates.substitute(argument, values) for argument in parameter.find]
+        result = subprocess.run(
+            argv, capture_output=True, text=True, errors="replace", check=False, cwd="/", stdin=subprocess.DEVNULL,
+            timeout=DETECT_TIMEOUT_SECONDS,
+        )  # fmt: skip
+        lines = result.stdout.split("\n") if result.returncode == 0 else []
+        value = next((line.strip() for line in lines if line.strip()), "")
+        parameter.parse(value)
+    except (OSError, subprocess.TimeoutExpired, Refused):
+        return ""
+    return value
+
+
+def can_prompt() -> bool:
+    return sys.stdin.isatty()

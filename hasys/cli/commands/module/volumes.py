@@ -1,0 +1,70 @@
+"""Create a replicated volume for a module from an empty disk on each server, and copy the service's data to it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from hasys.cli.commands.volume import create
+from hasys.cli.output.printing import print_message
+from hasys.cli.session import ClusterClient
+from hasys.model.errors import Refused
+from hasys.node.volumes.plan import DEFAULT_RECONNECT_SECONDS, VolumePlan, format_size
+from hasys.workflows.volumes.remote_steps import MAX_STEP_SECONDS, run_remote_step
+
+
+@dataclass(frozen=True, slots=True)
+class PendingVolume:
+    """A volume that is created once the user has confirmed."""
+
+    plan: VolumePlan
+    nodes: Sequence[str]
+    """The two nodes. The first one has the data."""
+    directory: str
+    description: str
+    """A description of the operation for the servers' records."""
+
+
+async def plan_volume(
+    cluster: ClusterClient, group: str, values: Mapping[str, str], nodes: Sequence[str]
+) -> PendingVolume:
+    """Check both servers and return the volume to create, without changing anything. Raises :class:`Refused`."""
+    disk, directory, name = values["device"], values["folder"], values["resource"]
+    if len(nodes) != 2:
+        raise Refused(f"a volume has two servers, not {len(nodes)}: name them with --node")
+    request = create.VolumeRequest(name, group, directory, "ext4", {"": disk}, 0, {}, DEFAULT_RECONNECT_SECONDS)
+    description = f"create {name}"
+    replies = await create.check_nodes(cluster, request, nodes, description)
+    plan = create.build_plan(request, await create.replication_addresses(cluster, request, nodes), replies)
+    capacity = min((reply["size"] for reply in replies.values() if "size" in reply), default=0)
+    sizes = [
+        await run_remote_step(cluster, node, "used", description, MAX_STEP_SECONDS, folder=directory) for node in nodes
+    ]
+    used = sizes[0]["bytes"]
+    if capacity and used > capacity * 0.9:
+        raise Refused(
+            f"{directory} has {format_size(used)}, {disk} room for {format_size(capacity * 0.9)}: name a larger disk"
+        )
+    return PendingVolume(plan, nodes, directory, description)
+
+
+async def create_volume(cluster: ClusterClient, volume: PendingVolume) -> None:
+    """Create the volume. The service is not affected yet. Raises :class:`Refused`."""
+    await create.provision_replicas(cluster, volume.plan, volume.nodes, volume.nodes[0], volume.description)
+
+
+async def copy_data(cluster: ClusterClient, volume: PendingVolume) -> None:
+    """Copy the service's data to the volume. The service must be stopped. Raises :class:`Refused`."""
+    first = volume.nodes[0]
+    print_message(f"{first}: what {volume.directory} has is copied to {volume.plan.device}")
+    reply = await run_remote_step(
+        cluster,
+        first,
+        "fill",
+        volume.description,
+        MAX_STEP_SECONDS,
+        text=volume.plan.to_json(),
+        folder=volume.directory,
+    )
+    if not reply["filled"]:
+        print_message(f"  {volume.plan.device} had files already, which count: nothing was copied over them")

@@ -1,0 +1,151 @@
+"""The ``hasys new`` commands, which prepare a highly available database or directory and write its manifest."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from hasys.api.schema.formats import check_label as label_fault
+from hasys.cli.commands.new import directory as directories
+from hasys.cli.commands.new import mariadb, replicated_postgresql, shared_disk_postgresql
+from hasys.cli.commands.new.common import parse_virtual_address
+from hasys.cli.commands.new.sites import site_address_option
+from hasys.cli.context import context_option
+from hasys.model.errors import Refused
+
+APPLY_TIMEOUT_SECONDS = 600.0
+"""How long to wait for a new database to run. Its server restarts and may have to recover."""
+
+
+@click.group("new")
+def new() -> None:
+    """Prepare a service and write the manifest for it."""
+
+
+@new.command()
+@click.option("--address", metavar="ADDR/PREFIX", help="The virtual IP at which clients find it.")
+@click.option(
+    "--read-address", metavar="ADDR/PREFIX", help="Another one, for who only reads: on a server that follows."
+)
+@click.option("--cluster", metavar="VERSION/NAME", help="As pg_lsclusters calls it. Default: the one on this server.")
+@click.option(
+    "--alone",
+    type=click.Choice(replicated_postgresql.ALONE_CHOICES),
+    help="When one copy is left: go on, or let commits wait.",
+)
+@click.option("--disk", "device", metavar="PATH", help="No copies: an empty disk that all servers share.")
+@site_address_option
+@click.option("--group", default="db", show_default=True, metavar="NAME", help="Name of the group.")
+@click.option("--out", type=click.Path(path_type=Path), metavar="FILE", help="The manifest. Default: GROUP.yaml.")
+@click.option("--apply", "at_once", is_flag=True, help="Apply it too, and wait until all of it runs.")
+@context_option
+def postgresql(
+    address: str | None,
+    read_address: str | None,
+    cluster: str | None,
+    alone: str | None,
+    device: str | None,
+    elsewhere: Sequence[str],
+    group: str,
+    out: Path | None,
+    at_once: bool,
+) -> None:
+    """Set up a PostgreSQL that is replicated to every server.
+
+    Run this command as root on the server that has the data to keep. Its database, empty or not, is copied to the other
+    servers and kept in sync, so that the loss of a server loses no acknowledged commit. The command writes a manifest;
+    nothing changes until you apply it. It prompts for values that no option provides.
+
+    \b
+    hasys new postgresql --address 192.0.2.120/24
+    hasys new postgresql --address 192.0.2.120/24 --disk /dev/sdb
+    """
+    if os.geteuid() != 0:
+        raise Refused("only root can prepare a database: type it as root, or with sudo")
+    if fault := label_fault(group):
+        raise click.UsageError(f"--group: {fault}")
+    file = out or Path(f"{group}.yaml")
+    if file.exists():
+        raise Refused(f"{file} exists: nothing is overwritten; choose another --out")
+    if device is not None:
+        if cluster or alone or read_address or elsewhere:
+            raise click.UsageError(
+                "--disk makes one new database on a shared disk, which is at one site: leave --cluster, --alone,"
+                " --read-address and --site-address out"
+            )
+        shared_disk_postgresql.prepare(
+            device,
+            parse_virtual_address(address or replicated_postgresql.prompt_address()),
+            group,
+            file,
+            will_apply=at_once,
+        )
+    else:
+        replicated_postgresql.prepare(
+            cluster, address, read_address, alone, group, file, will_apply=at_once, site_addresses=elsewhere
+        )
+    if at_once:
+        from hasys.cli.commands.apply import apply
+
+        click.get_current_context().invoke(apply, files=[str(file)], wait=True, timeout=APPLY_TIMEOUT_SECONDS)
+
+
+@new.command("mariadb")
+@click.option("--volume", required=True, metavar="NAME", help="The replicated volume: 'hasys volume create' makes it.")
+@click.option("--address", metavar="ADDR/PREFIX", help="The virtual IP at which clients find it.")
+@site_address_option
+@click.option("--group", default="", metavar="NAME", help="The volume's group, if several have one of that name.")
+@click.option("--out", type=click.Path(path_type=Path), default="mariadb.yaml", show_default=True, metavar="FILE")
+@context_option
+def new_mariadb(volume: str, address: str | None, elsewhere: Sequence[str], group: str, out: Path) -> None:
+    """Set up a MariaDB on a replicated volume.
+
+    Run this command as root on the server where the volume's group is running.
+
+    \b
+    hasys volume create data -g shop --mount /srv/shop --disk /dev/sdb1
+    hasys new mariadb --volume data --address 192.0.2.120/24
+    """
+    if os.geteuid() != 0:
+        raise Refused("only root can prepare a database: type it as root, or with sudo")
+    if out.exists():
+        raise Refused(f"{out} exists: nothing is overwritten; choose another --out")
+    mariadb.prepare(
+        volume, group, parse_virtual_address(address or replicated_postgresql.prompt_address()), out, elsewhere
+    )
+
+
+@new.command("directory")
+@click.argument("path", metavar="PATH")
+@click.option(
+    "--unit", default="", metavar="SERVICE", help="The service of systemd that uses it, like mariadb.service."
+)
+@click.option("--address", metavar="ADDR/PREFIX", help="The virtual IP at which clients find that.")
+@site_address_option
+@click.option("--group", default="data", show_default=True, metavar="NAME", help="Name of the group.")
+@click.option("--out", type=click.Path(path_type=Path), metavar="FILE", help="The manifest. Default: GROUP.yaml.")
+@context_option
+def new_directory(
+    path: str, unit: str, address: str | None, elsewhere: Sequence[str], group: str, out: Path | None
+) -> None:
+    """Set up a directory that is replicated to every server.
+
+    Run this command as root on the server that has the files to keep. The command writes a manifest; nothing changes
+    until you apply it.
+
+    \b
+    hasys new directory /var/lib/mysql --unit mariadb.service --address 192.0.2.170/24
+    """
+    if os.geteuid() != 0:
+        raise Refused("only root can look into the directory of a service: type it as root, or with sudo")
+    if fault := label_fault(group):
+        raise click.UsageError(f"--group: {fault}")
+    file = out or Path(f"{group}.yaml")
+    if file.exists():
+        raise Refused(f"{file} exists: nothing is overwritten; choose another --out")
+    if elsewhere and not address:
+        raise click.UsageError("--site-address comes beside --address, which is missing")
+    directories.prepare(path, unit, parse_virtual_address(address) if address else None, group, file, elsewhere)

@@ -1,0 +1,434 @@
+"""The commands that request an operation. Each one creates an ``Operation`` object and waits for it to finish."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import sys
+from collections.abc import Callable, Iterator
+from datetime import datetime
+from functools import partial
+from typing import Any, TypeVar
+
+import click
+
+from hasys.api.schema.convert import duration, nanoseconds
+from hasys.api.schema.errors import Invalid
+from hasys.api.schema.kinds import RESOURCE_KINDS
+from hasys.cli.context import context_option
+from hasys.cli.language import translate
+from hasys.cli.name_completion import GROUP, NODE, ObjectNameParam, argument_or_option, fetch_object_names
+from hasys.cli.output.printing import format_elapsed, print_message
+from hasys.cli.session import ClusterClient, DurationParam, run_with_client, timeout_option
+from hasys.cli.terminal_encoding import decode_argument
+from hasys.cli.time_arguments import TimeParam, to_timestamp
+from hasys.model.errors import HasysError, NoMajority, Refused, TimedOut, Unavailable, Unknown, Unreached
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+_OperationType = pb.OperationSpec.Type
+_Command = TypeVar("_Command", bound=Callable[..., Any])
+
+_FINAL_STATES = ("Succeeded", "Failed")
+_DIAGNOSIS_TIMEOUT_SECONDS = 2.0
+"""Time limit for the status request that finds out, after a timeout, what the group is waiting for."""
+_DEFAULT_TIMEOUT = "90s"
+"""The default of ``--timeout``: how long to wait for an operation to finish."""
+_RESTART_TIMEOUT_SECONDS = 90.0
+"""Time to wait for the restart of a process to finish."""
+_YES_HELP = "Without a majority: do not ask."
+_DRY_RUN_KEY = "hasys.dry_run"
+
+
+def _operation_options(command: _Command, default_timeout: str = _DEFAULT_TIMEOUT) -> _Command:
+    """Add the options that all operations share: ``--reason``, ``--dry-run``, ``--timeout`` and ``--context``."""
+    reason = click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Kept in the history.")
+    dry_run = click.option(
+        "--dry-run", is_flag=True, expose_value=False, callback=_remember_dry_run, help="Only say what it would do."
+    )
+    return reason(dry_run(timeout_option(default_timeout, "for the end")(context_option(command))))  # type: ignore[return-value]
+
+
+def _remember_dry_run(ctx: click.Context, parameter: click.Parameter, requested: bool) -> None:
+    ctx.meta[_DRY_RUN_KEY] = requested
+
+
+def _is_dry_run() -> bool:
+    return bool(click.get_current_context().meta.get(_DRY_RUN_KEY))
+
+
+@click.command()
+@click.argument("group", type=GROUP)
+@click.argument("target", metavar="[NODE]", type=NODE, required=False, default="")
+@click.option("--to", "node", type=NODE, default="", metavar="NODE", help="Where to; else the best other node.")
+@click.option("--at", type=TimeParam(future=True), metavar="TIME", help="Not now: 02:00, 30m, '2026-12-24 02:00'.")
+@_operation_options
+def switchover(group: str, target: str, node: str, at: datetime | None, reason: str, timeout: float) -> None:
+    """Move GROUP gracefully to another node.
+
+    The group stops on its current node and then starts on the other. The command waits for the result.
+
+    With --at, the switchover starts automatically at that time, at most ten minutes late. Until then, you can withdraw
+    it with 'hasys cancel'.
+    """
+    node = argument_or_option(target, node)
+    spec = pb.OperationSpec(type=_OperationType.Switchover, group=group, node=node, reason=reason)
+    if at is None or _is_dry_run():
+        _execute(spec, timeout)
+        return
+    spec.at.CopyFrom(to_timestamp(at))
+    with operation_errors(spec):
+        scheduled = run_with_client(lambda cluster: cluster.create_operation(spec))
+    name = scheduled.metadata.name
+    print_message(
+        f"{describe_operation(spec)} is planned for {at:%Y-%m-%d %H:%M:%S}: 'hasys cancel {name}' takes it back"
+    )
+
+
+@click.command()
+@click.argument("operation", type=ObjectNameParam("Operation"))
+@_operation_options
+def cancel(operation: str, reason: str, timeout: float) -> None:
+    """Cancel a scheduled OPERATION, or the rest of a rolling restart.
+
+    'hasys status' and 'hasys restart' print the name of the operation.
+    """
+
+    async def fetch_group_name(cluster: ClusterClient) -> str:
+        return (await cluster.get("Operation", operation)).operation.spec.group
+
+    spec = pb.OperationSpec(
+        type=_OperationType.Cancel, group=run_with_client(fetch_group_name), cancels=operation, reason=reason
+    )
+    _execute(spec, timeout)
+
+
+@click.command()
+@click.argument("group", type=GROUP)
+@click.option("--until", type=TimeParam(future=True), metavar="TIME", help="On again then: 06:00, '2026-12-24 06:00'.")
+@click.option("--for", "lasts", type=DurationParam(), metavar="DURATION", help="On again after that: 2h.")
+@_operation_options
+def pause(group: str, until: datetime | None, lasts: float | None, reason: str, timeout: float) -> None:
+    """Disable automatic failover for GROUP.
+
+    Running resources keep running.
+    """
+    if until is not None and lasts is not None:
+        raise click.UsageError("--until or --for? say one")
+    spec = pb.OperationSpec(type=_OperationType.Pause, group=group, reason=reason)
+    if until is not None:
+        spec.until.CopyFrom(to_timestamp(until))
+    if lasts is not None:
+        spec.lasts.CopyFrom(duration(lasts))
+    _execute(spec, timeout)
+
+
+@click.command()
+@click.argument("group", type=GROUP)
+@click.option("--to", "node", type=NODE, default="", metavar="NODE", help="Where; else on the best node.")
+@_operation_options
+def start(group: str, node: str, reason: str, timeout: float) -> None:
+    """Start GROUP after 'hasys stop' or a monitor has stopped it.
+
+    The command waits for the result.
+    """
+    _execute(pb.OperationSpec(type=_OperationType.Start, group=group, node=node, reason=reason), timeout)
+
+
+@click.command()
+@click.argument("group", type=GROUP)
+@click.option("--force", is_flag=True, help="Needed: this is no planned move.")
+@click.option("--to", "node", type=NODE, required=True, metavar="NODE", help="Where to.")
+@click.option("--accept-loss", is_flag=True, help="Give up commits that NODE's copy of the database lacks.")
+@click.option("--accept-mixture", is_flag=True, help="Start from a copy in which old and new files are mixed.")
+@click.option("--yes", is_flag=True, help=_YES_HELP)
+@_operation_options
+def failover(
+    group: str, node: str, force: bool, accept_loss: bool, accept_mixture: bool, yes: bool, reason: str, timeout: float
+) -> None:
+    """Force GROUP to move to another node.
+
+    Preconditions are skipped, and the old node is fenced instead of being asked to stop.
+
+    With a majority, the command waits until the old node's lease has expired, so two nodes never serve at once. Without
+    a majority, you must run it as root on NODE itself. It then overrides the quorum, and you are responsible for
+    ensuring that no other node serves.
+    """
+    if not force:
+        raise click.UsageError(
+            f"failover is the forced move: add --force, or use 'hasys switchover {group} --to {node}'"
+        )
+    spec = pb.OperationSpec(type=_OperationType.Failover, group=group, node=node, force=True, reason=reason)
+    spec.accept_loss, spec.accept_mixture = accept_loss, accept_mixture
+    if accept_loss and not accept_mixture and not _is_dry_run() and _is_interactive():
+        spec.accept_mixture = _confirm_inconsistent_replica(spec)
+    _execute_or_override(spec, timeout, yes=yes)
+
+
+def _is_interactive() -> bool:
+    """Return whether standard input is a terminal, so that a user can answer prompts."""
+    return sys.stdin.isatty()
+
+
+def _confirm_inconsistent_replica(spec: pb.OperationSpec) -> bool:
+    """Ask for a further confirmation if the failover would have to start from an inconsistent replica.
+
+    Returns True if the confirmation was needed and given.
+    """
+    with contextlib.suppress(HasysError):  # The failover itself reports the error.
+        if run_with_client(lambda cluster: cluster.what_if(api.WhatIfRequest(operation=spec))).needs == "acceptMixture":
+            _confirm(f"In the copy on {spec.node} old and new files are mixed. Start {spec.group} from them")
+            return True
+    return False
+
+
+@click.command()
+@click.argument("group", type=GROUP)
+@click.option("--node", type=NODE, required=True, metavar="NODE", help="The node that the role is for.")
+@click.option("--role", type=click.Choice(["active", "standby"]), required=True, help="standby: another node serves.")
+@click.option("--yes", is_flag=True, help=_YES_HELP)
+@_operation_options
+def resolve(group: str, node: str, role: str, yes: bool, reason: str, timeout: float) -> None:
+    """Make NODE Active or Standby for GROUP after a partition.
+
+    Without a majority, you must run the command as root on NODE itself. It then overrides the quorum, and you are
+    responsible for ensuring that no other node serves.
+    """
+    spec = pb.OperationSpec(type=_OperationType.Resolve, group=group, node=node, role=role, reason=reason)
+    _execute_or_override(spec, timeout, yes=yes)
+
+
+@click.command("fence-confirm")
+@click.argument("node", type=NODE)
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@_operation_options
+def fence_confirm(node: str, yes: bool, reason: str, timeout: float) -> None:
+    """Confirm that NODE is powered off.
+
+    Its leases are treated as expired immediately. If the node is not off, two nodes may serve the same address and
+    write the same data. Check the machine first.
+    """
+    if not (yes or _is_dry_run()):
+        _confirm(f"Is {node} switched off, and does it stay off? A wrong yes can destroy data")
+    _execute(pb.OperationSpec(type=_OperationType.FenceConfirm, node=node, reason=reason), timeout)
+
+
+def _make_simple_command(
+    kind: _OperationType.ValueType, subject: ObjectNameParam, help_text: str, default_timeout: str = _DEFAULT_TIMEOUT
+) -> click.Command:
+    """Return a command for an operation whose only argument is the name of a group or node."""
+
+    @click.command(_OperationType.Name(kind).lower(), help=help_text)
+    @click.argument(subject.name, type=subject)
+    @partial(_operation_options, default_timeout=default_timeout)
+    def command(reason: str, timeout: float, **named: str) -> None:
+        # group or node
+        _execute(pb.OperationSpec(type=kind, reason=reason, **named), timeout)  # type: ignore[arg-type]
+
+    return command
+
+
+@click.command()
+@click.argument("group", type=GROUP)
+@click.option("--yes", is_flag=True, help="Do not ask, though other groups need it.")
+@_operation_options
+def stop(group: str, yes: bool, reason: str, timeout: float) -> None:
+    """Stop GROUP gracefully.
+
+    The group does not run on any node until you run 'hasys start'. PostgreSQL replicas keep running as standbys. Groups
+    that depend on GROUP keep running, but cannot start without it.
+    """
+    spec = pb.OperationSpec(type=_OperationType.Stop, group=group, reason=reason)
+    if not yes and not _is_dry_run() and _is_interactive() and (warning := _dependents_warning(spec)):
+        print_message(warning)
+        _confirm(f"Stop {group} all the same")
+    _execute(spec, timeout)
+
+
+def _dependents_warning(spec: pb.OperationSpec) -> str:
+    """Return the leader's warning about groups that depend on the group to be stopped, or "" if there is none."""
+    with contextlib.suppress(HasysError):  # The stop itself reports the error.
+        response = run_with_client(lambda cluster: cluster.what_if(api.WhatIfRequest(operation=spec)))
+        return "" if response.refused else response.message
+    return ""
+
+
+restart = _make_simple_command(
+    _OperationType.Restart, GROUP,
+    "Restart a GROUP of mode Farm node by node; the others serve meanwhile. 'hasys cancel' spares who is left.",
+    default_timeout="1h",
+)  # fmt: skip
+resume = _make_simple_command(_OperationType.Resume, GROUP, "Switch the automatic failover of GROUP on again.")
+drain = _make_simple_command(
+    _OperationType.Drain, NODE, "Move everything away from NODE and give it nothing until 'hasys undrain'."
+)
+undrain = _make_simple_command(_OperationType.Undrain, NODE, "Let NODE be used again. Nothing moves back by itself.")
+
+
+def _complete_step(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+    """Complete STEP with the names of the group's resources."""
+    return [
+        name for name in fetch_object_names(ctx, RESOURCE_KINDS, ctx.params["group"]) if name.startswith(incomplete)
+    ]
+
+
+@click.command()
+@click.argument("group", type=GROUP)
+@click.argument("step", required=False, default="", shell_complete=_complete_step)
+@_operation_options
+def retry(group: str, step: str, reason: str, timeout: float) -> None:
+    """Retry the failed resources of GROUP.
+
+    With STEP, only that resource is retried. Running resources are not affected.
+    """
+    _execute(pb.OperationSpec(type=_OperationType.Retry, group=group, step=step, reason=reason), timeout)
+
+
+def restart_process(node: str, role: str, reason: str) -> None:
+    """Implement ``hasys node restart-process``, whose command is defined in a module that must not import the API."""
+    _execute(
+        pb.OperationSpec(type=_OperationType.RestartProcess, node=node, role=role, reason=reason),
+        _RESTART_TIMEOUT_SECONDS,
+    )
+
+
+def _confirm(question: str) -> None:
+    """Ask a question on stderr, and raise ``Abort`` on "no" or at the end of input.
+
+    At the end of input, a newline is printed to finish the prompt's line.
+    """
+    try:
+        confirmed = click.confirm(translate(question, err=True), err=True)
+    except click.Abort:
+        click.echo(err=True)
+        raise
+    if not confirmed:
+        raise click.Abort
+
+
+def _execute_or_override(spec: pb.OperationSpec, timeout: float, *, yes: bool) -> None:
+    """Run an operation normally or, if there is no majority, as a quorum override through the local guard.
+
+    :func:`run_operation` raises ``NoMajority`` and ``Unreached`` only if the operation was not stored, so it is never
+    performed twice.
+    """
+    try:
+        _execute(spec, timeout)
+    except (NoMajority, Unreached) as error:
+        if _is_dry_run():
+            raise
+        from hasys.cli.commands.quorum_override import OverrideRequest, override_quorum
+
+        active = spec.role != "standby"
+        override_quorum(OverrideRequest(spec.group, spec.node, active, spec.reason, yes, timeout), error)
+
+
+def _execute(spec: pb.OperationSpec, timeout: float) -> None:
+    """Run an operation and print its result, or print its forecast if ``--dry-run`` was given."""
+    with operation_errors(spec):
+        if _is_dry_run():
+            from hasys.cli.commands.what_if import print_dry_run
+
+            print_dry_run(spec, describe_operation(spec))
+            return
+        operation = run_with_client(lambda cluster: run_operation(cluster, spec, timeout))
+        print_message(format_outcome(spec, operation))
+
+
+@contextlib.contextmanager
+def operation_errors(spec: pb.OperationSpec) -> Iterator[None]:
+    """Re-raise validation and availability errors with a message that names the operation."""
+    description = describe_operation(spec)
+    try:
+        yield
+    except Invalid as invalid:
+        reason = "; ".join(fault.message for fault in invalid.faults) or str(invalid)
+        raise Refused(f"{description} is refused: {reason}") from None
+    except Unreached:
+        raise
+    except NoMajority as error:
+        raise NoMajority(f"no majority: {description} needs one: {str(error).removeprefix('no majority: ')}") from None
+    except Unavailable as error:
+        raise Unavailable(f"no majority: {description} needs one: {error}") from None
+
+
+def format_outcome(spec: pb.OperationSpec, operation: pb.Operation) -> str:
+    """Return a line such as ``switchover of web done in 140ms``. Raise ``Refused`` if the operation failed."""
+    description = describe_operation(spec)
+    elapsed = f" in {format_elapsed(operation.status.duration)}" if nanoseconds(operation.status.duration) else ""
+    if operation.status.state == "Failed":
+        raise Refused(f"{description} failed{elapsed}: {operation.status.message}")
+    note = f": {operation.status.message}" if operation.status.message else ""
+    return f"{description} done{elapsed}{note}"
+
+
+def describe_operation(spec: pb.OperationSpec) -> str:
+    """Return a short description of an operation, such as ``switchover of web to n2``."""
+    spellings = {"FenceConfirm": "fence-confirm"}
+    name = _OperationType.Name(spec.type)
+    subject = f" of {spec.group}" if spec.group else ""
+    if spec.cancels:
+        return f"cancel of {spec.cancels}"
+    if spec.type == _OperationType.RestartProcess:
+        return f"restart of the {spec.role} of {spec.node}"
+    if spec.role:
+        return f"{name.lower()}{subject} with {spec.node} as {spec.role}"
+    target = (f" to {spec.node}" if spec.group else f" of {spec.node}") if spec.node else ""
+    step = f" step {spec.step}" if spec.step else ""
+    return f"{spellings.get(name, name.lower())}{subject}{step}{target}"
+
+
+async def run_operation(cluster: ClusterClient, spec: pb.OperationSpec, timeout: float) -> pb.Operation:
+    """Create an operation, wait until it has finished, and return it.
+
+    A stored operation is carried out even if the client goes away. From then on, unreachable servers no longer imply
+    that nothing changed, so this function raises ``TimedOut``. The message states what is still in progress, or that
+    the result cannot be observed.
+    """
+    latest = await cluster.create_operation(spec)
+
+    async def follow() -> pb.Operation:
+        nonlocal latest
+        name = latest.metadata.name
+        if latest.status.state in _FINAL_STATES:
+            return latest
+        async for response in cluster.watch(["Operation"], spec.group):
+            for change in response.changes:
+                if change.object.operation.metadata.name == name:
+                    previous_message, latest = latest.status.message, change.object.operation
+                    if latest.status.state in _FINAL_STATES:
+                        return latest
+                    if latest.status.message not in ("", previous_message):  # Progress of a rolling restart.
+                        print_message(f"{translate(latest.status.message)}: 'hasys cancel {name}' spares the rest")
+        raise Refused(f"{describe_operation(spec)}: the watch ended before operation {name} did")
+
+    try:
+        async with asyncio.timeout(timeout):
+            return await follow()
+    except TimeoutError:
+        reason = latest.status.message or await _describe_blocker(cluster, spec.group)
+        state = f"{latest.status.state or 'Pending'}{f' ({reason})' if reason else ''}"
+        pending = f"{describe_operation(spec)} is still {state}; operation {latest.metadata.name}"
+        raise TimedOut(f"timed out after {timeout:g}s: {pending}") from None
+    except (Unavailable, Unknown) as error:
+        name, state = latest.metadata.name, latest.status.state or "Pending"
+        stored = f"{describe_operation(spec)} is stored as {name}, {state}"
+        raise TimedOut(f"{stored}; its end cannot be seen: {error}; look with: hasys get operation {name}") from None
+
+
+async def _describe_blocker(cluster: ClusterClient, group: str) -> str:
+    """Describe what the group is waiting for, including its resources in transition.
+
+    Returns "" if no server answers in time.
+    """
+    if not group:
+        return ""
+    with contextlib.suppress(HasysError, TimeoutError):
+        async with asyncio.timeout(_DIAGNOSIS_TIMEOUT_SECONDS):
+            status = await cluster.status(group)
+        in_transition = (r for g in status.groups for r in g.resources if r.state not in ("Running", "Stopped"))
+        parts = [
+            f"{r.kind}/{r.name} is {r.state} on {r.node}" + (r.message and f": {r.message}") for r in in_transition
+        ]
+        return "; ".join([*(g.reason for g in status.groups if g.reason), *parts])
+    return ""

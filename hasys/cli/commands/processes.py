@@ -1,0 +1,283 @@
+"""The commands that run the processes of a node, such as ``hasys node run`` and ``hasys store run``."""
+
+from __future__ import annotations
+
+import contextlib
+import signal
+import threading
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from hasys.cli.context import context_option
+from hasys.cli.terminal_encoding import decode_argument
+from hasys.config import NodeConfig
+from hasys.config.reading import load
+from hasys.model.errors import ConfigRefused
+from hasys.node.process_entry import hasys_command, run_guard, run_role
+
+_CONFIG_OPTION = click.option(
+    "--config", "path", required=True, type=click.Path(path_type=Path), metavar="FILE",
+    help="node.yaml, as 'hasys init' wrote it (or its folder).",
+)  # fmt: skip
+
+
+@click.group()
+def node() -> None:
+    """Run and inspect a whole node.
+
+    A node consists of the store, the guard and the agent, which run under a supervisor.
+    """
+
+
+@click.group()
+def witness() -> None:
+    """Run a witness, which votes but runs no groups."""
+
+
+@click.group()
+def store() -> None:
+    """Run the store process: consensus, API and controllers."""
+
+
+@click.group()
+def agent() -> None:
+    """Run the agent, which brings this node's resources into the desired state."""
+
+
+@click.group()
+def guard() -> None:
+    """Run the guard, which holds the node's lease and fences when it is lost."""
+
+
+@click.group()
+def telemetry() -> None:
+    """Run the exporter of metrics and traces.
+
+    It must be enabled in node.yaml. See 'hasys docs telemetry'.
+    """
+
+
+@click.group()
+def health() -> None:
+    """Run the health endpoint for external load balancers.
+
+    It reports whether a group is serving on this node, and must be enabled in node.yaml. See 'hasys docs
+    reference/health'.
+    """
+
+
+@node.command("run")
+@_CONFIG_OPTION
+def node_run(path: Path) -> int:
+    """Run the node in the foreground.
+
+    On SIGTERM or Ctrl-C, the node hands over its groups and then stops. A second Ctrl-C stops it immediately. If this
+    supervisor process is killed, the node keeps running, and the next supervisor adopts its processes.
+    """
+    config = load(path)
+    if config.me.role == "Witness":
+        raise ConfigRefused(f"{config.path}: {config.name} is a witness: use 'hasys witness run'")
+    return _supervise(config)
+
+
+def _complete_node(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+    """Complete NODE. The import is deferred because nothing else in this module needs the API."""
+    from hasys.cli.name_completion import fetch_object_names
+
+    return [name for name in fetch_object_names(ctx, ["Node"]) if name.startswith(incomplete)]
+
+
+@node.command("restart-process")
+@click.argument("name", metavar="NODE", shell_complete=_complete_node)
+@click.argument("role", type=click.Choice(["store", "guard", "agent"]))
+@click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Kept in the history.")
+@context_option
+def node_restart_process(name: str, role: str, reason: str) -> None:
+    """Restart one of hasys's own processes on NODE.
+
+    This command is for administrators only. 'hasys describe node NODE' lists the processes.
+
+    The programs of the groups are not affected. A process that hangs is killed after 5s. While the guard is down, the
+    node's addresses keep answering until its lease expires. Unless the machine is overloaded, the guard is back before
+    then.
+    """
+    from hasys.cli.commands.operations import restart_process
+
+    restart_process(name, role, reason)
+
+
+@node.command("inventory")
+@click.argument("name", metavar="NODE", shell_complete=_complete_node)
+@click.argument("paths", metavar="[PATH]...", nargs=-1)
+@click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
+@context_option
+def node_inventory(name: str, paths: Sequence[str], output: str) -> None:
+    """Show the inventory of NODE.
+
+    Lists its networks, disks, file systems, services and users. With PATH arguments, shows what exists at each path on
+    that node.
+    """
+    from hasys.cli.commands.inventory import print_inventory
+
+    print_inventory(name, paths, output)
+
+
+@witness.command("run")
+@_CONFIG_OPTION
+def witness_run(path: Path) -> int:
+    """Run the witness in the foreground until SIGTERM or Ctrl-C."""
+    config = load(path)
+    if config.me.role != "Witness":
+        raise ConfigRefused(f"{config.path}: {config.name} is no witness: use 'hasys node run'")
+    return _supervise(config)
+
+
+@node.command("hand-over", hidden=True)
+@_CONFIG_OPTION
+def node_hand_over(path: Path) -> None:
+    """Move this node's groups to other nodes before it stops. 'hasys node run' and systemd run this command."""
+    from hasys.node.shutdown_handover import hand_over
+
+    hand_over(load(path))
+
+
+@node.command("volume", hidden=True)
+@click.argument("step")
+@click.argument("arguments")
+def node_volume(step: str, arguments: str) -> None:
+    """Run one step of 'hasys volume' on this node. That command invokes this one on each node."""
+    from hasys.cli.commands.volume.node_steps import run_step
+
+    run_step(step, arguments)
+
+
+@store.command("hold")
+@_CONFIG_OPTION
+@click.option("--out", "file", required=True, type=click.Path(path_type=Path), metavar="FILE",
+              help="Where the last state is written, for 'hasys restore'.")  # fmt: skip
+def store_hold(path: Path, file: Path) -> None:
+    """Keep this member's store stopped until Ctrl-C.
+
+    The member's groups keep running until their leases expire. While the stores of all members are held, you can
+    migrate the state to or from etcd. See 'hasys docs reference/etcd'.
+    """
+    from hasys.cli.commands.store_hold import hold_store
+
+    stop_event = threading.Event()
+    for signum in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(signum, lambda *_: stop_event.set())
+    hold_store(load(path), file, stop_event)
+
+
+@store.command("run")
+@_CONFIG_OPTION
+def store_run(path: Path) -> None:
+    """Run the store process."""
+    from hasys.store.main import run
+
+    run_role("store", load(path), run)
+
+
+@agent.command("run")
+@_CONFIG_OPTION
+def agent_run(path: Path) -> None:
+    """Run the agent process."""
+    from hasys.reconciler.main import run
+
+    run_role("agent", load(path), run)
+
+
+@guard.command("run")
+@_CONFIG_OPTION
+def guard_run(path: Path) -> None:
+    """Run the guard process."""
+    run_guard(path)
+
+
+@guard.command("stand-in", hidden=True)
+@_CONFIG_OPTION
+def guard_stand_in(path: Path) -> None:
+    """Fence in place of the guard if it is not back before its lease expires. 'hasys renew' runs this command."""
+    from hasys.guard.restart_watchdog import run
+
+    run(load(path))
+
+
+@telemetry.command("run")
+@_CONFIG_OPTION
+def telemetry_run(path: Path) -> None:
+    """Run the telemetry process."""
+    from hasys.cli.optional_dependencies import requires_extra
+
+    with requires_extra("telemetry"):
+        from hasys.node.telemetry.main import run
+
+    run_role("telemetry", load(path), run)
+
+
+@health.command("run")
+@_CONFIG_OPTION
+def health_run(path: Path) -> None:
+    """Run the health process."""
+    from hasys.node.health.main import run
+
+    run_role("health", load(path), run)
+
+
+def member_roles(config: NodeConfig) -> tuple[str, ...]:
+    """Return the process roles of this member in start order.
+
+    An observer at the primary site has no store, and a witness has no guard and no agent.
+    """
+    store = ("store",) if config.me.has_store else ()
+    telemetry = ("telemetry",) if config.telemetry is not None else ()
+    health = ("health",) if config.health is not None else ()
+    return (*store, "guard", "agent", *telemetry, *health) if config.me.runs_groups else (*store, *telemetry)
+
+
+def _supervise(config: NodeConfig) -> int:
+    """Run the member's processes under a supervisor, and return its exit status."""
+    from hasys.node.supervisor import RoleSpec, Supervisor, SupervisorConfig
+
+    names = member_roles(config)
+    plan = SupervisorConfig(
+        roles=[
+            RoleSpec(
+                name,
+                hasys_command(config, name, "run"),
+                realtime=name == "guard",
+                vital=name == ("guard" if "guard" in names else "store"),
+                max_restart_delay=max_restart_delay(config, name),
+            )
+            for name in names
+        ],
+        run_dir=config.run_dir,
+        log=config.log,
+        hand_over_command=hasys_command(config, "node", "hand-over") if config.me.runs_groups else (),
+        on_stopped={"agent": lambda: _kill_remaining_groups(config)},
+    )
+    return Supervisor(plan).run()
+
+
+def max_restart_delay(config: NodeConfig, role: str) -> float:
+    """Return the longest delay, in seconds, before the process of ``role`` is restarted.
+
+    The process must be back well before others react to its absence. The guard fences if the agent stays away for the
+    grace period, and an address is blocked if the guard stays away for one TTL. Starting takes time as well, especially
+    on a busy machine.
+    """
+    timing = config.seed_timing()
+    delays = {"guard": timing.ttl / 5, "agent": timing.agent_grace / 10, "store": 2.0, "telemetry": 30.0, "health": 2.0}
+    return delays[role]
+
+
+def _kill_remaining_groups(config: NodeConfig) -> None:
+    """Kill the processes of groups that no other node took over, while the guard still holds the lease."""
+    from hasys.linux import cgroup
+
+    root = cgroup.mount_point()
+    if root is not None:
+        with contextlib.suppress(OSError):  # The guard keeps its plan and fences the rest on its next start.
+            cgroup.kill(cgroup.node_path(root, config.instance) / "groups")

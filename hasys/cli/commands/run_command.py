@@ -1,0 +1,50 @@
+"""The ``hasys run NODE -- COMMAND`` command."""
+
+from __future__ import annotations
+
+import click
+
+from hasys.api.schema.convert import parse_duration
+from hasys.cli.commands.operations import run_operation
+from hasys.cli.context import context_option
+from hasys.cli.name_completion import NODE
+from hasys.cli.session import run_with_client
+from hasys.cli.terminal_encoding import decode_argument
+from hasys.model.errors import Refused
+from hasys.v1 import objects_pb2 as pb
+
+TIMEOUT_MARGIN_SECONDS = 35.0
+"""How much longer than the remote command's own timeout the client waits for the result."""
+
+
+@click.command("run", context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
+@click.argument("node", type=NODE)
+@click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
+@click.option("--timeout", default="60s", metavar="DURATION", help="Then it is killed (default 60s, at most 1h).")
+@click.option("--user", default="", metavar="USER", help="As whom (default root).")
+@click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Kept in the history.")
+@context_option
+def run_command(node: str, command: tuple[str, ...], timeout: str, user: str, reason: str) -> None:
+    """Run COMMAND on NODE (administrators only).
+
+    Prints the end of the command's output. Options must come before NODE. Everything after NODE is the command, which
+    runs without a shell, as in: hasys run n1 -- systemctl restart nginx.
+
+    The history records the user, the command, its exit status and the last 4 KiB of its output. Exit status 1 means
+    that the command failed.
+    """
+    try:
+        limit = parse_duration(timeout)
+    except ValueError as e:
+        raise click.UsageError(f"--timeout: {e}") from None
+    argv = command[1:] if command[0] == "--" else command
+    if not argv:
+        raise click.UsageError("name a command: hasys run NODE -- COMMAND")
+    spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=argv, user=user, reason=reason)
+    spec.timeout.CopyFrom(limit)
+    operation = run_with_client(
+        lambda cluster: run_operation(cluster, spec, limit.ToNanoseconds() / 1e9 + TIMEOUT_MARGIN_SECONDS)
+    )
+    click.echo(operation.status.run.output, nl=False)
+    if operation.status.state == "Failed":
+        raise Refused(f"run of {node} failed: {operation.status.message}")

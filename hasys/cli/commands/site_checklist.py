@@ -1,0 +1,150 @@
+"""The ``hasys site checklist`` command, which prints a one-page disaster recovery checklist for this cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+import click
+from rich.cells import cell_len, set_cell_size
+
+from hasys.api.schema.addresses import applies_to_node
+from hasys.api.schema.errors import Invalid
+from hasys.cli.context import context_option
+from hasys.cli.language import translate
+from hasys.cli.session import ClusterClient, run_with_client
+from hasys.model.errors import Refused
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.site_switchover import FIRST_SITE_LABEL
+
+PAGE_COLUMNS = 78
+_MAX_SERVICES = 8
+"""The number of services that are listed individually. More would not fit on the page."""
+
+
+@click.command("checklist")
+@click.argument("site", default="")
+@click.option("--call", multiple=True, metavar="TEXT", help="Whom to call: 'Kim, 010-1234-5678'.")
+@context_option
+def checklist(site: str, call: Sequence[str]) -> None:
+    """Print a one-page checklist for the loss of the primary site.
+
+    The page lists the steps by which SITE takes over, and is meant for the server room. Print it while the cluster is
+    healthy, and again after each change: hasys site checklist | lp. For Korean, set HASYS_LANG=ko.
+    """
+    status, addresses, dns_names = run_with_client(_fetch_checklist_data)
+    for line in render_checklist(status, _choose_recovery_node(status, site), addresses, dns_names, call):
+        click.echo(line)
+
+
+async def _fetch_checklist_data(
+    cluster: ClusterClient,
+) -> tuple[api.StatusResponse, list[pb.VirtualIP], list[pb.DnsName]]:
+    addresses = [obj.virtual_ip for obj in (await cluster.list("VirtualIP")).objects]
+    dns_names = list[pb.DnsName]()
+    with suppress(Invalid):  # An older server does not know this kind.
+        dns_names = [obj.dns_name for obj in (await cluster.list("DnsName")).objects]
+    return await cluster.status(), addresses, dns_names
+
+
+def _choose_recovery_node(status: api.StatusResponse, site: str) -> api.NodeView:
+    """Return the node on which the operator is to run the recovery.
+
+    Raise ``Refused`` unless exactly one site matches.
+    """
+    remote_nodes = [node for node in status.nodes if node.site != status.cluster.home and node.role != "Witness"]
+    candidates = [node for node in remote_nodes if site in ("", node.site, node.name)]
+    if len({node.site for node in candidates}) != 1:
+        sites = ", ".join(sorted({node.site or node.name for node in remote_nodes}))
+        raise Refused(
+            f"which site shall take over: {sites}?"
+            if sites
+            else "all nodes stand at one site: 'hasys member add --site'"
+        )
+    return candidates[0]
+
+
+def render_checklist(
+    status: api.StatusResponse,
+    recovery_node: api.NodeView,
+    addresses: Sequence[pb.VirtualIP],
+    dns_names: Sequence[pb.DnsName],
+    contacts: Sequence[str],
+) -> Iterator[str]:
+    """Yield the lines of the checklist, which has at most 80 columns and 60 lines, also in Korean."""
+    cluster, primary_site = status.cluster, status.cluster.home or FIRST_SITE_LABEL
+    yield f"{translate('A SITE IS LOST: CHECKLIST')}   {cluster.name}   {cluster.time.ToDatetime():%Y-%m-%d}"
+    yield "=" * PAGE_COLUMNS
+    for site in (cluster.home, recovery_node.site):
+        site_nodes = [f"{node.name} {', '.join(node.addresses[:1])}" for node in status.nodes if node.site == site]
+        yield from _truncate(f"{set_cell_size(translate(site or FIRST_SITE_LABEL), 16)}  {'   '.join(site_nodes)}")
+    contact_fields = [*contacts, *["_" * 24] * max(0, 2 - len(contacts))]
+    yield from _truncate(f"{set_cell_size(translate('Call first'), 16)}  {'   '.join(contact_fields)}")
+    yield ""
+    yield f"1. {translate('IS IT REALLY LOST?')}"
+    yield from _step_lines(f"Call {primary_site}. Is it off, or is only the line between the sites cut?")
+    yield from _step_lines(
+        f"If {primary_site} still serves its clients: stop here, do nothing.", f"On {recovery_node.name}:"
+    )
+    yield "        hasys status"
+    yield from _note_lines("If somebody leads: stop here, nothing is lost.")
+    yield ""
+    yield f"2. {translate('ANOTHER SITE TAKES OVER')}"
+    yield from _step_lines(f"On {recovery_node.name}, as root. It says what is lost, and asks:")
+    yield "        hasys site recover"
+    yield from _note_lines("It waits for 10 minutes of silence. If you know that the others are off:")
+    yield "        hasys site recover --others-are-off"
+    yield from _step_lines("Each of these must be Running in 'hasys status':")
+    yield from _service_lines(status, recovery_node, addresses, dns_names)
+    yield ""
+    yield f"3. {translate('THE LOST SITE RETURNS')}"
+    yield from _step_lines("Switch its servers on. They make room by themselves, and copy.")
+    yield from _note_lines("While the line is cut its groups wait: no 'hasys site confirm' now.")
+    yield from _step_lines("If 'hasys status' says that both sites serve: on the one that shall end")
+    yield "        hasys site yield"
+    yield from _step_lines("When all nodes are Ready, at a quiet hour. It asks first:")
+    primary_node = next(
+        (node.name for node in status.nodes if node.site == cluster.home and node.role != "Witness"), ""
+    )
+    yield f"        hasys site move {cluster.home or primary_node}"
+    yield ""
+    yield translate("Done by ____________________   at ____________   decided by ____________________")
+
+
+def _service_lines(
+    status: api.StatusResponse,
+    recovery_node: api.NodeView,
+    addresses: Sequence[pb.VirtualIP],
+    dns_names: Sequence[pb.DnsName],
+) -> Iterator[str]:
+    site_nodes = {node.name for node in status.nodes if node.site == recovery_node.site}
+    recoverable = [group for group in status.groups if site_nodes & set(group.nodes)]
+    for group in recoverable[:_MAX_SERVICES]:
+        node = min(site_nodes & set(group.nodes))
+        group_addresses = [
+            ip.spec.address for ip in addresses if ip.metadata.group == group.name and applies_to_node(ip.spec, node)
+        ]
+        group_names = [name.spec.name for name in dns_names if name.metadata.group == group.name]
+        yield from _truncate(
+            f"        [ ] {group.name}   {'  '.join([*group_names, *(address.partition('/')[0] for address in group_addresses)])}"
+        )
+    if len(recoverable) > _MAX_SERVICES:
+        yield f"        [ ] {translate(f'and {len(recoverable) - _MAX_SERVICES} more')}"
+    unrecoverable = [group.name for group in status.groups if group not in recoverable]
+    if unrecoverable:
+        yield from _truncate(f"    {translate('Not there:')} {', '.join(unrecoverable)}")
+
+
+def _step_lines(*texts: str) -> Iterator[str]:
+    for text in texts:
+        yield f"[ ] {translate(text)}"
+
+
+def _note_lines(text: str) -> Iterator[str]:
+    yield f"    {translate(text)}"
+
+
+def _truncate(line: str) -> Iterator[str]:
+    """Yield the line truncated to the page width, so that a long list of names cannot break the layout."""
+    yield (line if cell_len(line) <= PAGE_COLUMNS else set_cell_size(line, PAGE_COLUMNS)).rstrip()

@@ -1,0 +1,150 @@
+"""The ``hasys status`` command."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Any
+
+import click
+from rich.console import Group as Stack
+from rich.console import RenderableType
+from rich.live import Live
+from rich.text import Text
+
+from hasys.cli.context import context_option
+from hasys.cli.language import translate
+from hasys.cli.name_completion import GROUP, argument_or_option, group_option
+from hasys.cli.output.printing import make_time_formatter, output_option, print_all, print_json, stdout_console
+from hasys.cli.output.status import render_status, status_json
+from hasys.cli.session import ClusterClient, run_with_client
+from hasys.model.errors import HasysError, NotFound
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+_EVENTS_SHOWN = 8
+
+_STALE_AFTER_SECONDS = 2.5
+"""The live view shows a warning after this long without an update. Updates normally arrive every second."""
+
+
+@click.command()
+@click.argument("name", metavar="[GROUP]", type=GROUP, required=False, default="")
+@group_option("The same as GROUP.")
+@click.option("-w", "--watch", is_flag=True, help="Live: follows every change until Ctrl-C.")
+@click.option("--repeat", is_flag=True, help="With -w -o json: each second too, as a sign of life.")
+@output_option("table", "json")
+@context_option
+def status(name: str, group: str, watch: bool, repeat: bool, output: str) -> None:
+    """Show the current state of the cluster, its nodes and its groups.
+
+    With GROUP, only that group is shown. With -o json -w, prints one JSON object per line at each change.
+    """
+    group = argument_or_option(name, group)
+    if repeat and not (watch and output == "json"):
+        raise click.UsageError("--repeat is for -w -o json")
+    if not watch:
+        run_with_client(lambda cluster: _print_once(cluster, group, output))
+    elif output == "json" or not stdout_console().is_terminal:
+        run_with_client(lambda cluster: _stream_changes(cluster, group, output, repeat=repeat))
+    else:
+        run_with_client(lambda cluster: _run_live_view(cluster, group))
+
+
+def _require_group(status: api.StatusResponse, group: str) -> api.StatusResponse:
+    """Return ``status``. Raise ``NotFound`` if ``group`` is given and does not exist."""
+    if group and not any(g.name == group for g in status.groups):
+        raise NotFound(f"Group/{group}: no such group")
+    return status
+
+
+async def _print_once(cluster: ClusterClient, group: str, output: str) -> None:
+    current = _require_group(await cluster.status(group), group)
+    if not current.cluster.quorum:
+        from hasys.cli.commands.quorum_override import merge_local_guard_status
+
+        await merge_local_guard_status(current)
+    if output == "json":
+        print_json(status_json(current))
+        if not current.cluster.quorum:
+            click.echo("hasys: warning: no majority: this is what one server has stored", err=True)
+    else:
+        print_all([render_status(current, time_formatter=make_time_formatter())])
+
+
+async def _stream_changes(cluster: ClusterClient, group: str, output: str, *, repeat: bool) -> None:
+    previous = ""
+    async for update in cluster.watch_status(group):
+        current = _require_group(update, group)
+        summary = _summary_line(current) if output != "json" else str(_without_volatile_fields(status_json(current)))
+        if summary == previous and not repeat:
+            continue  # Servers repeat the status every second as a keep-alive.
+        previous = summary
+        if output == "json":
+            print_json(status_json(current), compact=True)
+        else:
+            click.echo(summary)
+
+
+def _without_volatile_fields(status: dict[str, Any]) -> dict[str, Any]:
+    """Return the status without its timestamp and live metrics, which do not count as a change."""
+    nodes = [{key: value for key, value in node.items() if key != "figures"} for node in status["nodes"]]
+    cluster = {key: value for key, value in status["cluster"].items() if key != "time"}
+    return {**status, "cluster": cluster, "nodes": nodes}
+
+
+def _summary_line(status: api.StatusResponse) -> str:
+    """Return the one-line summary that is printed for each change when the output is not a terminal."""
+    nodes = " ".join(f"{n.name}={n.state}" for n in status.nodes)
+    groups = " ".join(f"{g.name}={g.phase}@{g.active or '-'}" for g in status.groups)
+    return f"leader={status.cluster.leader or '-'} {nodes} {groups}".rstrip()
+
+
+class _LiveView:
+    """The live status display, which shows the latest page and a warning when updates are overdue."""
+
+    def __init__(self, live: Live) -> None:
+        self._live = live
+        self._clock = asyncio.get_running_loop().time
+        self._page: RenderableType = ""
+        self._updated_at = self._clock()
+
+    def show(self, page: RenderableType) -> None:
+        """Display a new page."""
+        self._page, self._updated_at = page, self._clock()
+        self._live.update(page, refresh=True)
+
+    def warn_if_stale(self) -> None:
+        """Add a warning to the display if the next update is overdue."""
+        elapsed = self._clock() - self._updated_at
+        if elapsed > _STALE_AFTER_SECONDS:
+            note = Text("\n" + translate(f"no server has answered for {elapsed:.0f} s; trying on"), style="bold red")
+            self._live.update(Stack(self._page, note), refresh=True)
+
+
+async def _run_live_view(cluster: ClusterClient, group: str) -> None:
+    """Redraw the status at each change. While no server answers, the last page stays visible with a warning."""
+    first = _require_group(await cluster.status(group), group)
+    with Live(console=stdout_console(), auto_refresh=False) as live:
+        view = _LiveView(live)
+        view.show(render_status(first))
+
+        async def follow() -> None:
+            async for update in cluster.watch_status(group):
+                view.show(
+                    render_status(
+                        _require_group(update, group), await _latest_events(cluster, group), make_time_formatter()
+                    )
+                )
+
+        follow_task = asyncio.ensure_future(follow())
+        while not (await asyncio.wait((follow_task,), timeout=1.0))[0]:
+            view.warn_if_stale()
+        await follow_task
+
+
+async def _latest_events(cluster: ClusterClient, group: str) -> list[pb.Event]:
+    with suppress(HasysError):
+        response = await cluster.list("Event", group, limit=_EVENTS_SHOWN)
+        return sorted((o.event for o in response.objects), key=lambda e: e.metadata.resource_version)
+    return []

@@ -1,0 +1,66 @@
+"""The ``hasys store hold`` command, which keeps a member's store stopped while the cluster state is migrated."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import threading
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from hasys.cli.language import echo
+from hasys.config import NodeConfig
+from hasys.model.errors import Refused
+from hasys.store.raft.journal import JOURNAL_FILE
+from hasys.store.restore import encode_backup
+from hasys.store.write_hold import read_local_state
+from hasys.util.files import replace_file
+from hasys.util.role_lock import AlreadyRunning, RoleLock
+
+KILL_AFTER_SECONDS, GIVE_UP_SECONDS = 5.0, 15.0
+"""Time after which a store that was asked to stop is killed, and time after which the command fails."""
+POLL_SECONDS = 0.02
+
+
+def hold_store(config: NodeConfig, file: Path, stop_event: threading.Event) -> None:
+    """Stop the member's store, write its final state to ``file``, and hold its role lock until ``stop_event`` is set.
+
+    Raises ``HasysError``, after which the store is started again.
+    """
+    if not config.me.has_store:
+        raise Refused(f"{config.name} has no store")
+    _seize_role_lock(RoleLock(config.run_dir, "store"))
+    if config.etcd is None or (config.data_dir / JOURNAL_FILE).exists():  # The state has not moved to etcd yet.
+        backup = read_local_state(config)
+    else:
+        from hasys.store.etcd.initial_state import read_last_state
+
+        backup = asyncio.run(read_last_state(config))
+    try:
+        replace_file(file, encode_backup(backup))
+    except OSError as e:
+        raise Refused(f"{file}: {e.strerror}") from None
+    echo(
+        f"{file}: version {backup.header.resource_version}; the store of {config.name} is held: Ctrl-C starts it again"
+    )
+    stop_event.wait()
+
+
+def _seize_role_lock(lock: RoleLock) -> None:
+    """Stop the store and take its role lock, so that the supervisor adopts this process instead of starting a store."""
+    started = time.monotonic()
+    signaled_pid = 0
+    while True:
+        with suppress(AlreadyRunning):
+            lock.acquire()
+            return
+        holder, elapsed = lock.holder(), time.monotonic() - started
+        if elapsed > GIVE_UP_SECONDS:
+            raise Refused("the store does not end: look at it with 'hasys logs'")
+        if holder is not None and (holder.pid != signaled_pid or elapsed > KILL_AFTER_SECONDS):
+            signaled_pid = holder.pid
+            with suppress(ProcessLookupError):
+                os.kill(holder.pid, signal.SIGKILL if elapsed > KILL_AFTER_SECONDS else signal.SIGTERM)
+        time.sleep(POLL_SECONDS)

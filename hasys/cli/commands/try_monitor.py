@@ -1,0 +1,103 @@
+"""The ``hasys try`` command, which runs a stored or not yet stored monitor once and prints the result."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any
+
+import click
+from rich.text import Text
+
+from hasys.api.schema.convert import format_duration
+from hasys.api.schema.manifest import load
+from hasys.api.schema.monitor_rules import monitored_nodes
+from hasys.cli import exit_codes
+from hasys.cli.context import context_option
+from hasys.cli.language import translate
+from hasys.cli.manifest_sources import file_option, read_manifest_files
+from hasys.cli.name_completion import NODE, ObjectNameParam, group_option
+from hasys.cli.object_selection import Selection, parse_targets, raise_if_not_found
+from hasys.cli.output.printing import format_elapsed, output_option, pick_fields, print_json, print_table
+from hasys.cli.session import ClusterClient, run_with_client
+from hasys.model.errors import Refused
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+
+@click.command("try")
+@click.argument("monitors", metavar="[MONITOR]...", nargs=-1, type=ObjectNameParam("Monitor"))
+@file_option(required=False)
+@group_option("The group it belongs to, when several have the name.")
+@click.option("--node", type=NODE, default="", metavar="NODE", help="Where to look. Default: where it would look now.")
+@output_option("table", "json")
+@context_option
+def try_(monitors: Sequence[str], names: Sequence[str], group: str, node: str, output: str) -> int:
+    """Run a MONITOR once and show the result.
+
+    With -f, runs the monitors of a manifest, which need not be stored. The results trigger no action. Exit status 1
+    means that at least one monitor failed.
+    """
+    if bool(monitors) == bool(names):
+        raise click.UsageError("give MONITOR..., or -f FILE")
+    return run_with_client(lambda cluster: _try_monitors(cluster, monitors, names, group, node, output))
+
+
+async def _try_monitors(
+    cluster: ClusterClient, names: Sequence[str], files: Sequence[str], group: str, node: str, output: str
+) -> int:
+    if files:
+        monitors = [obj.monitor for obj in load(read_manifest_files(files)).objects if obj.HasField("monitor")]
+        if not monitors:
+            raise Refused("there is no monitor in this input")
+    else:
+        objects, not_found = await Selection(parse_targets(["monitor", *names]), group).fetch_named(cluster)
+        raise_if_not_found(not_found)
+        monitors = [obj.monitor for obj in objects]
+    checks = [
+        (checked, target_node)
+        for checked in monitors
+        for target_node in ([node] if node else await _monitor_nodes(cluster, checked))
+    ]
+    responses = await asyncio.gather(
+        *(
+            cluster.try_monitor(
+                target_node, checked.metadata.group, checked.metadata.name, checked.spec if files else None
+            )
+            for checked, target_node in checks
+        )
+    )
+    results = [(checked, response) for (checked, _), response in zip(checks, responses, strict=True)]
+    if output == "json":
+        print_json([_result_json(monitor, response) for monitor, response in results])
+    else:
+        rows: list[list[str | Text]] = [
+            [monitor.metadata.name, response.node, _result_cell(response), format_elapsed(response.took)]
+            for monitor, response in results
+        ]
+        print_table(("MONITOR", "NODE", "RESULT", "TOOK"), rows)
+    return exit_codes.REFUSED if any(response.trouble for _, response in results) else 0
+
+
+async def _monitor_nodes(cluster: ClusterClient, monitor: pb.Monitor) -> list[str]:
+    """Return the nodes on which the monitor would currently run."""
+    group = (await cluster.get("Group", monitor.metadata.group)).group
+    return monitored_nodes(
+        monitor.spec, [candidate.name for candidate in group.spec.nodes], group.status.assignment.node
+    )
+
+
+def _result_cell(response: api.TryMonitorResponse) -> Text:
+    message = translate(response.trouble) if response.trouble else translate("all is well")
+    return Text(
+        f"{message} ({response.detail})" if response.detail else message, style="red" if response.trouble else "green"
+    )
+
+
+def _result_json(monitor: pb.Monitor, response: api.TryMonitorResponse) -> dict[str, Any]:
+    """Return the JSON representation of a monitor's result, as documented in docs/reference/json.md."""
+    return {
+        **pick_fields(monitor.metadata, "group", "name"),
+        **pick_fields(response, "node", "trouble", "detail"),
+        "took": format_duration(response.took),
+    }

@@ -1,0 +1,241 @@
+"""The ``hasys volume`` commands, from creating a replicated volume on empty disks to resolving a split brain."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import click
+
+from hasys.api.schema.formats import check_label as label_fault
+from hasys.cli.context import context_option
+from hasys.cli.name_completion import GROUP, NODE, fetch_object_names
+from hasys.cli.output.printing import output_option
+from hasys.cli.session import DurationParam, run_with_client
+from hasys.node.volumes.plan import DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS
+
+
+class SizeType(click.ParamType[int]):
+    """A size such as ``500M``, ``10G`` or ``1T``, in the binary units of ``lvcreate`` and ``truncate``."""
+
+    name = "size"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Return the size in bytes."""
+        text = str(value).upper().removesuffix("B").removesuffix("I")
+        unit = "KMGT".find(text[-1:]) + 1
+        if not text[:-1].isdecimal() or not unit or not int(text[:-1]):
+            self.fail(f"{value}: write a size like 500M, 10G or 1T", param, ctx)
+        return int(text[:-1]) * (1 << 10 * unit)
+
+
+class VolumeNameType(click.ParamType[str]):
+    """The name of a volume, with shell completion from the cluster."""
+
+    name = "volume"
+
+    def shell_complete(
+        self, ctx: click.Context, param: click.Parameter, incomplete: str
+    ) -> list[click.shell_completion.CompletionItem]:
+        from click.shell_completion import CompletionItem
+
+        return [
+            CompletionItem(name)
+            for name in fetch_object_names(ctx, ["ReplicatedVolume"])
+            if name.startswith(incomplete)
+        ]
+
+
+VOLUME = VolumeNameType()
+DEFAULT_BACKUP_DIR = "/var/lib/hasys/set-aside"
+_GROUP_OPTION = click.option(
+    "-g", "--group", type=GROUP, default="", metavar="GROUP", help="Its group, if several have one."
+)
+
+
+def _parse_per_node(option: str, arguments: Sequence[str]) -> dict[str, str]:
+    """Parse arguments such as ``n1=/dev/sdb1`` into values by node. The key "" holds a value for every node."""
+    values = {}
+    for argument in arguments:
+        node, equals, value = argument.partition("=")
+        values[node if equals else ""] = value if equals else argument
+    if len(values) < len(arguments) or "" in values.values():
+        raise click.UsageError(f"{option}: once for both nodes, or once for each as in n1=...")
+    return values
+
+
+@click.group("volume")
+def volume() -> None:
+    """Manage volumes that DRBD replicates between two nodes.
+
+    \b
+    hasys volume create data -g shop --mount /srv/shop --disk /dev/sdb1
+    hasys volume status
+    """
+
+
+@volume.command()
+@click.argument("name")
+@click.option("-g", "--group", type=GROUP, required=True, metavar="GROUP", help="Whose node mounts it; made if new.")
+@click.option("--mount", required=True, metavar="FOLDER", help="Where, on the node that has the group.")
+@click.option(
+    "--disk", "disks", multiple=True, metavar="[NODE=]PATH", help="An empty partition, disk or logical volume."
+)
+@click.option("--size", type=SizeType(), metavar="SIZE", help="Instead: a file of this size on each node.")
+@click.option("--fs", type=click.Choice(FILE_SYSTEMS), default="ext4", show_default=True, help="File system.")
+@click.option(
+    "--address", "addresses", multiple=True, metavar="NODE=IP", help="For the replication: a network of its own."
+)
+@click.option(
+    "--reconnect", type=DurationParam(), default=f"{DEFAULT_RECONNECT_SECONDS}s", show_default=True, metavar="DURATION",
+    help="Between two attempts to find a lost copy; there is no last one.",
+)  # fmt: skip
+@context_option
+def create(
+    name: str, group: str, mount: str, disks: Sequence[str], size: int | None, fs: str, addresses: Sequence[str],
+    reconnect: float,
+) -> None:  # fmt: skip
+    """Create a replicated volume for a group to mount.
+
+    The volume NAME gets a replica on both nodes of GROUP. Both nodes are checked before anything changes, and a disk
+    that is not empty is refused. If the command is interrupted, run it again to resume.
+
+    \b
+    hasys volume create data -g shop --mount /srv/shop --disk /dev/sdb1
+    hasys volume create data -g shop --mount /srv/shop --disk n1=/dev/sdb1 --disk n2=/dev/vg0/data
+    hasys volume create data -g shop --mount /srv/shop --size 10G
+    """
+    from hasys.cli.commands.volume.create import VolumeRequest
+    from hasys.cli.commands.volume.create import create as make
+
+    if fault := label_fault(name) or label_fault(group):
+        raise click.UsageError(fault)
+    if bool(disks) == bool(size):
+        raise click.UsageError("name the disks (--disk /dev/sdb1), or the size of a file on each node (--size 10G)")
+    if not 1 <= reconnect <= 120:
+        raise click.UsageError("--reconnect: between 1s and 2m")
+    by_node = _parse_per_node("--address", addresses)
+    if "" in by_node:
+        raise click.UsageError("--address: one for each node, as in n1=192.0.2.11")
+    request = VolumeRequest(
+        name, group, mount, fs, _parse_per_node("--disk", disks), size or 0, by_node, int(reconnect)
+    )
+    run_with_client(lambda cluster: make(cluster, request))
+
+
+@volume.command()
+@click.argument("name", type=VOLUME, default="")
+@_GROUP_OPTION
+@output_option("table", "json")
+@context_option
+def status(name: str, group: str, output: str) -> None:
+    """Show the state of replicated volumes.
+
+    Lists the role, disk state and connection state on each node, the amount of data that is out of sync, and the time
+    left to resync it. Without NAME, shows all volumes.
+    """
+    from hasys.cli.commands.volume import status as view
+
+    run_with_client(lambda cluster: view.print_status(cluster, name, group, output))
+
+
+@volume.command()
+@click.argument("name", type=VOLUME)
+@_GROUP_OPTION
+@click.option("--tries", type=click.IntRange(1, 100), default=3, show_default=True, help="How often.")
+@click.option(
+    "--every", type=DurationParam(), default="10s", show_default=True, metavar="DURATION", help="Time of each."
+)
+@context_option
+def connect(name: str, group: str, tries: int, every: float) -> None:
+    """Reconnect the nodes after DRBD has given up (StandAlone).
+
+    After a network outage DRBD reconnects by itself, at the interval set by 'hasys volume create --reconnect'.
+    """
+    from hasys.cli.commands.volume import repair
+    from hasys.workflows.volumes.remote_steps import with_volume
+
+    run_with_client(
+        lambda cluster: with_volume(cluster, name, group, lambda info: repair.connect(cluster, info, tries, every))
+    )
+
+
+@volume.command()
+@click.argument("name", type=VOLUME)
+@_GROUP_OPTION
+@click.option("--victim", type=NODE, required=True, metavar="NODE", help="Whose changes are set aside.")
+@click.option("--aside", default=DEFAULT_BACKUP_DIR, show_default=True, metavar="FOLDER", help="Where, on that node.")
+@context_option
+def resolve(name: str, group: str, victim: str, aside: str) -> None:
+    """Resolve a split brain, saving the victim's data in an image.
+
+    The volume continues with the other node's data. Nothing is discarded before the image is complete. If there is not
+    enough space for the image, nothing is discarded at all.
+    """
+    from hasys.cli.commands.volume import repair
+    from hasys.workflows.volumes.remote_steps import with_volume
+
+    if not aside.startswith("/"):
+        raise click.UsageError(f"--aside {aside}: write the whole path")
+    run_with_client(
+        lambda cluster: with_volume(cluster, name, group, lambda info: repair.resolve(cluster, info, victim, aside))
+    )
+
+
+@volume.command()
+@click.argument("name", type=VOLUME)
+@_GROUP_OPTION
+@click.option("--repair", is_flag=True, help="Take the blocks that differ from the Active.")
+@context_option
+def verify(name: str, group: str, repair: bool) -> None:
+    """Compare all blocks of both replicas while the volume is in use.
+
+    The exit status is 1 if blocks differ.
+    """
+    from hasys.cli.commands.volume import repair as repair_module
+    from hasys.workflows.volumes.remote_steps import with_volume
+
+    run_with_client(
+        lambda cluster: with_volume(
+            cluster, name, group, lambda info: repair_module.verify(cluster, info, repair=repair)
+        )
+    )
+
+
+@volume.command()
+@click.argument("name", type=VOLUME)
+@_GROUP_OPTION
+@click.option("--size", type=SizeType(), metavar="SIZE", help="New size of its files or logical volumes.")
+@context_option
+def grow(name: str, group: str, size: int | None) -> None:
+    """Grow the file system while it is in use.
+
+    If the volume is on partitions or whole disks, enlarge them on both nodes first and omit --size.
+    """
+    from hasys.cli.commands.volume import resize_remove
+    from hasys.workflows.volumes.remote_steps import with_volume
+
+    run_with_client(
+        lambda cluster: with_volume(cluster, name, group, lambda info: resize_remove.grow(cluster, info, size or 0))
+    )
+
+
+@volume.command()
+@click.argument("name", type=VOLUME)
+@_GROUP_OPTION
+@click.option("--erase", default="", metavar="NAME", help="Its data too, on both nodes: type its name once more.")
+@context_option
+def remove(name: str, group: str, erase: str) -> None:
+    """Remove a volume from its group and from DRBD.
+
+    The data stays on both disks and can be mounted, unless you pass --erase.
+
+    \b
+    hasys volume remove data
+    hasys volume remove data --erase data
+    """
+    from hasys.cli.commands.volume import resize_remove
+
+    if erase not in ("", name):
+        raise click.UsageError(f"--erase {erase}: to erase the data of {name} type --erase {name}")
+    run_with_client(lambda cluster: resize_remove.remove(cluster, name, group, erase=bool(erase)))

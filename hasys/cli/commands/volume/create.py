@@ -1,0 +1,234 @@
+"""The implementation of ``hasys volume create``.
+
+The command checks both nodes, provisions a replica on each, initializes the first replica, and finally creates the
+volume object.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from hasys.api.schema.errors import Invalid
+from hasys.api.schema.kinds import wrap
+from hasys.cli.commands.new.common import eligible_nodes
+from hasys.cli.output.printing import print_message
+from hasys.cli.session import ClusterClient
+from hasys.model.errors import Refused
+from hasys.node.volumes.host import IMAGE_DIR
+from hasys.node.volumes.plan import (
+    ReplicaPlan,
+    VolumePlan,
+    allocate_numbers,
+    find_conflicts,
+    format_size,
+    from_json,
+    loop_device,
+)
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.volumes.remote_steps import MAX_STEP_SECONDS, list_volumes, run_remote_step
+
+SIZE_TOLERANCE_BYTES = 1 << 26
+"""The difference between the two disk sizes up to which no notice is printed."""
+PLACEHOLDER_MINOR = (1 << 20) - 1
+"""The highest possible minor number. It stands in for the real one until that is chosen."""
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeRequest:
+    """The options of ``hasys volume create``."""
+
+    name: str
+    group: str
+    mount: str
+    fs: str
+    disks: Mapping[str, str]
+    """The disk of each node, by node name. The key "" holds a disk for every node."""
+    size: int
+    """The size in bytes of the image file on each node, if no disks are given."""
+    addresses: Mapping[str, str]
+    reconnect: int
+
+
+async def create(cluster: ClusterClient, request: VolumeRequest) -> None:
+    """Create the volume, skipping the steps that an interrupted command has completed. Raises ``HasysError``."""
+    description = f"create {request.name}"
+    group, nodes = await _resolve_group(cluster, request)
+    if any(volume.group == request.group for volume in await list_volumes(cluster, request.name)):
+        print_message(f"{request.name} is there already: hasys volume status {request.name}")
+        return
+    await _apply(cluster, build_objects(request, PLACEHOLDER_MINOR, group), dry_run=True)
+    replies = await check_nodes(cluster, request, nodes, description)
+    plan = build_plan(request, await replication_addresses(cluster, request, nodes), replies)
+    source = (await _active_node(cluster, request.group) if group is None else "") or nodes[0]
+    await provision_replicas(cluster, plan, nodes, source, description)
+    await _apply(cluster, build_objects(request, plan.minor, group))
+    print_message(f"{request.name} is made, for the group {request.group} at {request.mount}")
+    other = next(node for node in nodes if node != source)
+    print_message(f"  {other} gets its copy now, while {source} can be used: hasys volume status {request.name}")
+
+
+async def provision_replicas(
+    cluster: ClusterClient, plan: VolumePlan, nodes: Sequence[str], source: str, description: str
+) -> None:
+    """Create a replica on each node, and a file system on ``source``, whose data is authoritative.
+
+    Raises :class:`Refused`.
+    """
+    for node in nodes:
+        replica = plan.replica_on(node)
+        print_message(f"{node}: {replica.image or replica.disk}")
+    plan_json = plan.to_json()
+    await asyncio.gather(
+        *(
+            run_remote_step(cluster, node, "make", description, MAX_STEP_SECONDS, text=plan_json, node=node)
+            for node in nodes
+        )
+    )
+    await run_remote_step(cluster, source, "first", description, MAX_STEP_SECONDS, text=plan_json)
+
+
+async def check_nodes(
+    cluster: ClusterClient, request: VolumeRequest, nodes: Sequence[str], description: str
+) -> dict[str, Any]:
+    """Run the ``check`` step on each node and return the replies by node.
+
+    Raises :class:`Refused` with the problems of all nodes.
+    """
+    calls = [
+        run_remote_step(
+            cluster,
+            node,
+            "check",
+            description,
+            name=request.name,
+            disk=requested_disk(request, node),
+            size=request.size,
+            fs=request.fs,
+        )
+        for node in nodes
+    ]
+    replies = await asyncio.gather(*calls, return_exceptions=True)
+    if faults := [str(reply) for reply in replies if isinstance(reply, Refused)]:
+        raise Refused("\n".join(faults))
+    for reply in replies:
+        if isinstance(reply, BaseException):
+            raise reply
+    return dict(zip(nodes, replies, strict=True))
+
+
+def requested_disk(request: VolumeRequest, node: str) -> str:
+    return request.disks.get(node) or request.disks.get("", "")
+
+
+def build_plan(request: VolumeRequest, addresses: Mapping[str, str], replies: Mapping[str, Any]) -> VolumePlan:
+    """Return the plan left by an interrupted command if there is one, otherwise a new plan. Raises :class:`Refused`."""
+    versions = {node: reply["drbd"] for node, reply in replies.items()}
+    if len(set(versions.values())) > 1:
+        summary = ", ".join(f"{node} has DRBD {version}" for node, version in versions.items())
+        raise Refused(f"{summary}: install the same on both")
+    if len({reply["host"] for reply in replies.values()}) < len(replies):
+        raise Refused("both nodes call themselves the same (hostname): DRBD needs two names")
+    existing = [from_json(reply["plan"]) for reply in replies.values() if "plan" in reply]
+    minor, port = allocate_numbers(
+        {n for reply in replies.values() for n in reply["minors"]},
+        {n for reply in replies.values() for n in reply["ports"]},
+    )
+    image = "" if request.disks else str(IMAGE_DIR / f"{request.name}.img")
+    replicas = tuple(
+        ReplicaPlan(
+            node, reply["host"], addresses[node], reply.get("disk") or _backing_device(request, node, minor), image
+        )
+        for node, reply in replies.items()
+    )
+    plan = VolumePlan(
+        request.name, minor, port, request.fs, request.reconnect, next(iter(versions.values())), request.size, replicas
+    )
+    if existing:
+        if conflicts := [*find_conflicts(plan, existing[0])]:
+            raise Refused(
+                f"{request.name} was begun as another volume: {', '.join(conflicts)}: hasys volume remove {request.name}"
+            )
+        return existing[0]
+    sizes = {node: reply["size"] for node, reply in replies.items() if "size" in reply}
+    if sizes and max(sizes.values()) - min(sizes.values()) > SIZE_TOLERANCE_BYTES:
+        largest = max(sizes, key=lambda node: sizes[node])
+        print_message(
+            f"{largest} has the larger disk: {format_size(max(sizes.values()) - min(sizes.values()))} of it stay unused"
+        )
+    return plan
+
+
+def _backing_device(request: VolumeRequest, node: str, minor: int) -> str:
+    return requested_disk(request, node) or loop_device(minor)
+
+
+def build_objects(request: VolumeRequest, minor: int, group: pb.Group | None) -> Sequence[pb.Object]:
+    """Return the objects to apply. ``group`` is the group to create, or None if it exists."""
+    volume = pb.ReplicatedVolume()
+    volume.metadata.name, volume.metadata.group = request.name, request.group
+    volume.spec.drbd_resource, volume.spec.device = request.name, f"/dev/drbd{minor}"
+    volume.spec.mount_point, volume.spec.fs_type = request.mount, request.fs
+    return [*([wrap(group)] if group is not None else []), wrap(volume)]
+
+
+async def _apply(cluster: ClusterClient, objects: Sequence[pb.Object], *, dry_run: bool = False) -> None:
+    try:
+        await cluster.apply(objects, dry_run=dry_run)
+    except Invalid as error:
+        raise Refused("; ".join(fault.message for fault in error.faults) or str(error)) from None
+
+
+async def _resolve_group(cluster: ClusterClient, request: VolumeRequest) -> tuple[pb.Group | None, Sequence[str]]:
+    """Return the group to create (None if it exists) and its two nodes, the preferred one first.
+
+    Raises :class:`Refused`.
+    """
+    existing = [
+        item.group for item in (await cluster.list("Group")).objects if item.group.metadata.name == request.group
+    ]
+    if existing:
+        nodes = [node.name for node in sorted(existing[0].spec.nodes, key=lambda node: -node.priority)]
+    else:
+        named = [node for node in request.disks if node]
+        nodes = named if len(named) == 2 else list(await _default_nodes(cluster))
+    if unknown := {node for node in (*request.disks, *request.addresses) if node} - set(nodes):
+        raise Refused(f"{', '.join(sorted(unknown))} is no node of {request.group}: use {', '.join(nodes)}")
+    if len(nodes) != 2:
+        raise Refused(
+            f"a replicated volume has two nodes, not {len(nodes)}: {', '.join(nodes)};"
+            " a ReplicatedDirectory has a copy on each, also at another site"
+        )
+    if existing:
+        return None, nodes
+    group = pb.Group()
+    group.metadata.name = request.group
+    for number, node in enumerate(nodes):
+        group.spec.nodes.add(name=node, priority=100 - 10 * number)
+    return group, nodes
+
+
+async def _default_nodes(cluster: ClusterClient) -> Sequence[str]:
+    """Return the nodes for a new group: those of the only site that has exactly two, or else all eligible nodes."""
+    sites = {item.node.metadata.name: item.node.spec.site for item in (await cluster.list("Node")).objects}
+    nodes = await eligible_nodes(cluster)
+    by_site = [[node for node in nodes if sites[node] == site] for site in dict.fromkeys(sites.values())]
+    pairs = [names for names in by_site if len(names) == 2]
+    return pairs[0] if len(pairs) == 1 else nodes
+
+
+async def replication_addresses(
+    cluster: ClusterClient, request: VolumeRequest, nodes: Sequence[str]
+) -> Mapping[str, str]:
+    """Return each node's replication address: the requested one, or else the node's first address."""
+    node_addresses = {
+        item.node.metadata.name: item.node.spec.addresses for item in (await cluster.list("Node")).objects
+    }
+    return {node: request.addresses.get(node) or node_addresses[node][0] for node in nodes}
+
+
+async def _active_node(cluster: ClusterClient, group: str) -> str:
+    """Return the node on which the group runs, or "" if there is none."""
+    return next((view.active for view in (await cluster.status(group)).groups if view.name == group), "")

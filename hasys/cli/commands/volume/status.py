@@ -1,0 +1,103 @@
+"""The implementation of ``hasys volume status``, which shows the replicas as each node reports them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from hasys.cli.output.printing import print_json, print_message, print_table
+from hasys.cli.session import ClusterClient
+from hasys.model.drbd import STAND_ALONE
+from hasys.model.errors import NotFound, Refused
+from hasys.node.volumes.plan import format_size
+from hasys.workflows.volumes.remote_steps import VolumeInfo, list_volumes, run_remote_step
+
+COLUMNS = ("VOLUME", "NODE", "ROLE", "DISK", "CONNECTION", "DIFFERS", "LEFT")
+
+
+async def print_status(cluster: ClusterClient, name: str, group: str, output: str) -> None:
+    """Print the state of the matching volumes. Raises :class:`NotFound`."""
+    matches = await list_volumes(cluster, name, group)
+    if name and not matches:
+        raise NotFound(f"there is no replicated volume {name}: hasys volume status lists them")
+    reports = await asyncio.gather(*(query_states(cluster, volume) for volume in matches))
+    if output == "json":
+        print_json([json_document(volume, by_node) for volume, by_node in zip(matches, reports, strict=True)])
+        return
+    if not matches:
+        print_message("no replicated volumes: hasys volume create makes one")
+        return
+    print_table(
+        COLUMNS, [row for volume, by_node in zip(matches, reports, strict=True) for row in table_rows(volume, by_node)]
+    )
+    for volume, report in zip(matches, reports, strict=True):
+        for line in hint_lines(volume, report):
+            print_message(line)
+
+
+async def query_states(cluster: ClusterClient, volume: VolumeInfo) -> dict[str, Any]:
+    """Return the state that each node reports. The entry of a node whose step fails has only the key ``down``."""
+
+    async def query_node(node: str) -> Any:
+        try:
+            return await run_remote_step(
+                cluster,
+                node,
+                "state",
+                f"status {volume.name}",
+                30,
+                resource=volume.spec.drbd_resource,
+                device=volume.spec.device,
+            )
+        except Refused as e:
+            return {"down": str(e).removeprefix(f"{node}: ")}
+
+    return dict(zip(volume.nodes, await asyncio.gather(*map(query_node, volume.nodes)), strict=True))
+
+
+def table_rows(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[Sequence[str]]:
+    """Yield one table row for each node."""
+    for node, state in by_node.items():
+        if "down" in state:
+            yield volume.name, node, "-", "-", "-", "-", "-"
+            continue
+        for peer in state["peers"]:
+            amount = format_size(peer["behind"] * 1024) if peer["behind"] else "-"
+            time_left = "-" if peer["left"] is None else format_time_left(peer["left"])
+            yield volume.name, node, state["role"], state["disk"], peer["state"], amount, time_left
+
+
+def format_time_left(seconds: int) -> str:
+    """Format a duration as ``1h12m``, ``3m20s`` or ``8s``."""
+    minutes, rest = divmod(seconds, 60)
+    if minutes >= 60:
+        return f"{minutes // 60}h{minutes % 60}m"
+    return f"{minutes}m{rest}s" if minutes else f"{rest}s"
+
+
+def hint_lines(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[str]:
+    """Yield the problems of a volume, with a suggested command where there is one."""
+    for node, state in by_node.items():
+        if "down" in state:
+            yield f"{volume.name} on {node}: {state['down']}"
+    standalone = [
+        node for node, state in by_node.items() if any(p["state"] == STAND_ALONE for p in state.get("peers", ()))
+    ]
+    if standalone:
+        yield f"{volume.name} is not replicated: {', '.join(standalone)} gave up: hasys volume connect {volume.name}"
+
+
+def json_document(volume: VolumeInfo, by_node: dict[str, Any]) -> dict[str, Any]:
+    """Return the volume's state for JSON output, with amounts in bytes and times in seconds."""
+    nodes: list[dict[str, Any]] = []
+    for node, state in by_node.items():
+        if "down" in state:
+            nodes.append({"name": node, "message": state["down"]})
+            continue
+        peer: dict[str, Any] = state["peers"][0] if state["peers"] else {"state": "", "behind": 0, "left": None}
+        nodes.append({
+            "name": node, "role": state["role"], "disk": state["disk"], "connection": peer["state"],
+            "size": state["size"] * 1024, "outOfSync": peer["behind"] * 1024, "secondsLeft": peer["left"],
+        })  # fmt: skip
+    return {"name": volume.name, "group": volume.group, "nodes": nodes}

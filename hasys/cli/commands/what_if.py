@@ -1,0 +1,118 @@
+"""The ``hasys what-if`` command, and the ``--dry-run`` option of the commands that request an operation."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from typing import Any
+
+import click
+from rich.text import Text
+
+from hasys.api.schema.convert import format_duration
+from hasys.cli.context import context_option
+from hasys.cli.language import translate
+from hasys.cli.name_completion import NODE
+from hasys.cli.output.printing import format_elapsed, output_option, pick_fields, print_json, print_message, print_table
+from hasys.cli.session import ClusterClient, run_with_client
+from hasys.model.errors import Refused
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.site_switchover import FIRST_SITE_LABEL
+
+_COLUMNS = ("GROUP", "NOW", "THEN", "EXPECTED", "AT MOST", "REASON")
+"""EXPECTED and AT MOST are durations of the outage."""
+
+
+@click.command("what-if")
+@click.argument("node", type=NODE, required=False, default="")
+@click.option("--interface", default="", metavar="NAME", help="Of NODE only this interface loses its link.")
+@click.option("--site", is_flag=True, help="Everybody at the site of NODE.")
+@output_option("table", "json")
+@context_option
+def what_if(node: str, interface: str, site: bool, output: str) -> None:
+    """Predict what would happen if NODE failed now.
+
+    Without NODE, each node is considered in turn. The command changes nothing.
+
+    EXPECTED is the duration of the outage, estimated from the last one. AT MOST is the upper bound that follows from
+    the settings.
+
+    To predict the effect of an operation, use its --dry-run option: hasys switchover GROUP --dry-run.
+    """
+    if interface and not node:
+        raise click.UsageError("--interface needs the NODE that has it")
+    if site and (interface or not node):
+        raise click.UsageError("--site needs a NODE that stands there, and no --interface")
+    responses = run_with_client(lambda cluster: _forecast_failures(cluster, node, interface, site=site))
+    if output == "json":
+        forecasts = [(name, [_forecast_json(group) for group in response.groups]) for name, response in responses]
+        print_json([{"lost": name, "interface": interface, "groups": groups} for name, groups in forecasts])
+        return
+    rows = [row for name, response in responses for row in _failure_rows(f"{name} {interface}".rstrip(), response)]
+    print_table(("LOST", *_COLUMNS), rows)
+
+
+def print_dry_run(spec: pb.OperationSpec, title: str) -> None:
+    """Print what an operation would do. Raise ``Refused`` if the operation would be refused."""
+    response = run_with_client(lambda cluster: cluster.what_if(api.WhatIfRequest(operation=spec)))
+    if response.refused:
+        raise Refused(f"{title} is refused: {response.message}")
+    print_message(f"dry run, nothing was changed: {title}" + (f": {response.message}" if response.message else ""))
+    if response.groups:
+        print_table(_COLUMNS, [_forecast_row(group) for group in response.groups])
+        moving = {group.name for group in response.groups if group.target and group.target != group.node}
+        for note in run_with_client(lambda cluster: _database_notes(cluster, moving)) if moving else ():
+            print_message(note)
+
+
+async def _database_notes(cluster: ClusterClient, groups: Collection[str]) -> list[str]:
+    """Return the status messages of the groups' databases, which name what a move loses, such as replication slots."""
+    return [
+        f"{resource.name}: {resource.message}"
+        for group in (await cluster.status()).groups
+        for resource in group.resources
+        if group.name in groups and resource.kind == "PostgreSQL" and resource.message
+    ]
+
+
+async def _forecast_failures(
+    cluster: ClusterClient, node: str, interface: str, *, site: bool
+) -> list[tuple[str, api.WhatIfResponse]]:
+    """Return the name of each simulated failure with the leader's forecast for it."""
+    if site:
+        site_by_node = {view.name: view.site or FIRST_SITE_LABEL for view in (await cluster.status()).nodes}
+        return [(site_by_node.get(node, node), await cluster.what_if(api.WhatIfRequest(site_of=node)))]
+    if interface:
+        unplugged = api.NodeInterface(node=node, interface=interface)
+        return [(node, await cluster.what_if(api.WhatIfRequest(unplugged=unplugged)))]
+    names = [node] if node else [view.name for view in (await cluster.status()).nodes]
+    return [(name, await cluster.what_if(api.WhatIfRequest(lost=name))) for name in names]
+
+
+def _failure_rows(node: str, response: api.WhatIfResponse) -> Iterator[list[str | Text]]:
+    if not response.groups:
+        yield [Text(node), *["-"] * (len(_COLUMNS) - 1), Text(translate("nothing would change"))]
+    for group in response.groups:
+        yield [Text(node), *_forecast_row(group)]
+
+
+def _forecast_row(group: api.GroupForecast) -> list[str | Text]:
+    obstacles = [f"{node}: {obstacle}" for node, obstacle in sorted(group.obstacles.items())]
+    reasons = [group.reason] if group.reason else obstacles
+    if group.alone:
+        reasons.append(f"not redundant then: {group.alone}")
+    return [
+        Text(group.name), Text(group.node or "-"), Text(group.target or "-"), format_elapsed(group.expected) or "-",
+        format_elapsed(group.longest) or "-", Text(translate("; ".join(reasons))),
+    ]  # fmt: skip
+
+
+def _forecast_json(group: api.GroupForecast) -> dict[str, Any]:
+    """Return the JSON representation of a group's forecast, as documented in docs/reference/json.md."""
+    return {
+        **pick_fields(group, "name", "node", "target", "reason", "alone"),
+        "obstacles": dict(sorted(group.obstacles.items())),
+        "gates": dict(sorted(group.gates.items())),
+        "expected": format_duration(group.expected) if group.HasField("expected") else "",
+        "longest": format_duration(group.longest) if group.HasField("longest") else "",
+    }

@@ -1,0 +1,93 @@
+"""Diagnose why no server is reachable, by checking the client certificate and probing each server once."""
+
+from __future__ import annotations
+
+import datetime
+import socket
+import ssl
+import threading
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from hasys.api.client import Context
+from hasys.config import API_PORT
+
+_TIMEOUT_SECONDS = 0.7
+"""Time limit for probing all servers. It can be short, because a listening server accepts immediately."""
+
+
+def diagnose_unreachable(context: Context) -> str:
+    """Return a line that describes the first cause that is found, or "" if the servers simply do not answer."""
+    expiry_date = _expiry_date_if_expired(context.certificate)
+    if expiry_date:
+        return f"the certificate {context.certificate} ended on {expiry_date}: hasys cert renew {context.certificate.parent}"
+    try:
+        tls_context = ssl.create_default_context(cafile=str(context.ca))
+        tls_context.load_cert_chain(context.certificate, context.key)
+        tls_context.set_alpn_protocols(["h2"])
+    except (ssl.SSLError, OSError) as error:
+        return f"{context.certificate} with {context.key.name} cannot be used: {error.strerror or error}"
+    for target, problem in _probe_servers(context.servers, tls_context):
+        if problem:
+            return f"{target} is there, but {problem}"
+    return ""
+
+
+def _probe_servers(targets: Sequence[str], tls_context: ssl.SSLContext) -> list[tuple[str, str]]:
+    """Probe all servers concurrently, and return each with its problem.
+
+    A server that does not answer in time has "".
+    """
+    problems: dict[str, str] = {}
+
+    def probe(target: str) -> None:
+        problems[target] = _probe_server(target, tls_context)
+
+    threads = [threading.Thread(target=probe, args=(target,), daemon=True) for target in targets]
+    deadline = time.monotonic() + _TIMEOUT_SECONDS
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join(max(0.0, deadline - time.monotonic()))
+    return [(target, problems.get(target, "")) for target in targets]
+
+
+def _expiry_date_if_expired(path: Path) -> str:
+    from hasys.node.pki import read_certificate
+
+    expires_at = read_certificate(path).not_valid_after_utc
+    return f"{expires_at:%Y-%m-%d}" if expires_at < datetime.datetime.now(datetime.UTC) else ""
+
+
+def _probe_server(target: str, tls_context: ssl.SSLContext) -> str:
+    """Describe the TLS or protocol problem with a server that answers.
+
+    Return "" if it is healthy or does not answer.
+    """
+    host, _, port = target.rpartition(":")
+    host = host.strip("[]")
+    try:
+        with (
+            socket.create_connection((host, int(port)), timeout=_TIMEOUT_SECONDS) as plain,
+            tls_context.wrap_socket(plain, server_hostname=host) as secure,
+        ):
+            if secure.selected_alpn_protocol() != "h2":
+                return _wrong_port_message(port, "no HTTP/2")
+            # In TLS 1.3, the client certificate is rejected only after the handshake. A server that accepts it sends
+            # first.
+            received = secure.recv(1)
+    except ssl.SSLCertVerificationError as error:
+        return f"its certificate is not of our cluster ({error.verify_message})"
+    except ssl.SSLError as error:
+        reason = (error.reason or "it closed the connection").lower().replace("_", " ")
+        return f"it refuses our certificate ({reason})" if "alert" in reason else _wrong_port_message(port, reason)
+    except ConnectionResetError:
+        received = b""
+    except (OSError, ValueError):
+        return ""
+    return "" if received else "it refuses our certificate (it closed the connection)"
+
+
+def _wrong_port_message(port: str, reason: str) -> str:
+    return f"this is no API of hasys ({reason}): is {port} the API's port? ({API_PORT} unless chosen otherwise)"

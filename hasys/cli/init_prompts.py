@@ -1,0 +1,270 @@
+"""The interactive prompts of ``hasys init``.
+
+On a terminal, ``hasys init`` prompts for each setting that the options leave open. Every answer is validated
+immediately, by the same rules as the options. This module writes no files.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TypeVar
+
+import click
+
+from hasys.cli import context
+from hasys.cli.output.printing import print_message
+from hasys.config import ARBITER, POLICIES, Member
+from hasys.model.errors import ConfigRefused
+from hasys.model.timing import PROFILES
+from hasys.node.cluster_plan import ClusterPlan, check_arbiter, check_label, check_members, parse_member, plan_cluster
+
+_Answer = TypeVar("_Answer")
+
+_POLICY_SUMMARIES = {
+    "safe": "a lost node stops nothing and starts nothing; an operator moves its groups",
+    "arbiter": "a lock on a shared disk decides which node goes on without the other",
+    "alone-allowed": "the other node takes over, and both serve while only the link between them is cut",
+}
+"""A one-line summary of each two-node policy. See docs/two-nodes.md for details."""
+
+_GROUP_TEMPLATE = """\
+# The first group of cluster {cluster}: hasys apply -f {file} --wait
+apiVersion: hasys/v1
+kind: Group
+metadata: {{name: {group}}}
+spec:
+  nodes: [{nodes}]
+---
+apiVersion: hasys/v1
+kind: VirtualIP
+metadata: {{name: {group}-ip, group: {group}}}
+spec: {{address: {address}{interface}}}
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class InitOptions:
+    """The settings given as options of ``hasys init``. None or an empty value means that the user is prompted."""
+
+    cluster: str | None = None
+    members: tuple[Member, ...] = ()
+    profile: str | None = None
+    policy: str = ""
+    arbiter: str = ""
+    out: Path | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class FirstGroup:
+    """A starter group with one virtual IP address, for which ``hasys init`` writes a manifest."""
+
+    name: str
+    address: str
+    interface: str = ""
+    """The network interface. If empty, each server uses its interface in the address's network."""
+
+    def render_manifest(self, plan: ClusterPlan) -> str:
+        """Return a manifest that lets the group run on the first ten servers, preferring them in the given order."""
+        servers = [m.name for m in plan.members if m.runs_groups]
+        nodes = [f"{{name: {name}, priority: {100 - 10 * n}}}" for n, name in enumerate(servers[:10])]
+        return _GROUP_TEMPLATE.format(
+            cluster=plan.cluster, file=self.filename, group=self.name, nodes=", ".join(nodes), address=self.address,
+            interface=f", interface: {self.interface}" if self.interface else "",
+        )  # fmt: skip
+
+    @property
+    def filename(self) -> str:
+        """The name of the manifest file in the cluster directory."""
+        return f"{self.name}.yaml"
+
+
+def prompt_for_cluster(
+    options: InitOptions, check_directory: Callable[[ClusterPlan, Path], None]
+) -> tuple[ClusterPlan, Path, FirstGroup | None]:
+    """Prompt for the missing settings and return the cluster plan, its directory and the optional first group.
+
+    The user must confirm a summary before this function returns. ``check_directory`` raises an error if the directory
+    cannot be used.
+    """
+    if any(m.runs_groups for m in options.members):
+        plan_cluster(
+            options.cluster or "demo", options.members, options.profile or "default", options.policy, options.arbiter
+        )
+    print_message(
+        "A new cluster. Enter takes what stands in brackets; Ctrl-C leaves, nothing is written before the end."
+    )
+    cluster = options.cluster or _prompt_until_valid("Name of the cluster", lambda t: check_label("cluster", t), "demo")
+    members = options.members if any(m.runs_groups for m in options.members) else _prompt_members(options.members)
+    policy = options.policy or _prompt_policy(members)
+    arbiter = options.arbiter or _prompt_arbiter(policy)
+    profile = options.profile or _prompt_profile()
+    plan = plan_cluster(cluster, members, profile, policy, arbiter)
+    first_group = _prompt_first_group(members)
+
+    def validate_directory(directory: Path) -> Path:
+        check_directory(plan, directory)
+        if first_group and (directory / first_group.filename).exists():
+            raise ConfigRefused(
+                f"{directory / first_group.filename} exists: nothing is overwritten; choose another folder"
+            )
+        return directory
+
+    default_out = str(context.CLUSTERS_DIR / cluster) if os.geteuid() == 0 else f"./{cluster}"
+    out = options.out or _prompt_until_valid(
+        "Folder to write to", lambda text: validate_directory(Path(text)), default_out
+    )
+    validate_directory(out)
+    _print_summary(plan, out, first_group)
+    click.confirm("Write it", default=True, abort=True)
+    return plan, out, first_group
+
+
+def _prompt_members(members: tuple[Member, ...]) -> tuple[Member, ...]:
+    """Prompt for the servers and, if needed, a witness. ``members`` may already hold a witness from the options."""
+    count = click.prompt("How many servers run the service", type=click.IntRange(2 if members else 1, 99), default=2)
+    for i in range(count):
+        members = (*members, _prompt_member(f"n{i + 1}", "Voter", members))
+    if sum(m.is_voter for m in members) % 2 == 0:
+        print_message("A witness is a small third machine that only votes: without it, two servers cannot tell a dead")
+        print_message("peer from a cut cable. Two without one keep what they hold, and an operator moves it.")
+        if count != 2 or click.confirm("Is there a witness", default=True):
+            members = (*members, _prompt_member("w", "Witness", members))
+    return members
+
+
+def _prompt_member(default_name: str, role: str, others: Sequence[Member]) -> Member:
+    """Prompt for the name and addresses of one member, which must not conflict with ``others``."""
+    label = "witness" if role == "Witness" else "server"
+
+    def validate_name(text: str) -> str:
+        check_members([*others, Member(check_label(label, text), role, ())])
+        return text
+
+    def parse_address(text: str) -> Member:
+        member = parse_member(f"{name}={text}", role)
+        check_members([*others, member])
+        return member
+
+    name = _prompt_until_valid(f"Name of the {label}", validate_name, default_name)
+    member = _prompt_until_valid(f"Address of {name} (IP, or IP:PORT)", parse_address)
+    if len(member.addresses) > 1:
+        return member
+
+    def parse_second_address(text: str) -> Member:
+        if text == "none":
+            return member
+        second_member = parse_address(text)  # The port comes from the first address.
+        return validate_addresses(replace(member, addresses=(*member.addresses, *second_member.addresses)))
+
+    def validate_addresses(candidate: Member) -> Member:
+        if len(set(candidate.addresses)) != len(candidate.addresses):
+            raise ConfigRefused(f"{name}: the same address twice: give one per network")
+        check_members([*others, candidate])
+        return candidate
+
+    return _prompt_until_valid(f"Address of {name} on the second network, for heartbeats", parse_second_address, "none")
+
+
+def _prompt_policy(members: Sequence[Member]) -> str:
+    """Prompt for the two-node policy if the cluster consists of exactly two voting servers; otherwise return ""."""
+    if len(members) != 2 or not all(m.is_voter and m.runs_groups for m in members):
+        return ""
+    for name in POLICIES:
+        print_message(f"  {name}: {_POLICY_SUMMARIES.get(name, 'see: hasys docs two-nodes')}")
+    policy = click.prompt("Policy of the two servers", type=click.Choice(list(POLICIES)), default=POLICIES[0])
+    return str(policy)
+
+
+def _prompt_arbiter(policy: str) -> str:
+    if policy != ARBITER:
+        return ""
+    print_message("The shared disk: 128 KiB, zeros at first, the same one for both ('hasys docs two-nodes').")
+    return _prompt_until_valid("Path of the disk, as in /dev/disk/by-id/...", lambda path: check_arbiter(policy, path))
+
+
+def _prompt_profile() -> str:
+    print_message("Timings: default (failover about 1.1 s), fast (about 0.6 s, quiet networks), wan (distant sites).")
+    return str(click.prompt("Timing profile", type=click.Choice(list(PROFILES)), default="default"))
+
+
+def _prompt_first_group(members: Sequence[Member]) -> FirstGroup | None:
+    """Prompt for a first group with a virtual IP address. Return None if the user declines."""
+    address_owners = {address: m.name for m in members for address in m.addresses}
+
+    def validate_address(text: str) -> str:
+        if text == "none":
+            return text
+        host = text.partition("/")[0]
+        if host in address_owners:
+            raise ConfigRefused(f"{host} is {address_owners[host]}'s own: the virtual one moves, give a free one")
+        _validate_group(FirstGroup("service", text))
+        return text
+
+    virtual_ip = _prompt_until_valid(
+        "First virtual IP, as in 10.0.0.100/24 (where clients find the service)", validate_address, "none"
+    )
+    if virtual_ip == "none":
+        return None
+    interface = ""
+    if _warn_if_outside_network(virtual_ip, members):
+        interface = _prompt_until_valid(
+            "Interface that gets it", lambda t: _validate_group(FirstGroup("service", virtual_ip, t)).interface, "eth0"
+        )
+    name = _prompt_until_valid(
+        "Name of the group that has it", lambda t: _validate_group(FirstGroup(t, virtual_ip, interface)).name, "service"
+    )
+    return FirstGroup(name, virtual_ip, interface)
+
+
+def _validate_group(first_group: FirstGroup) -> FirstGroup:
+    """Validate the group by the manifest rules and return it. Raise :class:`ConfigRefused` for the first error."""
+    from hasys.api.schema.kinds import wrap  # Slow to import; the other prompts do not need it.
+    from hasys.api.schema.validation import check_object
+    from hasys.v1 import objects_pb2 as pb
+
+    group = pb.Group(metadata=pb.Metadata(name=first_group.name), spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n1")]))
+    address = pb.VirtualIP(metadata=pb.Metadata(name=f"{first_group.name}-ip", group=first_group.name))
+    address.spec.address = first_group.address
+    if first_group.interface:
+        address.spec.interface.name = first_group.interface
+    for fault in [*check_object(wrap(group)), *check_object(wrap(address))]:
+        raise ConfigRefused(f"{fault.field}: {fault.message}")
+    return first_group
+
+
+def _warn_if_outside_network(virtual_ip: str, members: Sequence[Member]) -> bool:
+    """Return whether a server's first address is outside the virtual IP's network, and print a warning if so.
+
+    Such a server cannot select the interface automatically, and clients may have no route to the address.
+    """
+    network = ipaddress.ip_interface(virtual_ip).network
+    outside = [m.name for m in members if m.runs_groups and ipaddress.ip_address(m.addresses[0]) not in network]
+    if outside:
+        print_message(f"  look: {', '.join(outside)}: no address in {network}; clients must reach it all the same")
+    return bool(outside)
+
+
+def _print_summary(plan: ClusterPlan, out: Path, first_group: FirstGroup | None) -> None:
+    print_message(f"\nCluster {plan.cluster}, to be written to {out}:")
+    for member in plan.members:
+        port = f" port {member.api_port}"
+        print_message(f"  {member.role.lower():8} {member.name:12} {', '.join(member.addresses)}{port}")
+    print_message(f"  profile  {plan.profile}" + (f", policy {plan.policy}" if plan.policy else ""))
+    if first_group:
+        interface_note = f" on {first_group.interface}" if first_group.interface else ""
+        print_message(
+            f"  group    {first_group.name:12} {first_group.address}{interface_note} ({out / first_group.filename})"
+        )
+
+
+def _prompt_until_valid(prompt: str, validate: Callable[[str], _Answer], default: str | None = None) -> _Answer:
+    """Prompt until ``validate`` accepts the answer, and return its result."""
+    while True:
+        try:
+            return validate(click.prompt(prompt, default=default).strip())
+        except ConfigRefused as error:
+            print_message(f"  {error}")

@@ -1,0 +1,175 @@
+"""A click group that imports a command's module only on use, so that ``hasys version`` starts quickly."""
+
+from __future__ import annotations
+
+import importlib
+import os
+import sys
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, NoReturn
+
+import click
+
+from hasys.cli import exit_codes
+from hasys.cli.language import translate
+from hasys.model.errors import HasysError
+
+
+@dataclass(frozen=True, slots=True)
+class LazyCommand:
+    """The location of a command, and the summary that ``--help`` shows without importing it."""
+
+    module: str
+    attribute: str
+    summary: str
+    section: str
+
+    def load(self) -> click.Command:
+        """Import the module and return the command."""
+        command = getattr(importlib.import_module(self.module), self.attribute)
+        assert isinstance(command, click.Command)
+        return command
+
+
+class KubectlFlagsCommand(click.Command):
+    """A command that also accepts flags in kubectl's syntax, such as ``--wait=false`` or ``--dry-run=server``."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Rewrite kubectl-style flags, then parse the arguments as usual."""
+        flags = {
+            name
+            for param in self.params
+            if isinstance(param, click.Option) and param.is_flag
+            for name in (*param.opts, *param.secondary_opts)
+        }
+        return super().parse_args(ctx, [normalized for arg in args if (normalized := _normalize_flag(arg, flags))])
+
+
+def _normalize_flag(arg: str, flags: Container[str]) -> str:
+    """Return the plain flag that ``--flag=value`` stands for, or "" to drop it. Return other arguments unchanged."""
+    name, equals, value = arg.partition("=")
+    if not equals or name not in flags:
+        return arg
+    if value in ("false", "none"):
+        return "--no-wait" if name == "--wait" and "--no-wait" in flags else ""
+    return name if value in ("true", "client", "server") else arg
+
+
+class LazyGroup(click.Group):
+    """The root command group. It loads commands lazily, lists them in sections, and maps errors to exit statuses."""
+
+    def __init__(
+        self, *args: Any, table: Mapping[str, LazyCommand], suggestions: Mapping[str, str] | None = None, **kwargs: Any
+    ) -> None:
+        """Create the group. ``suggestions`` maps command names of other tools to advice on the hasys equivalent."""
+        super().__init__(*args, **kwargs)
+        self.table, self.suggestions = table, suggestions or {}
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return list(self.table)
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        entry = self.table.get(cmd_name)
+        return entry.load() if entry else None
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[click.shell_completion.CompletionItem]:
+        """Complete command names from the table, which needs no imports, and then options."""
+        from click.shell_completion import CompletionItem
+
+        matches = [(name, entry.summary) for name, entry in self.table.items() if name.startswith(incomplete)]
+        return [
+            *(CompletionItem(name, help=summary) for name, summary in matches),
+            *click.Command.shell_complete(self, ctx, incomplete),
+        ]
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        if args[0] == "help" and args[0] not in self.table:
+            if len(args) == 1:
+                click.echo(ctx.get_help())
+                ctx.exit()
+            args = [*args[1:], "--help"]
+        if args[0] not in self.table and not args[0].startswith("-"):
+            hint = self.suggestions.get(args[0])
+            ctx.fail(f"no such command: {args[0]!r}" + (f": {hint}" if hint else _suggest_command(args[0], self.table)))
+        return super().resolve_command(ctx, args)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        for section in dict.fromkeys(entry.section for entry in self.table.values()):
+            rows = [(name, entry.summary) for name, entry in self.table.items() if entry.section == section]
+            with formatter.section(section):
+                formatter.write_dl(rows)
+
+    def main(
+        self,
+        args: Sequence[str] | None = None,
+        prog_name: str | None = None,
+        complete_var: str | None = None,
+        standalone_mode: bool = True,
+        **extra: Any,
+    ) -> Any:
+        """Run a command and exit with the documented status for its outcome."""
+        try:
+            result = super().main(args, prog_name, complete_var, standalone_mode=False, **extra)
+        except HasysError as error:
+            exit_with_error(error)
+        except click.UsageError as error:
+            message = _wrap_for_terminal(f"Error: {translate(error.format_message(), err=True)}").removeprefix(
+                "Error: "
+            )
+            click.UsageError(message, error.ctx).show()
+            _exit(exit_codes.USAGE)
+        except click.ClickException as error:
+            _exit(exit_codes.REFUSED, error.format_message())
+        except click.Abort as abort:
+            if isinstance(abort.__cause__, KeyboardInterrupt):
+                _exit(exit_codes.INTERRUPTED)
+            _exit(exit_codes.REFUSED, "not confirmed: nothing was done")
+        except BrokenPipeError:
+            os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+            sys.exit(exit_codes.REFUSED)
+        except OSError as error:
+            exit_with_error(error)
+        except Exception as error:
+            if os.environ.get("HASYS_DEBUG"):
+                raise
+            _exit(exit_codes.REFUSED, f"internal error: {type(error).__name__}: {error}; HASYS_DEBUG=1 shows where")
+        sys.exit(result if isinstance(result, int) else exit_codes.DONE)
+
+
+def exit_with_error(error: HasysError | OSError) -> NoReturn:
+    """Print the error and exit with the status that corresponds to it."""
+    if isinstance(error, HasysError):
+        _exit(exit_codes.exit_code_for(error), str(error))
+    _exit(exit_codes.REFUSED, _format_os_error(error))
+
+
+def _exit(status: int, message: str = "") -> NoReturn:
+    if message:
+        click.echo(_wrap_for_terminal(f"hasys: {translate(message, err=True)}"), err=True)
+    sys.exit(status)
+
+
+def _wrap_for_terminal(message: str) -> str:
+    """Wrap a message at word boundaries if stderr is a terminal. Otherwise, leave its lines intact."""
+    if not sys.stderr.isatty():
+        return message
+    from rich.console import Console
+    from rich.text import Text
+
+    console = Console(stderr=True)
+    lines = [line for text in message.split("\n") for line in Text(text).wrap(console, console.width)]
+    return "\n".join(line.plain.rstrip() for line in lines)
+
+
+def _format_os_error(error: OSError) -> str:
+    return f"{error.filename}: {error.strerror}" if error.filename else str(error.strerror or error)
+
+
+def _suggest_command(name: str, commands: Mapping[str, LazyCommand]) -> str:
+    import difflib  # Only needed after a typo.
+
+    matches = difflib.get_close_matches(name, commands, n=1)
+    return f"; did you mean {matches[0]!r}?" if matches else ""

@@ -1,0 +1,113 @@
+"""The forecast that ``hasys site recover`` prints for each group: the node on which it starts, and the data it
+loses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from subprocess import SubprocessError
+
+from hasys.api.schema.kinds import Ref
+from hasys.config import NodeConfig
+from hasys.directories.storage.local_replica import read_lag
+from hasys.model.cluster_view import Group
+from hasys.model.errors import HasysError
+from hasys.resources.postgresql.installation import find_cluster
+from hasys.resources.postgresql.recovery_point import is_usable, recovery_point
+from hasys.store.leader.view_conversion import group_of
+from hasys.store.sites.replica_selection import choose_recovery_node, has_no_directory_replica, is_in_sync
+from hasys.store.state_machine import ClusterStateMachine
+
+
+@dataclass(frozen=True, slots=True)
+class LocalReplicaState:
+    """The state of one replica on this node, read from the replica itself."""
+
+    until: int = 0
+    """The replica has every write up to this time, in Unix seconds. 0 means that the time is unknown."""
+    clock: str = ""
+    """The node whose clock that time was read from."""
+    fault: str = ""
+    """The reason why the group cannot start from this replica, or "" if it can."""
+
+
+@dataclass(frozen=True, slots=True)
+class TakeoverForecast:
+    """The outcome of the takeover for one group."""
+
+    group: str
+    text: str
+    local_is_usable: bool
+
+
+def forecast_takeover(state: ClusterStateMachine, config: NodeConfig) -> list[TakeoverForecast]:
+    """Return the outcome for each group that has a node at this member's site."""
+    site_nodes = {obj.node.metadata.name for obj in state.list("Node") if obj.node.spec.site == config.me.site}
+    forecasts = []
+    for obj in state.list("Group"):
+        name = obj.group.metadata.name
+        group = group_of(obj.group, state.members_of(name))
+        if group.owner or not any(candidate.node in site_nodes for candidate in group.candidates):
+            continue
+        replicas = _inspect_local_replicas(group, state, config) if group.candidate(config.name) is not None else []
+        usable = not any(replica.fault for replica in replicas)
+        if state.primary_site == config.me.site:  # It had handed over, so complete replicas are still complete.
+            forecasts.append(TakeoverForecast(name, "starts here", usable))
+            continue
+        node = choose_recovery_node(group, site_nodes, config.name, local_is_usable=usable)
+        forecasts.append(TakeoverForecast(name, describe_start(group, node, config.name, replicas), usable))
+    return sorted(forecasts, key=lambda forecast: forecast.group)
+
+
+def describe_start(group: Group, node: str, local: str, replicas: list[LocalReplicaState]) -> str:
+    """Describe the start of the group from the replicas on ``node``; ``replicas`` are those on ``local``."""
+    if not group.has_data:
+        return "starts here"
+    if not node:
+        fault = next((replica.fault for replica in replicas if replica.fault), "")
+        return f"does not start: {fault or 'no node at this site has a usable replica'}"
+    starts = "starts here" if node == local else f"starts on {node}"
+    if node == local and replicas and all(replica.until for replica in replicas):
+        oldest = min(replicas, key=lambda replica: replica.until)
+        moment = datetime.fromtimestamp(oldest.until, UTC)
+        return f"{starts}; lost is everything after {moment:%Y-%m-%d %H:%M:%S} UTC ({oldest.clock}'s clock)"
+    if is_in_sync(group, node):
+        return f"{starts}; its replicas were in sync at the last contact"
+    return f"{starts}; its replicas were not in sync, and an unknown amount of data is lost"
+
+
+def _inspect_local_replicas(group: Group, state: ClusterStateMachine, config: NodeConfig) -> list[LocalReplicaState]:
+    """Inspect the replicas on this node, except those that are complete by the record and have no time of their own."""
+    replicas = []
+    for name, record in group.record.copies.items():
+        database = state.get(Ref("PostgreSQL", group.name, name))
+        if database is not None and record.system and record.primary != config.name:
+            replicas.append(_inspect_database(name, database.postgresql.spec.cluster, record.system, record.primary))
+        elif name not in group.forgotten and not record.can_serve(config.name):
+            replicas.append(LocalReplicaState())
+    if not group.has_directories:
+        return replicas
+    members = group.record.directories.members
+    if (directories := read_lag(config.data_dir, group.name)) is not None and not directories.mixed:
+        replicas.append(LocalReplicaState(directories.until, directories.clock))
+    elif directories is not None and directories.modified:
+        replicas.append(LocalReplicaState(fault="its replica here was modified while hasys was not running"))
+    elif directories is not None or has_no_directory_replica(group, config.name):
+        replicas.append(
+            LocalReplicaState(fault="its copy here never had a whole state, or was just being brought up to date")
+        )
+    elif members and config.name not in members:
+        replicas.append(LocalReplicaState())
+    return replicas
+
+
+def _inspect_database(name: str, cluster_name: str, system: str, primary: str) -> LocalReplicaState:
+    try:
+        cluster = find_cluster(cluster_name)
+        if not is_usable(cluster, system):
+            return LocalReplicaState(fault=f"this node has no consistent replica of {name}")
+        return LocalReplicaState(asyncio.run(recovery_point(cluster)), primary)
+    except (HasysError, OSError, SubprocessError):
+        return LocalReplicaState()  # A failed inspection must not block recovery; the loss is reported as unknown.

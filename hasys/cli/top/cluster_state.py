@@ -1,0 +1,179 @@
+"""The snapshot of the cluster that ``hasys top`` displays, and its table rows. No terminal or clock is used."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from hasys.api.schema.kinds import Ref, ref_of
+from hasys.cli.language import translate
+from hasys.cli.output.printing import TimeFormatter, format_short_time
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+MAX_EVENTS = 200
+"""The number of recent events in a snapshot. The store keeps more."""
+STALE_AFTER_SECONDS = 2.5
+"""The time without a response after which the headline shows a warning. A response normally arrives every second."""
+
+_NORMAL_MONITOR_STATES = ("Ok", "Waiting")
+
+
+class Row(NamedTuple):
+    """One row of a table."""
+
+    key: str
+    """Identifies the object in the row across updates."""
+    cells: tuple[str, ...]
+
+    def matches(self, filter_text: str) -> bool:
+        """Return whether the row contains every word of the filter, ignoring case."""
+        line = " ".join((*self.cells, *map(translate, self.cells))).lower()
+        return all(word in line for word in filter_text.lower().split())
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterSnapshot:
+    """The cluster state received so far."""
+
+    status: api.StatusResponse = field(default_factory=api.StatusResponse)
+    objects: dict[Ref, pb.Object] = field(default_factory=dict)
+    """The groups, resources and monitors, as reported by the watch."""
+    events: tuple[pb.Event, ...] = ()
+    """The recent events, oldest first."""
+
+    def with_status(self, status: api.StatusResponse) -> ClusterSnapshot:
+        """Return a snapshot with a new cluster status."""
+        return replace(self, status=status)
+
+    def without_objects(self) -> ClusterSnapshot:
+        """Return a snapshot without objects or events, for a new watch that sends them all again."""
+        return replace(self, objects={}, events=())
+
+    def with_changes(self, changes: Sequence[api.Change]) -> ClusterSnapshot:
+        """Return a snapshot with the changes from a watch applied."""
+        objects, events = dict(self.objects), {e.metadata.name: e for e in self.events}
+        for change in changes:
+            if not change.object.WhichOneof("kind"):
+                continue
+            is_deleted = change.type == api.WatchResponse.DELETED
+            if change.object.HasField("event"):
+                event = change.object.event
+                if is_deleted:
+                    events.pop(event.metadata.name, None)
+                else:
+                    events[event.metadata.name] = event
+            elif is_deleted:
+                objects.pop(ref_of(change.object), None)
+            else:
+                objects[ref_of(change.object)] = change.object
+        latest = sorted(events.values(), key=lambda e: e.metadata.resource_version)[-MAX_EVENTS:]
+        return replace(self, objects=objects, events=tuple(latest))
+
+    def time_formatter(self) -> TimeFormatter:
+        """Return a function that formats times briefly, relative to the latest timestamp in the snapshot."""
+        timestamps = [self.status.cluster.time.seconds, *(event.time.seconds for event in self.events)]
+        now = datetime.fromtimestamp(max(timestamps), UTC).astimezone()
+        return lambda value: format_short_time(value, now)
+
+    def group(self, name: str) -> api.GroupView | None:
+        """Return the status of a group, or None if it is unknown."""
+        return next((g for g in self.status.groups if g.name == name), None)
+
+    def node(self, name: str) -> api.NodeView | None:
+        """Return the status of a node, or None if it is unknown."""
+        return next((n for n in self.status.nodes if n.name == name), None)
+
+
+@dataclass(frozen=True, slots=True)
+class Subject:
+    """The object that a row shows, such as the group ``web`` or the monitor ``web/page``."""
+
+    panel: str
+    """One of ``groups``, ``nodes``, ``monitors`` and ``events``."""
+    key: str
+
+    @property
+    def group(self) -> str:
+        """The name of the object's group, or "" for a node or an event."""
+        return self.key.partition("/")[0] if self.panel in ("groups", "monitors") else ""
+
+
+COLUMNS = {
+    "groups": ("GROUP", "PHASE", "ACTIVE", "STANDBY", "FAILOVER", "REASON"),
+    "nodes": ("NODE", "ROLE", "STATE", "LEASE", "CPU", "MEMORY", "MESSAGE"),
+    "monitors": ("MONITOR", "STATE", "WATCHES", "NODE", "MESSAGE"),
+    "events": ("TIME", "EVENT", "MESSAGE"),
+}
+"""The columns of each panel. The panels appear from top to bottom in this order."""
+
+
+def build_rows(snapshot: ClusterSnapshot, panel: str, filter_text: str = "") -> list[Row]:
+    """Return the rows of a panel that match the filter."""
+    all_rows = {"groups": _group_rows, "nodes": _node_rows, "monitors": _monitor_rows, "events": _event_rows}[panel](
+        snapshot
+    )
+    return [row for row in all_rows if row.matches(filter_text)]
+
+
+def _group_rows(snapshot: ClusterSnapshot) -> list[Row]:
+    return [Row(group.name, _group_cells(group)) for group in snapshot.status.groups]
+
+
+def _group_cells(group: api.GroupView) -> tuple[str, ...]:
+    standby = ",".join(sorted(name for name, role in group.nodes.items() if role == "Standby"))
+    monitor_notes = [f"{m.name} {m.state}" for m in group.monitors if m.state not in _NORMAL_MONITOR_STATES]
+    resource_notes = [f"{r.name} {r.state}" for r in group.resources if r.state == "Failed"]
+    notes = [group.reason, *resource_notes, *monitor_notes, "" if group.redundant else "not redundant"]
+    mode = "paused" if group.paused else group.failover_mode
+    return (group.name, group.phase, group.active or "-", standby or "-", mode, "; ".join(n for n in notes if n))
+
+
+def _node_rows(snapshot: ClusterSnapshot) -> list[Row]:
+    has_leader = bool(snapshot.status.cluster.leader)
+    return [Row(node.name, _node_cells(node, has_leader=has_leader)) for node in snapshot.status.nodes]
+
+
+def _node_cells(node: api.NodeView, *, has_leader: bool) -> tuple[str, ...]:
+    """Return the cells of a node's row. Lease and guard state are known only if there is a leader to receive them."""
+    guard_unknown = not has_leader or node.role == "Witness" or node.state == "Lost"
+    lease = "-" if guard_unknown else f"epoch {node.lease.epoch}" if node.lease.valid else "none"
+    cpu, memory = (f"{node.figures.cpu:.0f}%", f"{node.figures.memory:.0f}%") if node.HasField("figures") else "--"
+    guard = "guard must run" if not guard_unknown and not node.guard.armed else ""
+    notes = [
+        guard,
+        node.message or node.guard.message,
+        *(f"{i}: {fault}" for i, fault in sorted(node.networks.items())),
+    ]
+    return (node.name, node.role, node.state, lease, cpu, memory, "; ".join(n for n in notes if n))
+
+
+def _monitor_rows(snapshot: ClusterSnapshot) -> list[Row]:
+    return [
+        Row(f"{group.name}/{m.name}", (f"{group.name}/{m.name}", m.state, m.watches, m.node or "-", m.message))
+        for group in snapshot.status.groups
+        for m in group.monitors
+    ]
+
+
+def _event_rows(snapshot: ClusterSnapshot) -> list[Row]:
+    """Return the event rows, newest first, because only a few fit on the screen."""
+    format_time = snapshot.time_formatter()
+    return [Row(e.metadata.name, (format_time(e.time), e.reason, e.message)) for e in reversed(snapshot.events)]
+
+
+def format_headline(snapshot: ClusterSnapshot, response_age: float) -> str:
+    """Return a one-line summary of the cluster. ``response_age`` is the seconds since a server last responded."""
+    cluster = snapshot.status.cluster
+    if response_age > STALE_AFTER_SECONDS:
+        return (
+            f"{cluster.name}: no server has answered for {response_age:.0f} s; trying on (this is what was known then)"
+        )
+    if not cluster.quorum:
+        consequence = "nodes keep what they hold" if cluster.policy else "leases are not renewed"
+        return f"{cluster.name}: no quorum: nothing can be changed, {consequence}"
+    leader = f"leader {cluster.leader} (term {cluster.term})"
+    policy = f"  policy {cluster.policy}" if cluster.policy else ""
+    return f"{cluster.name}  {leader}  quorum  {cluster.voters} voters  profile {cluster.profile}{policy}"

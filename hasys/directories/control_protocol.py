@@ -1,0 +1,281 @@
+"""The control protocol between an agent and a group's directory worker: JSON lines over a Unix socket.
+
+The worker listens. The agent connects and sends :class:`Settings` first. If the agent dies, the worker keeps serving
+and the next agent reconnects. The worker uses only the newest connection.
+
+The names of the message classes and of their fields are the wire format, and must not change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+from pathlib import Path
+from typing import Any, TypeAlias
+
+from hasys.model.directory_replicas import Change, CopySet, Notes
+from hasys.util import dataclass_json
+
+MAX_LINE_BYTES = 1 << 20
+
+
+def control_socket(run_dir: Path, group: str) -> Path:
+    """Return the path at which a group's worker listens for the agent."""
+    return run_dir / "directories" / f"{group}.sock"
+
+
+def handoff_socket(run_dir: Path, group: str) -> Path:
+    """Return the path at which a worker receives connections from other nodes, one for each datagram.
+
+    See :mod:`hasys.directories.listener`.
+    """
+    return run_dir / "directories" / f"{group}.door"
+
+
+def greeting(group: str) -> bytes:
+    """Return the plain-text line with which a connecting worker names the group that it wants to reach."""
+    return f"hasys directories 1 {group}\n".encode()
+
+
+# ---- from the agent
+
+
+@dataclass(frozen=True, slots=True)
+class Directory:
+    """One replicated directory of the group."""
+
+    name: str
+    """The name of the directory's resource."""
+    path: str
+    exclude: tuple[str, ...] = ()
+    """The subdirectories that are not replicated."""
+    hidden: bool = False
+    """Whether the path looks empty on nodes where the group is not running. Otherwise it is readable there."""
+    exported: bool = False
+    """Whether an NFS server exports the directory, so that files need the same inode numbers on every node."""
+
+
+@dataclass(frozen=True, slots=True)
+class Peer:
+    """The addresses at which another node accepts replication connections."""
+
+    addresses: tuple[str, ...]
+    port: int
+    far: bool = False
+    """Whether the node is at another site, so that its replica is asynchronous and no write waits for it."""
+    may_write: bool = True
+    """Whether this node's replica accepts that node as its primary."""
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """The worker's configuration. It is the first message, and is sent again whenever it changes."""
+
+    identity: str
+    """Identifies the group's directories. It is the same on every node and never changes."""
+    group: str
+    node: str
+    directories: tuple[Directory, ...]
+    peers: Mapping[str, Peer]
+    """The other nodes that may run the group."""
+    ca: str
+    certificate: str
+    key: str
+    data_dir: str
+    """The node's data directory. A marker there records the replica, so that an unmounted disk is not taken for a new
+    one.
+    """
+    loss_timeout: float = 2.0
+    """The seconds without contact after which a replica may be dropped."""
+    slow_timeout: float = 5.0
+    """The seconds by which a change may take longer on a reachable replica than locally."""
+    join_limit: int = 0
+    """The bytes per second that are sent to a replica that is not in sync, or 0 for no limit."""
+    compare_every: float = 0.0
+    """The seconds between two verifications, or 0 to verify only on request."""
+    round_every: float = 30.0
+    """The seconds between two batches to a replica at another site."""
+
+
+@dataclass(frozen=True, slots=True)
+class Write:
+    """Tells the worker to become the primary, because the guard permits the start.
+
+    A worker does this only once. :class:`State` reports when the directories are mounted.
+    """
+
+    copies: CopySet
+    """The in-sync set according to the store."""
+    epoch: int
+    on_oath: bool = False
+    absent: tuple[str, ...] = ()
+    """The nodes that the cluster has lost. The first write does not wait for them."""
+    keeps: bool = False
+    """See :attr:`hasys.model.directory_replicas.CopySet.kept`."""
+    won: bool = False
+    """See :attr:`hasys.model.directory_replicas.Begin.won`."""
+
+    def is_refused(self, node: str, metadata: Notes | None) -> bool:
+        """Return whether the replica was modified outside hasys and no user has chosen it in spite of that."""
+        return metadata is not None and metadata.modified and not (self.on_oath or self.copies.is_chosen(node))
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """The response to the :class:`Ask` with this number.
+
+    The other fields correspond to those of :class:`hasys.directories.protocol.environment.StoreResponse`.
+    """
+
+    number: int
+    copies: CopySet | None = None
+    refused: str = ""
+    alone: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class End:
+    """Tells the worker to unmount, bring the other replicas up to date, and exit.
+
+    A primary whose directory is still in use reports that instead.
+    """
+
+    to: str = ""
+    """The node at another site to which the group moves. Its replica gets a final batch and is then in sync."""
+
+
+@dataclass(frozen=True, slots=True)
+class Compare:
+    """Tells the primary to verify all other in-sync replicas now."""
+
+
+@dataclass(frozen=True, slots=True)
+class Hold:
+    """Tells a secondary replica to apply no changes until the agent's next message, or for at most ``seconds``.
+
+    The worker replies with the :class:`Event` ``Holds``, and later with ``GoesOn``. If the hold ended too early, the
+    text of ``GoesOn`` says why.
+    """
+
+    seconds: float
+
+
+@dataclass(frozen=True, slots=True)
+class GoOn:
+    """Ends a :class:`Hold`."""
+
+
+# ---- from the worker
+
+
+class Role(StrEnum):
+    """The current role of a worker."""
+
+    IDLE = "Idle"
+    """The worker has no settings yet, or cannot use its replica. ``State.trouble`` says why."""
+    RECEIVING = "Receiving"
+    BEGINNING = "Beginning"
+    WRITING = "Writing"
+    """The worker is the primary and has mounted the directories, so the application may start."""
+    ENDING = "Ending"
+
+
+@dataclass(frozen=True, slots=True)
+class Standing:
+    """The status of another node's replica, as the primary sees it."""
+
+    in_step: bool = False
+    since: float = 0.0
+    """The time at which ``in_step`` last changed, in seconds since the epoch."""
+    why: str = ""
+    """The reason why the replica is not in sync."""
+    bytes_left: int = 0
+    files_left: int = 0
+    rate: float = 0.0
+    """The resync rate in bytes per second."""
+    still: float = 0.0
+    """The seconds for which the resync has made no progress."""
+    joining: bool = False
+    """Whether the replica is being resynced."""
+    seconds_left: float = 0.0
+    """The estimated seconds until the resync is complete, or 0 if that is unknown."""
+    far: bool = False
+    """Whether the replica is at another site, and so asynchronous rather than in sync."""
+    until: float = 0.0
+    """The time at which the primary had the replica's state, in seconds since the epoch, or 0 if it has no consistent
+    state.
+    """
+    current: bool = False
+    """Whether nothing has changed since ``until``."""
+
+
+@dataclass(frozen=True, slots=True)
+class State:
+    """The worker's status. It is sent after ``Settings``, after each change, and every second during a transfer."""
+
+    role: str
+    """A value of :class:`Role`."""
+    life: str = ""
+    """The incarnation of the local replica, by which the store recognizes an in-sync one.
+
+    Empty if there is no replica.
+    """
+    notes: Notes | None = None
+    trouble: str = ""
+    """The reason why the replica cannot be used, as one line that includes the remedy."""
+    copies: CopySet | None = None
+    """The in-sync set, if this worker is the primary."""
+    nodes: Mapping[str, Standing] = field(default_factory=dict)
+    """The primary's view of the other replicas."""
+    directories: tuple[Directory, ...] = ()
+    """The directories that this worker holds. If the settings have others, the next worker uses those."""
+    listed: int = 0
+    """The approximate number of places in which a replica that is not in sync may differ."""
+
+
+@dataclass(frozen=True, slots=True)
+class Ask:
+    """The primary's request to the store to change this generation of the in-sync set."""
+
+    number: int
+    change: Change
+    generation: int
+
+
+@dataclass(frozen=True, slots=True)
+class Event:
+    """An event for the group's history."""
+
+    kind: str
+    """The kind of event, such as ``DirectoryCopies``, ``CopyOutdated`` or ``FilesSetAside``."""
+    text: str
+    node: str = ""
+
+
+ToWorker: TypeAlias = Settings | Write | Answer | End | Compare | Hold | GoOn
+ToAgent: TypeAlias = State | Ask | Event
+
+
+def encode_line(message: ToWorker | ToAgent) -> bytes:
+    """Encode a message as one line, including the newline."""
+    return dataclass_json.encode(message) + b"\n"
+
+
+class Lines:
+    """Splits the byte stream from one side into messages."""
+
+    def __init__(self, kind: Any) -> None:
+        """Create a decoder for ``kind``, which is ``ToWorker`` or ``ToAgent``."""
+        self._kind = kind
+        self._rest = b""
+
+    def feed(self, data: bytes) -> list[Any]:
+        """Add received data, and return the messages that are now complete.
+
+        Raises :class:`hasys.util.dataclass_json.DecodeError`.
+        """
+        *lines, self._rest = (self._rest + data).split(b"\n")
+        if len(self._rest) > MAX_LINE_BYTES:
+            raise dataclass_json.DecodeError(f"a line of more than {MAX_LINE_BYTES} bytes")
+        return [dataclass_json.decode(self._kind, line) for line in lines]

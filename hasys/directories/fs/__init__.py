@@ -1,0 +1,1 @@
+"""The FUSE file system through which an application reads and writes a replicated directory."""

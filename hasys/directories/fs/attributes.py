@@ -1,0 +1,177 @@
+"""FUSE requests for attributes: owner, mode, times, size, and extended attributes including ACLs."""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat as modes
+
+from hasys.directories.fs import syscalls as fs_syscalls
+from hasys.directories.fs.file_io import clear_setid_bits
+from hasys.directories.fs.request_context import ChangeResult, RequestContext
+from hasys.directories.fs.tree import ABSENT_XATTR_BITS, FILE, Node
+from hasys.directories.protocol.changes import Attributes, AttributesChanged, Change, XattrChanged
+from hasys.directories.protocol.interfaces import Touched, TouchedRange
+from hasys.directories.storage.object_store import as_path
+from hasys.linux.fuse.connection import Handler
+from hasys.linux.fuse.protocol import (
+    GETXATTR,
+    SETATTR_IN,
+    SETXATTR_ACL_KILL_SGID,
+    SETXATTR_EXT_IN,
+    SETXATTR_IN,
+    InitFlag,
+    Op,
+    SetattrFlag,
+    to_nanoseconds,
+)
+
+_PRIVATE_XATTR_PREFIX = b"trusted.hasys."
+
+
+class AttributeHandlers:
+    """Handles the FUSE requests that read or change the attributes of an object."""
+
+    def __init__(self, context: RequestContext) -> None:
+        self._context = context
+        self._tree = context.tree
+        self.handlers: dict[int, Handler] = {
+            Op.GETATTR: self.get_attributes,
+            Op.SETATTR: self.set_attributes,
+            Op.GETXATTR: self.get_xattr,
+            Op.LISTXATTR: self.list_xattrs,
+            Op.SETXATTR: self.set_xattr,
+            Op.REMOVEXATTR: self.remove_xattr,
+        }
+
+    def get_attributes(self, unique: int, node_id: int, _body: memoryview, _uid: int, _gid: int) -> None:
+        """Handle GETATTR: reply with the result of stat(2)."""
+        node = self._context.node(node_id)
+        self._context.connection.answer(unique, self._context.attr_reply(node, self._tree.stat(node)))
+
+    def set_attributes(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
+        """Handle SETATTR, which covers chmod, chown, truncate and utimensat."""
+        valid, _, _, size, _, atime_sec, mtime_sec, _, atime_nsec, mtime_nsec, _, mode, _, uid, gid, _ = (
+            SETATTR_IN.unpack_from(body)
+        )
+        node = self._context.node(node_id)
+        before = self._tree.stat(node)
+        touched = self._context.touched_by_attributes(node, before.st_nlink if node.kind == FILE else 1)
+        if valid & SetattrFlag.SIZE:
+            first, last = sorted((before.st_size, size))
+            touched += (TouchedRange(self._tree.identify(node), first, last - first),)
+
+        def apply() -> ChangeResult:
+            target = self._tree.fd_or_path(node)
+            if valid & (SetattrFlag.UID | SetattrFlag.GID):
+                os.chown(target, uid if valid & SetattrFlag.UID else -1, gid if valid & SetattrFlag.GID else -1)
+            if valid & SetattrFlag.MODE:
+                os.chmod(target, modes.S_IMODE(mode))
+            if valid & SetattrFlag.SIZE:
+                os.truncate(target, size)
+                if valid & SetattrFlag.KILL_SUIDGID and isinstance(target, int):
+                    clear_setid_bits(target, self._tree.identify(node), before)
+            atime = _requested_time(valid, SetattrFlag.ATIME, SetattrFlag.ATIME_NOW, atime_sec, atime_nsec)
+            mtime = _requested_time(valid, SetattrFlag.MTIME, SetattrFlag.MTIME_NOW, mtime_sec, mtime_nsec)
+            if atime is not None or mtime is not None:
+                fs_syscalls.set_times(as_path(target), atime, mtime)
+            after = self._tree.stat(node)
+            attributes = Attributes(
+                modes.S_IMODE(after.st_mode),
+                after.st_uid,
+                after.st_gid,
+                after.st_size if valid & SetattrFlag.SIZE else None,
+                fs_syscalls.clamp_time(after.st_atime_ns) if valid & SetattrFlag.ATIME else None,
+                fs_syscalls.clamp_time(after.st_mtime_ns),
+            )
+            return (AttributesChanged(self._tree.identify(node), attributes),), self._context.attr_reply(node, after)
+
+        self._context.run_change(unique, self._context.replicator_for(node), touched, apply, node)
+
+    def get_xattr(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
+        """Handle GETXATTR: reply with one value or with its size."""
+        size, _ = GETXATTR.unpack_from(body)
+        name = bytes(body[GETXATTR.size : -1])
+        node, bit = self._context.node(node_id), ABSENT_XATTR_BITS.get(name, 0)
+        if node.absent_xattrs & bit or name.startswith(_PRIVATE_XATTR_PREFIX):
+            self._context.connection.refuse(unique, errno.ENODATA)
+            return
+        try:
+            value = os.getxattr(self._tree.fd_or_path(node), name)
+        except OSError as error:
+            if error.errno == errno.ENODATA:
+                node.absent_xattrs |= bit
+            raise
+        self._reply_sized(unique, size, value)
+
+    def list_xattrs(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
+        """Handle LISTXATTR: reply with the names or with their total size."""
+        size, _ = GETXATTR.unpack_from(body)
+        names = map(os.fsencode, os.listxattr(self._tree.fd_or_path(self._context.node(node_id))))
+        self._reply_sized(
+            unique, size, b"".join(name + b"\0" for name in names if not name.startswith(_PRIVATE_XATTR_PREFIX))
+        )
+
+    def _reply_sized(self, unique: int, size: int, value: bytes) -> None:
+        """Reply with a value, or with only its length if the caller passed a size of 0."""
+        if not size:
+            self._context.connection.answer(unique, GETXATTR.pack(len(value), 0))
+        elif len(value) > size:
+            self._context.connection.refuse(unique, errno.ERANGE)
+        else:
+            self._context.connection.answer(unique, value)
+
+    def set_xattr(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
+        """Handle SETXATTR. Setting an ACL also changes the mode."""
+        size, flags = SETXATTR_IN.unpack_from(body)
+        start, extra_flags = SETXATTR_IN.size, 0
+        if self._context.connection.features & InitFlag.SETXATTR_EXT:
+            _, _, extra_flags, _ = SETXATTR_EXT_IN.unpack_from(body)
+            start = SETXATTR_EXT_IN.size
+        name, _, rest = bytes(body[start:]).partition(b"\0")
+        value = rest[:size]
+        self._change_xattr(unique, node_id, name, value, flags, bool(extra_flags & SETXATTR_ACL_KILL_SGID))
+
+    def remove_xattr(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
+        """Handle REMOVEXATTR. It fails with ENODATA if the attribute does not exist."""
+        self._change_xattr(unique, node_id, bytes(body[:-1]), None, 0, False)
+
+    def _change_xattr(
+        self, unique: int, node_id: int, name: bytes, value: bytes | None, flags: int, clear_setgid: bool
+    ) -> None:
+        if name.startswith(_PRIVATE_XATTR_PREFIX):  # restored from a backup of another replica; meaningless here
+            if value is None:
+                raise OSError(errno.ENODATA, "hidden")
+            self._context.connection.answer(unique)
+            return
+        node = self._context.node(node_id)
+
+        def apply() -> ChangeResult:
+            target = self._tree.fd_or_path(node)
+            node.absent_xattrs = 0
+            if value is None:
+                os.removexattr(target, name)
+            else:
+                os.setxattr(target, name, value, flags)
+            id = self._tree.identify(node)
+            changes: tuple[Change, ...] = (XattrChanged(id, name, value),)
+            if clear_setgid:
+                mode = modes.S_IMODE(self._tree.stat(node).st_mode) & ~modes.S_ISGID
+                os.chmod(target, mode)
+                changes += (AttributesChanged(id, Attributes(mode=mode)),)
+            return changes, b""
+
+        partial_target = node if clear_setgid else None
+        self._context.run_change(unique, self._context.replicator_for(node), self._touched(node), apply, partial_target)
+
+    def _touched(self, node: Node) -> tuple[Touched, ...]:
+        return self._context.touched_by_attributes(node, self._tree.stat(node).st_nlink if node.kind == FILE else 1)
+
+
+def _requested_time(
+    valid: int, set_flag: SetattrFlag, now_flag: SetattrFlag, seconds: int, nanoseconds: int
+) -> int | None:
+    """Return the time that a SETATTR sets in nanoseconds, or None if it leaves that time unchanged."""
+    if valid & now_flag:
+        return fs_syscalls.TIME_NOW
+    return fs_syscalls.clamp_time(to_nanoseconds(seconds, nanoseconds)) if valid & set_flag else None

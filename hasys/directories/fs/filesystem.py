@@ -1,0 +1,93 @@
+"""The FUSE file system that covers a replicated directory and serves requests from the directory underneath."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from functools import partial
+
+from hasys.directories import native
+from hasys.directories.fs import syscalls as fs_syscalls
+from hasys.directories.fs.attributes import AttributeHandlers
+from hasys.directories.fs.cache_limit import CacheLimiter
+from hasys.directories.fs.file_io import FileHandlers
+from hasys.directories.fs.inode_numbers import LocalInodeNumbers, StableInodeNumbers
+from hasys.directories.fs.namespace_requests import NamespaceHandlers
+from hasys.directories.fs.request_context import RequestContext
+from hasys.directories.protocol.interfaces import Replicator
+from hasys.directories.protocol.primary import Primary
+from hasys.directories.storage.object_store import DiskStore
+from hasys.linux.fuse.connection import FuseConnection
+from hasys.linux.fuse.event_loop import EventLoop
+from hasys.linux.fuse.mount import mount, raise_read_ahead
+from hasys.linux.fuse.protocol import STATFS_OUT, Op
+
+
+class FuseFileSystem:
+    """One FUSE mount. A primary that starts again creates a new one."""
+
+    def __init__(
+        self,
+        path: str,
+        disk: DiskStore,
+        replicator: Replicator,
+        loop: EventLoop,
+        on_ended: Callable[[], None],
+        on_disk_error: Callable[[str], bool] = lambda _reason: False,
+        name: str = "hasys",
+        stable_inodes: bool = False,
+    ) -> None:
+        """Mount the file system. Requests wait until the event loop runs.
+
+        ``on_ended`` is called when the mount has been unmounted or aborted. ``on_disk_error`` is called with each error
+        of the local disk; if it returns True, another replica takes over and the request gets no reply. With
+        ``stable_inodes``, files have the same inode numbers on every replica, as an NFS server needs.
+        """
+        self._tree = disk.tree
+        self._loop = loop
+        self._on_ended = on_ended
+        root = disk.tree.root.file
+        assert root is not None
+        fs_syscalls.enable_impersonation()
+        self.connection = FuseConnection(mount(path, root, name), self._on_unmounted)
+        self.connection.on_initialized = partial(raise_read_ahead, path)
+        inode_numbers = StableInodeNumbers(disk.tree, loop) if stable_inodes else LocalInodeNumbers(disk.tree)
+        context = RequestContext(disk, replicator, self.connection, on_disk_error, inode_numbers)
+        for group in (
+            NamespaceHandlers(context, CacheLimiter(context, loop)),
+            AttributeHandlers(context),
+            FileHandlers(context, loop),
+        ):
+            self.connection.handlers.update(group.handlers)
+        self.connection.handlers[Op.STATFS] = self._statfs
+        ready = self.connection.ready
+        if isinstance(replicator, Primary) and not native.DISABLED_REASON:
+            syncs = loop.syncs if isinstance(loop.syncs, native.extension.Syncs) else None
+            ready = native.extension.Requests(
+                self.connection,
+                inode_numbers.nodes,
+                disk.written,
+                replicator,
+                replicator.stream,
+                replicator.pending,
+                syncs,
+            ).ready
+        loop.watch(self.connection.fd, ready)
+
+    def close(self) -> None:
+        """Close the FUSE connection. Every request that still waits for a reply fails."""
+        self._loop.unwatch(self.connection.fd)
+        self.connection.close()
+
+    def _on_unmounted(self) -> None:
+        self.close()
+        self._on_ended()
+
+    def _statfs(self, unique: int, _node_id: int, _body: memoryview, _uid: int, _gid: int) -> None:
+        s = os.fstatvfs(self._tree.open(self._tree.root))
+        self.connection.answer(
+            unique,
+            STATFS_OUT.pack(
+                s.f_blocks, s.f_bfree, s.f_bavail, s.f_files, s.f_ffree, s.f_bsize, s.f_namemax, s.f_frsize, 0, *[0] * 6
+            ),
+        )

@@ -1,0 +1,169 @@
+"""The context that all FUSE request handlers share: the tree, the replicator and the connection to the kernel."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Callable, Sequence
+from typing import TypeAlias
+
+from hasys.directories.fs.inode_numbers import LocalInodeNumbers
+from hasys.directories.fs.syscalls import clamp_time
+from hasys.directories.fs.tree import EXCLUDED, Node
+from hasys.directories.protocol.changes import Allocated, Attributes, AttributesChanged, Change, ObjectId, XattrChanged
+from hasys.directories.protocol.interfaces import Replicator, Touched, TouchedDirectory, TouchedRange
+from hasys.directories.protocol.object_ids import preexisting_id
+from hasys.directories.storage.object_store import DISK_FAILURE_ERRNOS, DiskStore
+from hasys.linux.fuse.connection import FuseConnection
+from hasys.linux.fuse.protocol import ROOT_NODE, attr_out, entry_out
+
+ChangeResult: TypeAlias = "tuple[Sequence[Change], bytes]"
+"""The changes that a request has made, and the reply for the kernel once every required replica has them."""
+
+
+class NullReplicator:
+    """A :class:`hasys.directories.protocol.interfaces.Replicator` without other replicas, for excluded directories and for tests."""
+
+    def __init__(self, disk: DiskStore) -> None:
+        self._disk = disk
+
+    def new_id(self) -> ObjectId:
+        return preexisting_id(os.urandom(11))
+
+    def before_change(self, touched: Sequence[Touched], proceed: Callable[[], None]) -> None:
+        proceed()
+
+    def after_change(self, changes: Sequence[Change], reply: Callable[[], None]) -> None:
+        reply()
+
+    def unsure(self, id: ObjectId, offset: int, length: int, reply: Callable[[], None]) -> None:
+        reply()
+
+    def flush(self, id: ObjectId, data_only: bool, reply: Callable[[str], None]) -> None:
+        self._disk.fsync(id, data_only, reply)
+
+    def forget(self, id: ObjectId) -> None:
+        """Do nothing, because no other replica knows the object."""
+
+
+class RequestContext:
+    """Turns FUSE requests into replicated changes."""
+
+    def __init__(
+        self,
+        disk: DiskStore,
+        replicator: Replicator,
+        connection: FuseConnection,
+        on_disk_error: Callable[[str], bool],
+        inode_numbers: LocalInodeNumbers | None = None,
+    ) -> None:
+        """Create the context for one mount.
+
+        ``on_disk_error`` is called with each error of the local disk. If it returns True, another replica takes over
+        and the request gets no reply.
+        """
+        self.disk = disk
+        self.tree = disk.tree
+        self.inode_numbers = inode_numbers or LocalInodeNumbers(disk.tree)
+        self.connection = connection
+        self.replicator = replicator
+        self._null_replicator = NullReplicator(disk)
+        self._on_disk_error = on_disk_error
+
+    def node(self, node_id: int) -> Node:
+        """Return the node with this FUSE node ID. Raises ``OSError`` with ESTALE if there is none."""
+        node = self.tree.root if node_id == ROOT_NODE else self.inode_numbers.nodes.get(node_id)
+        if node is None:
+            raise OSError(errno.ESTALE, "never named")
+        return node
+
+    def number(self, node: Node) -> int:
+        """Return the FUSE node ID of a node."""
+        return ROOT_NODE if node is self.tree.root else self.inode_numbers.number_of(node)
+
+    def entry_reply(self, node: Node, stat: os.stat_result) -> bytes:
+        """Return the reply to a request that looks up or creates a name."""
+        node_id = self.number(node)
+        return entry_out(node_id, stat, node_id if self.inode_numbers.stable else 0)
+
+    def attr_reply(self, node: Node, stat: os.stat_result) -> bytes:
+        """Return the reply to a request for the attributes of a node that the kernel already knows."""
+        return attr_out(stat, self.number(node) if self.inode_numbers.stable else 0)
+
+    def replicator_for(self, node: Node) -> Replicator:
+        """Return the replicator for changes to an object. One that is excluded or has no name is not replicated."""
+        return self._null_replicator if node.inner is EXCLUDED or node.name is None else self.replicator
+
+    def replicator_in(self, directory: Node) -> Replicator:
+        """Return the replicator for changes to the entries of a directory."""
+        return self._null_replicator if self.is_excluded(directory) else self.replicator
+
+    @staticmethod
+    def is_excluded(directory: Node) -> bool:
+        """Return whether the contents of a directory stay on this node."""
+        return directory.inner is not None and not isinstance(directory.inner, dict)
+
+    def run_change(
+        self,
+        unique: int,
+        replicator: Replicator,
+        touched: Sequence[Touched],
+        apply: Callable[[], ChangeResult],
+        node: Node | None = None,
+        extent: tuple[int, int] = (0, 0),
+    ) -> None:
+        """Call ``apply`` once the log covers ``touched``, replicate its changes, and reply when the replicas have them.
+
+        ``node`` is the object that a failure may leave partly changed, and ``extent`` is the offset and length of the
+        affected data.
+        """
+
+        def proceed() -> None:
+            try:
+                changes, payload = apply()
+            except OSError as error:
+                self.refuse(unique, error, replicator, node, *extent)
+            else:
+                replicator.after_change(
+                    [change for change in changes if self._should_replicate(change)],
+                    lambda: self.connection.answer(unique, payload),
+                )
+
+        replicator.before_change(touched, proceed)
+
+    def _should_replicate(self, change: Change) -> bool:
+        """Return False for a change to a file that lost its last name while the request waited.
+
+        Other replicas lack it.
+        """
+        if not isinstance(change, AttributesChanged | XattrChanged | Allocated):
+            return True
+        node = self.tree.ids.get(change.id)
+        return node is None or node.name is not None
+
+    def refuse(
+        self, unique: int, error: OSError, replicator: Replicator, node: Node | None, offset: int = 0, length: int = 0
+    ) -> None:
+        """Fail a request. Whatever it had already changed in ``node`` is replicated before the reply."""
+        code = error.errno or errno.EIO
+        if code in DISK_FAILURE_ERRNOS and self._on_disk_error(str(error)):
+            return
+        if node is None or replicator is self._null_replicator:
+            self.connection.refuse(unique, code)
+            return
+        id = self.tree.identify(node)
+        replicator.unsure(id, offset, length, lambda: self.connection.refuse(unique, code))
+
+    def touched_by_attributes(self, node: Node, links: int) -> tuple[Touched, ...]:
+        """Return the parts that a change to the attributes of an object touches."""
+        if node.parent is None:
+            id = self.tree.identify(node)
+            return (TouchedDirectory(id) if node is self.tree.root else TouchedRange(id, 0, 0),)
+        parent_entries = TouchedDirectory(self.tree.identify(node.parent))
+        return (parent_entries, TouchedRange(self.tree.identify(node), 0, 0)) if links > 1 else (parent_entries,)
+
+    def mtime_change(self, directory: Node) -> AttributesChanged:
+        """Return the change that replicates a directory's modification time after its entries have changed."""
+        return AttributesChanged(
+            self.tree.identify(directory), Attributes(mtime=clamp_time(self.tree.stat(directory).st_mtime_ns))
+        )

@@ -1,0 +1,77 @@
+"""Types of the C extension in this directory.
+
+The extension handles only the common cases. Everything else goes through the same Python objects as without it.
+"""
+
+import ssl
+import threading
+from collections.abc import Callable
+from types import ModuleType
+from typing import Any, TypeAlias
+
+from hasys.directories.fs.tree import Node
+from hasys.directories.protocol.change_stream import ChangeStream
+from hasys.directories.protocol.changes import ObjectId
+from hasys.directories.protocol.interfaces import DirEntry
+from hasys.directories.protocol.pending_writes import PendingWrites
+from hasys.directories.protocol.primary import Primary
+from hasys.directories.worker.connections import TlsLink
+from hasys.directories.worker.tls_socket import TlsSocket
+from hasys.linux.fuse.async_fsync import AsyncFsync
+from hasys.linux.fuse.connection import FuseConnection
+
+Files: TypeAlias = tuple[tuple[dict[ObjectId, Node], dict[Node, int]], ...]
+
+class Pipe:
+    """The fast path for one connection of a :class:`hasys.directories.worker.connections.TlsLink`."""
+
+    def __new__(
+        cls,
+        sock: TlsSocket,
+        tls: Any,
+        incoming: ssl.MemoryBIO,
+        outgoing: ssl.MemoryBIO,
+        lock: threading.Lock,
+        wire: ModuleType,
+        files: Files,
+        direct: Callable[[Any], object] | None,
+        confirmed: Callable[[Any, int, bool], None] | None,
+        pending: PendingWrites | None,
+        syncs: Syncs | None,
+    ) -> Pipe: ...
+    def take(self) -> int: ...
+    def hear(self, link: TlsLink, received: Callable[[TlsLink, int, Any], None]) -> bool: ...
+    def attend(self, link: TlsLink, received: Callable[[TlsLink, int, Any], None]) -> None: ...
+    def ready(self, events: int) -> None: ...
+
+class Requests:
+    """The FUSE request handler of one mount. It replaces :meth:`hasys.linux.fuse.connection.FuseConnection.ready`."""
+
+    def __new__(
+        cls,
+        connection: FuseConnection,
+        nodes: dict[int, Node],
+        written: dict[Node, int],
+        writer: Primary,
+        stream: ChangeStream,
+        pending: PendingWrites,
+        syncs: Syncs | None,
+    ) -> Requests: ...
+    def ready(self, _events: int) -> None: ...
+
+class Syncs(AsyncFsync):
+    """A replacement for :class:`hasys.linux.fuse.async_fsync.Syncs` that runs fsync in threads."""
+
+def entries(
+    directory: int,
+    names: list[bytes],
+    depth: int,
+    small: int,
+    device: int,
+    birth: int,
+    tree: tuple[dict[int, Node], dict[ObjectId, Node]],
+    known: dict[bytes, tuple[ObjectId, bytes]],
+    make: type[DirEntry],
+    /,
+) -> list[DirEntry | bytes | None]:
+    """Return for each name its entry, None if it does not exist, or the name itself if Python must scan it."""

@@ -1,0 +1,153 @@
+/* Declarations shared by the files of this module. For the design, see docs/architecture/directories.md. */
+
+#ifndef HASYS_FASTPATH_H
+#define HASYS_FASTPATH_H
+
+#define PY_SSIZE_T_CLEAN
+#ifndef Py_LIMITED_API
+#define Py_LIMITED_API 0x030B0000
+#endif
+#include <Python.h>
+#include <stdint.h>
+
+#define FRAME_HEADER 13                /* Length, kind and sequence number; see hasys/directories/protocol/wire.py. */
+#define WRITE_HEADER 32                /* Object ID, offset and modification time of a WRITTEN frame. */
+/* A frame starts at this offset in the receive buffer, so that its file data is page-aligned. */
+#define FRAME_START (PAGE_BYTES - FRAME_HEADER - WRITE_HEADER)
+enum frame_kind { WRITTEN = 1, FLUSH = 24, APPLIED = 52, FLUSHED = 54 };
+#define REGULAR_FILE 8                 /* FILE in hasys/directories/fs/tree.py. */
+#define TLS_RECORD 16384               /* The maximum plaintext bytes of one TLS record. */
+#define ENCRYPTED_RECORD (TLS_RECORD + 256 + 5)  /* The same record after encryption, with its header. */
+#define RECV_BYTES (1 << 17)           /* The bytes that one recv() call reads. */
+#define PAGE_BYTES 4096                /* File data is aligned to a page, because the kernel then copies it faster. */
+
+/* The Python attribute names that this module uses. Each is interned once, as s_NAME. */
+#define NAMES(X) \
+    X(add) X(append) X(blocked) X(checkpoints) X(confirmed) X(cover) X(done) X(durable) X(extents) X(fail) X(fd) X(file) \
+    X(flush) X(flushed) X(flushes) X(followed) X(handle) X(heard) X(here) X(id) X(inner) X(join) X(keep) X(kind) X(link) \
+    X(located) X(name) X(needed) X(newest) X(number) X(open) X(pipe) X(popleft) X(push) X(quiet) X(ready) X(receivers) \
+    X(send) X(stuck) X(waiting) X(watchers) X(wrote)
+#define DECLARE(name) extern PyObject *s_##name;
+NAMES(DECLARE)
+
+extern PyType_Spec pipe_spec, requests_spec, reply_spec, syncs_spec;
+extern PyTypeObject *pipe_type, *reply_type;
+
+/* A TLS connection to the worker on another node. pipe.c sends frames, and frames.c receives them. */
+typedef struct {
+    PyObject_HEAD
+    int fd, dispatched;                /* dispatched: a frame was passed to on_message. */
+    PyObject *sock, *wire, *get_session, *on_confirmed, *pending, *syncs, *files;
+    PyObject *link, *on_message;       /* The link and the callback that ready() uses. */
+    PyObject *want_read_error;         /* ssl.SSLWantReadError */
+    PyObject *tls_write, *tls_read, *bio_write, *bio_read, *acquire, *release;  /* Bound methods. */
+    unsigned long long max_frame_size;
+    char *cipher, *plain;              /* The received data, before and after decryption. */
+    size_t cipher_end;                 /* The number of bytes in `cipher`. */
+    size_t start, end, capacity;       /* In `plain`: the offset of the next frame, the end of the data, the size. */
+    size_t frame_size;                 /* The size of the next frame, as far as it is known. */
+} Pipe;
+
+#define PREDICTOR_FILES 16             /* The number of files whose recent writes are tracked. */
+
+/* The write and fsync pattern of one file. See fsync_predictor.c. */
+typedef struct {
+    uint64_t inode;
+    uint64_t sync_number;              /* The sequence number of the speculative fsync after the last write. */
+    int writes;                        /* The number of writes since the last fsync. */
+    int streak;                        /* The number of fsyncs in a row that followed exactly one write. */
+    int data_only;                     /* The last fsync was an fdatasync. */
+    PyObject *reply;                   /* The reply of the unclaimed speculative fsync, or NULL if none has started. */
+} FileHistory;
+
+typedef struct {
+    FileHistory files[PREDICTOR_FILES];
+    unsigned next;                     /* The next slot to reuse, modulo PREDICTOR_FILES. */
+    uint64_t last_change;              /* The sequence number of the last change. */
+    uint64_t last_foreign_change;      /* The same for the last change that the fast path did not make. */
+} FsyncPredictor;
+
+/* Record the sequence number of the last change before each request. Afterwards the caller stores the request's own
+   number in `last_change`. */
+void predictor_observe(FsyncPredictor *self, uint64_t number);
+/* Record a write. Return 1 if the caller should start an fsync now and report it with predictor_on_speculation(). */
+int predictor_on_write(FsyncPredictor *self, uint64_t inode, int *data_only);
+void predictor_on_speculation(FsyncPredictor *self, uint64_t inode, PyObject *reply);
+/* Record an fsync by the application. Return the reply of a speculative fsync that covers it, or NULL. */
+PyObject *predictor_on_fsync(FsyncPredictor *self, uint64_t inode, int data_only);
+void predictor_clear(FsyncPredictor *self);
+
+/* The state of a BLAKE2b hash. See digest.c. */
+typedef struct {
+    uint64_t state[8], count;
+    size_t size;
+    unsigned char block[128];
+} Digest;
+
+void digest_init(Digest *self);
+void digest_update(Digest *self, const void *data, size_t size);
+void digest_final(Digest *self, char result[8]);
+
+PyObject *scan_entries(PyObject *module, PyObject *arguments);
+PyObject *pipe_receive(PyObject *self, PyObject *unused);
+PyObject *pipe_process(PyObject *self, PyObject *arguments);
+PyObject *pipe_ready(PyObject *self, PyObject *events);
+
+/* Write and read big-endian integers, the byte order of the wire format. */
+static inline void put_be(char *to, uint64_t value, int bytes)
+{
+    while (bytes--) {
+        to[bytes] = (char)value;
+        value >>= 8;
+    }
+}
+
+static inline uint64_t get_be(const char *from, int bytes)
+{
+    uint64_t value = 0;
+    for (int i = 0; i < bytes; i++)
+        value = value << 8 | (unsigned char)from[i];
+    return value;
+}
+
+/* Return an integer attribute, -1 if it is None, or -2 with an exception set. */
+long long get_int_attr(PyObject *object, PyObject *name);
+/* Return whether an attribute is the object `expected`, or -1 with an exception set. */
+int is_attr_same(PyObject *object, PyObject *name, PyObject *expected);
+int set_int_attr(PyObject *object, PyObject *name, uint64_t value);
+/* Call a function without arguments and discard its result. */
+int call_no_args(PyObject *function);
+/* Call a cleanup function even if an exception is set. That exception is preserved. */
+int call_cleanup(PyObject *function);
+/* Call a function with a read-only view of `data` and discard its result. */
+int call_with_buffer(PyObject *function, const char *data, size_t size);
+/* Return whether the primary's modification time must still be set on this file before it is synced. */
+int has_pending_mtime(PyObject *written, PyObject *node);
+/* Create a callable that replies to a FUSE request: a write of `size` bytes, or an fsync, which may have failed. */
+PyObject *reply_new(PyObject *connection, uint64_t unique, uint32_t size, int is_fsync);
+/* Create the reply to an fsync that the application has not requested yet. If that fsync fails before it is claimed,
+   `inode` is added to the set `failed_inodes`. */
+PyObject *reply_new_speculative(PyObject *connection, PyObject *failed_inodes, uint64_t inode);
+/* Bind a speculative reply to the FUSE request `unique`, and send it at once if the fsync has finished. */
+int reply_claim(PyObject *reply, uint64_t unique);
+/* Start an fsync of `fd`, and close `fd` afterwards. `on_done` receives `number`, unless that is NULL, and the error
+   text. If the fsync succeeds and `link` is not NULL, the primary on that link is acknowledged instead. */
+int syncs_submit(PyObject *syncs, int fd, int data_only, PyObject *on_done, PyObject *number, PyObject *link);
+/* Write all of `data` at `offset`, wherever the file ends, with the GIL released. Return the bytes written. */
+size_t pwrite_all(int fd, const char *data, size_t size, off_t offset);
+
+/* Queue `reply` to be sent when every replica has this change, like Pending.add. */
+int pending_add(PyObject *pending, uint64_t number, PyObject *reply);
+/* Handle an acknowledgment like Writer.confirmed, if exactly one other replica is required. Return 0 if Python must
+   handle it; the call then had no effect that matters. */
+int pending_acknowledge(PyObject *pending, PyObject *link, uint64_t number, int synced);
+
+/* Send one frame on a link that has a pipe. With `flush`, do not wait for more frames to send with it. Return -1 with
+   an exception set. */
+int pipe_send(PyObject *link, const char *header, size_t header_size, const char *data, size_t size, int flush);
+/* Send a frame without a body immediately. */
+int pipe_send_empty(PyObject *link, enum frame_kind kind, uint64_t number);
+/* Send the frames that are buffered. */
+int pipe_flush(PyObject *link);
+
+#endif

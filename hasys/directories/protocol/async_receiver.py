@@ -1,0 +1,218 @@
+"""The receiving side of asynchronous replication to another site.
+
+An asynchronous replica moves from one consistent state to the next. It spools a complete batch before it changes any
+file. Applying the batch therefore needs no other node, and is repeated after a crash.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+
+from hasys.directories.protocol.batch_apply import BatchApplier
+from hasys.directories.protocol.environment import Callback, LocalReplica, Spool
+from hasys.directories.protocol.interfaces import ApplyError
+from hasys.directories.protocol.messages import CommitBatch, Located, ToReceiver
+from hasys.directories.protocol.resync_receiver import OBJECT_MISSING, LocatedObjects, ResyncReceiver
+
+MAX_APPLY_ATTEMPTS = 10
+"""The number of attempts after which a batch that refers to missing files is abandoned."""
+
+
+class AsyncReceiver:
+    """Spools and applies the batches of one replica, for as long as its worker is not the primary."""
+
+    def __init__(
+        self,
+        replica: LocalReplica,
+        spool: Spool,
+        on_backup: Callable[[Sequence[str]], None],
+        on_failed: Callable[[str], None],
+    ) -> None:
+        """Create an idle receiver.
+
+        For ``on_backup``, see :attr:`hasys.directories.protocol.receiver.Receiver.on_backup`. ``on_failed`` is called with the
+        reason when the replica has failed.
+        """
+        self.spooling = False
+        self.apply_error = ""
+        """The reason why the spooled batch cannot be applied, or an empty string."""
+        self._replica = replica
+        self._spool = spool
+        self._on_backup = on_backup
+        self._on_failed = on_failed
+        self._located = LocatedObjects(replica.objects)
+        self._batch_name, self._message_count = b"", 0
+        """The name of the batch being spooled, and the number of its messages that have arrived."""
+        self._resync: ResyncReceiver | None = None
+        self._applier: BatchApplier | None = None
+        self._failures = 0
+        self._commit: CommitBatch | None = None
+        self._idle_callbacks: list[Callback] = []
+
+    @property
+    def is_applying(self) -> bool:
+        """Whether a complete batch is being applied. Nothing else may use the replica during that time."""
+        return self._commit is not None
+
+    def when_idle(self, on_done: Callback) -> None:
+        """Call ``on_done`` now, or as soon as the current batch is applied."""
+        if self.is_applying:
+            self._idle_callbacks.append(on_done)
+        else:
+            on_done()
+
+    # ---- spooling
+
+    def begin(self, name: bytes, resync: ResyncReceiver | None) -> int:
+        """Start or resume spooling a batch, and return the number of its messages that are already spooled.
+
+        ``resync`` is given if this batch completes a resync, and so produces the first consistent state of the replica.
+        """
+        self.spooling, self._resync = True, resync or self._resync
+        if name != self._batch_name:
+            self._batch_name, self._message_count = name, 0
+            self._spool.clear()
+        return self._message_count
+
+    def add(self, message: ToReceiver) -> bool:
+        """Spool one message. If the spool is full, discard the batch and return False; the replica is unchanged."""
+        self._message_count += 1
+        if isinstance(message, Located):
+            with suppress(ApplyError):  # it has moved: the primary only compares files that have not
+                self._located.locate(message.id, message.parent, message.name)
+        self.spooling = self._spool.add(message)
+        if not self.spooling:
+            self._batch_name = b""
+            self._spool.clear()
+        return self.spooling
+
+    def pause(self) -> None:
+        """Suspend spooling after the connection broke. The batch can continue on a new connection."""
+        self.spooling = False
+        if not self.is_applying:
+            self._located.clear()
+
+    def commit(self, message: CommitBatch, on_done: Callback) -> bool:
+        """Spool the final message and start to apply the batch. Return False if the spool is full.
+
+        ``on_done`` is called once the replica has reached the state of the batch.
+        """
+        if not self.add(message):
+            return False
+        self.spooling, self._commit, self._batch_name = False, message, b""
+        self._idle_callbacks.append(on_done)
+        if self._resync is None:
+            self._spool.seal(self._start_apply)
+        else:
+            self._replica.objects.sync(self._seal_after_resync)
+        return True
+
+    def _seal_after_resync(self, error: str) -> None:
+        """Seal the spool once the resynced data is durable, so that only the batch is repeated after a crash."""
+        if error:
+            return self._on_failed(error)
+        return self._spool.seal(self._start_apply)
+
+    # ---- applying ----
+
+    def resume(self) -> None:
+        """Apply a complete batch that an earlier worker left in the spool, and discard anything else."""
+        if not self._spool.sealed:
+            return self._spool.clear()
+        (last,) = deque(self._spool.read(), maxlen=1) or (None,)
+        metadata = self._replica.metadata_store.metadata
+        if not isinstance(last, CommitBatch) or last.generation < metadata.floor:
+            return self._spool.clear()  # a newer primary has used this replica since
+        self._commit = last
+        return self._start_apply()
+
+    def _start_apply(self) -> None:
+        """Mark the replica as inconsistent in its metadata before any file changes."""
+        metadata_store = self._replica.metadata_store
+        metadata_store.write(replace(metadata_store.metadata, joining=True), self._create_applier)
+
+    def _create_applier(self) -> None:
+        self._located.clear()
+        metadata, resync = (
+            self._replica.metadata_store.metadata,
+            ResyncReceiver(self._replica.objects, self._located, preserve_all=False),
+        )
+        if self._resync is None:  # the resync's worker has ended; its backups must still be preserved
+            self._resync = ResyncReceiver(
+                self._replica.objects, self._located, preserve_all=metadata.line != metadata.copies.line
+            )
+        self._applier = BatchApplier(self._replica.objects, self._located, resync, self._spool)
+
+    def work(self) -> bool:
+        """Do a small amount of work. Return False if there is nothing to do until the next message arrives."""
+        if self._applier is None:
+            return False
+        try:
+            if self._applier.step():
+                return True
+        except ApplyError as e:
+            self.apply_error, self._applier = str(e), None
+            return False
+        self.apply_error, self._applier, self._failures = "", None, 0
+        self._replica.objects.sync(self._on_applied)
+        return False
+
+    def retry(self) -> None:
+        """Retry a batch that failed, because disk space may have been freed.
+
+        If files that should exist stay missing, the batch is abandoned and the replica needs a new resync.
+        """
+        if not self.apply_error or self._applier is not None:
+            return
+        self._failures += self.apply_error == OBJECT_MISSING
+        if self._failures < MAX_APPLY_ATTEMPTS:
+            self._create_applier()
+        else:
+            self._spool.clear(partial(self._on_failed, f"its next state cannot be made: {self.apply_error}"))
+
+    def _on_applied(self, error: str) -> None:
+        """Empty the staging directory and restart the log, now that the applied batch is durable."""
+        assert self._commit is not None
+        assert self._resync is not None
+        if error:
+            return self._on_failed(error)
+        self._located.clear()
+        try:
+            backups = self._resync.finish(self._replica.metadata_store.metadata.line)
+        except ApplyError as e:
+            self.apply_error = str(e)
+            return None
+        if backups:
+            self._on_backup(backups)
+        self._resync = None
+        self._replica.log.clear(lambda: None)
+        self._replica.log.open(self._commit.checkpoint)
+        return self._replica.objects.sync(self._on_cleanup_synced)
+
+    def _on_cleanup_synced(self, error: str) -> None:
+        """Mark the replica as consistent and the checkpoint as durable, and then delete the spool."""
+        if error:
+            return self._on_failed(error)
+        assert self._commit is not None
+        commit, metadata_store = self._commit, self._replica.metadata_store
+        metadata = replace(
+            metadata_store.metadata,
+            joining=False,
+            line=metadata_store.metadata.copies.line,
+            until=commit.time,
+            clock=commit.node,
+        )
+        mark_durable = partial(
+            self._replica.log.mark_durable, commit.checkpoint.name, partial(self._spool.clear, self._finish)
+        )
+        return metadata_store.write(metadata, mark_durable)
+
+    def _finish(self) -> None:
+        self._commit = None
+        callbacks, self._idle_callbacks = self._idle_callbacks, []
+        for callback in callbacks:
+            callback()

@@ -1,0 +1,162 @@
+"""Apply a completely spooled batch to an asynchronous replica.
+
+The operation is idempotent, so it can be restarted from the beginning after a crash. It has three phases:
+
+1. Every object whose name now belongs to another object moves to the staging directory.
+2. Each name gets its object, from the staging directory if the replica already had it.
+3. File data is written, and the sizes and times that the writes have changed are corrected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from hasys.directories.protocol import object_diff
+from hasys.directories.protocol.changes import ROOT, Allocated, AttributesChanged, ObjectId, Written
+from hasys.directories.protocol.environment import Spool
+from hasys.directories.protocol.interfaces import ApplyError, ObjectStore
+from hasys.directories.protocol.messages import AbsentNames, FullListing, Located, PutObject
+from hasys.directories.protocol.resync_receiver import OBJECT_MISSING, LocatedObjects, ResyncReceiver
+
+_NO_OBJECT: ObjectId = b""
+ITEMS_PER_STEP = 64
+"""The number of names or messages that one step processes."""
+
+
+class BatchApplier:
+    """Applies one batch in small steps."""
+
+    def __init__(self, objects: ObjectStore, located: LocatedObjects, resync: ResyncReceiver, spool: Spool) -> None:
+        self._objects = objects
+        self._located = located
+        self._resync = resync
+        self._spool = spool
+        self._names: dict[ObjectId, dict[bytes, ObjectId]] = {}
+        self._fully_listed: set[ObjectId] = set()
+        self._final_states: dict[ObjectId, PutObject] = {}
+        """The state that each object must have at the end."""
+        self._creatable: set[ObjectId] = set()
+        """The objects that this replica may never have had."""
+        self._locations: dict[ObjectId, tuple[ObjectId, bytes]] = {}
+        self._last_error = ""
+        self._steps = self._run()
+
+    def step(self) -> bool:
+        """Do a small amount of work, and return False once the batch is applied.
+
+        Raises :class:`ApplyError`, after which the batch must be applied again from the beginning.
+        """
+        return next(self._steps, True) is None
+
+    def _run(self) -> Iterator[None]:
+        for index, message in enumerate(self._spool.read()):
+            self._index_message(message)
+            if index % ITEMS_PER_STEP == 0:
+                yield
+        self._locations = {
+            id: (directory, name) for directory, names in self._names.items() for name, id in names.items() if id
+        }
+        yield
+        yield from self._stage_conflicts()
+        yield from self._fill_names()
+        yield from self._write_data()
+        for id, put in self._final_states.items():
+            if id in self._locations:
+                for change in object_diff.corrections(self._objects.get_state(id), put.state):
+                    self._objects.apply(change)
+                yield
+
+    def _index_message(self, message: object) -> None:
+        """Record what a message says about names and objects. A later message overrides an earlier one."""
+        match message:
+            case FullListing(directory):
+                self._fully_listed.add(directory)
+                self._names[directory] = {}
+            case AbsentNames(directory, names):
+                self._names.setdefault(directory, {}).update(dict.fromkeys(names, _NO_OBJECT))
+            case Located(id, parent, name):
+                self._names.setdefault(parent, {})[name] = id
+            case PutObject(parent, name, state):
+                self._names.setdefault(parent, {})[name] = state.id
+                self._final_states[state.id] = message
+                if message.may_create:
+                    self._creatable.add(state.id)
+
+    # ---- directory entries
+
+    def _locate(self, id: ObjectId) -> bool:
+        """Try to locate an object at its final location or in the staging directory, and return whether that worked."""
+        chain: dict[ObjectId, tuple[ObjectId, bytes]] = {}
+        current = id
+        while current and current != ROOT and current not in self._located and current not in chain:
+            chain[current] = self._locations.get(current, (_NO_OBJECT, b""))
+            current = chain[current][0]
+        for link_id, (parent, name) in reversed(chain.items()):
+            self._resync.locate(link_id, parent, name)
+        return id == ROOT or id in self._located
+
+    def _stage_conflicts(self) -> Iterator[None]:
+        """Move every object whose name belongs to another object to the staging directory.
+
+        The contents of a directory that has to move become reachable once that directory is staged. A directory that
+        never becomes reachable does not exist on this replica.
+        """
+        remaining, wanted = list(self._names), self._locations.keys()
+        while remaining:
+            deferred = []
+            for directory in remaining:
+                if self._locate(directory):
+                    self._stage_conflicts_in(directory)
+                    yield
+                else:
+                    deferred.append(directory)
+            if len(deferred) == len(remaining) and not self._resync.extract_wanted(wanted):
+                return
+            remaining = deferred
+        self._resync.extract_wanted(wanted)
+
+    def _stage_conflicts_in(self, directory: ObjectId) -> None:
+        names = self._names[directory]
+        if directory in self._fully_listed:
+            names = dict.fromkeys(self._objects.list_names(directory), _NO_OBJECT) | names
+        self._resync.stage_conflicts(directory, names)
+
+    def _fill_names(self) -> Iterator[None]:
+        """Give each name its object. Existing objects are placed first, so that any object still missing is new."""
+        remaining = [(directory, name) for directory, names in self._names.items() for name in names if names[name]]
+        may_create = False
+        while remaining:
+            deferred = []
+            for index, (directory, name) in enumerate(remaining):
+                if not self._place_object(directory, name, may_create):
+                    deferred.append((directory, name))
+                if index % ITEMS_PER_STEP == 0:
+                    yield
+            if len(deferred) == len(remaining) and may_create:
+                raise ApplyError(self._last_error or OBJECT_MISSING)
+            remaining, may_create = deferred, may_create or len(deferred) == len(remaining)
+
+    def _place_object(self, directory: ObjectId, name: bytes, may_create: bool) -> bool:
+        """Put the right object under one name. Return False if that is not possible yet."""
+        id = self._names[directory][name]
+        put = self._final_states.get(id)
+        if not self._locate(directory):
+            return False
+        entry = self._objects.entry(directory, name)
+        in_place = entry is not None and entry.id == id
+        if put is None:  # only listed as the ancestor of a changed object
+            return in_place or self._resync.take(id, directory, name)
+        try:
+            self._resync.put_object(PutObject(directory, name, put.state, may_create and id in self._creatable))
+        except ApplyError as e:
+            self._last_error = str(e)
+            return False
+        return True
+
+    # ---- file data
+
+    def _write_data(self) -> Iterator[None]:
+        for message in self._spool.read():
+            if isinstance(message, Written | AttributesChanged | Allocated) and message.id in self._locations:
+                self._objects.apply(message)
+                yield

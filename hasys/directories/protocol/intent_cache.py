@@ -1,0 +1,134 @@
+"""An in-memory index of the newest write-intent log segment, so that most changes need no new record."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+
+from hasys.directories.protocol.changes import ROOT, ObjectId
+from hasys.directories.protocol.environment import IntentRecord
+from hasys.directories.protocol.interfaces import (
+    EXTENT_BYTES,
+    Location,
+    ObjectStore,
+    Touched,
+    TouchedDirectory,
+    TouchedRange,
+)
+
+SEQUENTIAL_EXTENTS = 16
+"""The number of extents that are logged at once when a file is written sequentially."""
+_ATTRIBUTES_KEY = -1
+
+
+class IntentCache:
+    """The directories and extents that one log segment covers.
+
+    Records are logged in batches, which the caller numbers. The cache stores the batch of each record, so that a change
+    can wait until that batch is durable. The native fast path reads ``newest`` and ``extents`` by name.
+    """
+
+    __slots__ = ("_directories", "extents", "newest")
+
+    def __init__(self, newest: ObjectId) -> None:
+        """Create an empty cache. Objects with an ID greater than ``newest`` are newer than the segment and need no
+        records.
+        """
+        self.newest = newest
+        self._directories: dict[ObjectId, int] = {}
+        self.extents: dict[ObjectId, dict[int, int]] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._directories or self.extents)
+
+    def required_batch(self, touched: Sequence[Touched]) -> int:
+        """Return the last batch that must be durable before the change may be made.
+
+        Returns 0 if the change needs no record, and -1 if some record is still missing.
+        """
+        last, newest = 0, self.newest
+        for item in touched:
+            if type(item) is TouchedRange:
+                if item.id > newest:
+                    continue
+                batches = self.extents.get(item.id)
+                if batches is None:
+                    return -1
+                last = max(last, batches[_ATTRIBUTES_KEY])
+                if item.length:
+                    for extent in range(
+                        item.offset // EXTENT_BYTES, (item.offset + item.length - 1) // EXTENT_BYTES + 1
+                    ):
+                        batch = batches.get(extent)
+                        if batch is None:
+                            return -1
+                        if batch > last:
+                            last = batch
+            elif isinstance(item, TouchedDirectory) and item.directory <= newest:
+                batch = self._directories.get(item.directory)
+                if batch is None:
+                    return -1
+                last = max(last, batch)
+        return last
+
+    def add_missing(self, touched: Sequence[Touched], batch: int) -> list[tuple[ObjectId, int, int]]:
+        """Assign the missing records to ``batch``, and return the ID, first extent and extent count of each."""
+        added = []
+        for item in touched:
+            if isinstance(item, TouchedDirectory):
+                if item.directory <= self.newest and item.directory not in self._directories:
+                    self._directories[item.directory] = batch
+                    added.append((item.directory, 0, 0))
+            elif item.id <= self.newest:
+                added += self._add_range(item, batch)
+        return added
+
+    def _add_range(self, item: TouchedRange, batch: int) -> list[tuple[ObjectId, int, int]]:
+        batches = self.extents.setdefault(item.id, {})
+        is_first_record = _ATTRIBUTES_KEY not in batches
+        batches.setdefault(_ATTRIBUTES_KEY, batch)
+        if not item.length:
+            return [(item.id, 0, 0)] if is_first_record else []
+        first, last = item.offset // EXTENT_BYTES, (item.offset + item.length - 1) // EXTENT_BYTES
+        if first - 1 in batches and first:
+            last = max(last, first + SEQUENTIAL_EXTENTS - 1)
+        new = [extent for extent in range(first, last + 1) if extent not in batches]
+        if not new:
+            return []
+        for extent in new:
+            batches[extent] = batch
+        return [(item.id, new[0], new[-1] - new[0] + 1)]
+
+
+def build_record(objects: ObjectStore, id: ObjectId, first: int = 0, count: int = 0) -> IntentRecord:
+    """Return a record for a located object, with its current location and whether it has other hard links."""
+    location = objects.location(id)
+    if location is None:
+        return IntentRecord(id, (), first, count)
+    ancestors: list[ObjectId] = []
+    parent: Location | None = location
+    while parent is not None and parent.parent != ROOT:
+        ancestors.append(parent.parent)
+        parent = objects.location(parent.parent)
+    return IntentRecord(id, tuple(reversed(ancestors)), first, count, location.links > 1, location.name)
+
+
+def ancestry(
+    objects: ObjectStore, id: ObjectId, known_ids: Container[ObjectId]
+) -> tuple[list[tuple[ObjectId, Location]], bool]:
+    """Return the locations of a located object and its ancestors up to the first known one, topmost first.
+
+    The second result is False if the chain ends at an object that has no name. Raises :class:`ApplyError`.
+    """
+    chain: list[tuple[ObjectId, Location]] = []
+    while id != ROOT and id not in known_ids:
+        location = objects.location(id)
+        if location is None:
+            return chain[::-1], False
+        chain.append((id, location))
+        id = location.parent
+    return chain[::-1], True
+
+
+def build_records(objects: ObjectStore, added: Sequence[tuple[ObjectId, int, int]]) -> tuple[IntentRecord, ...]:
+    """Return the log records for the result of :meth:`IntentCache.add_missing`."""
+    return tuple([build_record(objects, *item) for item in added])

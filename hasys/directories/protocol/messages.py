@@ -1,0 +1,393 @@
+"""The messages between the workers of a group.
+
+The primary also sends every change of :mod:`hasys.directories.protocol.changes` to its receivers.
+
+Each frame carries a sequence number. The primary increments it for each change and each ordered request. A reply
+carries the number that it refers to, and ``Applied`` acknowledges everything up to its number. A message that belongs
+only to a resync carries the number of the preceding change.
+
+The order and the types of the fields define the wire format (see :mod:`hasys.directories.protocol.wire`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import TypeAlias
+
+from hasys.directories.protocol.changes import Change, ObjectId
+from hasys.directories.protocol.environment import Checkpoint, IntentRecord
+from hasys.directories.protocol.interfaces import DigestDepth, ObjectState
+from hasys.model.directory_replicas import CopySet
+
+RECORDS_PER_FRAME = 2048
+"""The maximum number of records in one frame."""
+MAX_ANCESTORS_PER_FRAME = 1 << 14
+"""A frame of records ends once they have this many ancestors in total, because the records of a deep tree are long."""
+
+# ---- from the primary
+
+
+@dataclass(frozen=True, slots=True)
+class Hello:
+    """The first message on a connection. The reply is ``HelloReply`` or ``StaleGeneration``."""
+
+    identity: str
+    """The identity of the group's directories."""
+    in_sync_set: CopySet
+    checkpoints: tuple[Checkpoint, ...]
+    """The primary's durable checkpoints, newest first."""
+
+
+@dataclass(frozen=True, slots=True)
+class Located:
+    """The location of an object that later messages refer to by its ID."""
+
+    id: ObjectId
+    parent: ObjectId
+    name: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Forgotten:
+    """No message will refer to this object until it is located again."""
+
+    id: ObjectId
+
+
+@dataclass(frozen=True, slots=True)
+class IntentRecords:
+    """Records that the receiver must log before it processes any later message.
+
+    After a ``Hello``, the receiver uses the same message to send its own records.
+    """
+
+    records: tuple[IntentRecord, ...]
+
+
+def chunk_records(records: Sequence[IntentRecord]) -> Iterator[IntentRecords]:
+    """Split records into messages that fit into a frame."""
+    start = ancestors = 0
+    for end, record in enumerate(records, 1):
+        ancestors += len(record.ancestors)
+        if end == len(records) or end - start == RECORDS_PER_FRAME or ancestors >= MAX_ANCESTORS_PER_FRAME:
+            yield IntentRecords(tuple(records[start:end]))
+            start, ancestors = end, 0
+
+
+@dataclass(frozen=True, slots=True)
+class Flush:
+    """A request to fsync an object. The reply is ``Flushed``."""
+
+    id: ObjectId
+    data_only: bool
+
+
+@dataclass(frozen=True, slots=True)
+class StartCheckpoint:
+    """A request to open a new log segment and flush everything to disk. The reply is ``CheckpointDurable``."""
+
+    checkpoint: Checkpoint
+    resync_failures: int = -1
+    """For the final checkpoint of a resync, the number of ``ApplyFailed`` messages that the primary has handled;
+    otherwise -1.
+
+    If the receiver has sent exactly that many, it is consistent again.
+    """
+
+
+@dataclass(frozen=True, slots=True)
+class TruncateLog:
+    """Every node has reached this checkpoint, so the older log segments can be deleted."""
+
+    name: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class MergeSegment:
+    """This segment is not the newest of any replica, and can be merged into its predecessor."""
+
+    name: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class OpenSegment:
+    """The records that follow were logged since this checkpoint, which an asynchronous replica has reached.
+
+    It is sent to a replica at the end of its resync.
+    """
+
+    checkpoint: Checkpoint
+
+
+@dataclass(frozen=True, slots=True)
+class SegmentsDurable:
+    """The resync is complete, so these segments count as durable as well."""
+
+    names: tuple[bytes, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class SetChanged:
+    """The in-sync set has changed and must be stored. The reply is ``SetStored``."""
+
+    in_sync_set: CopySet
+
+
+@dataclass(frozen=True, slots=True)
+class StartResync:
+    """A resync starts. The receiver must mark itself as inconsistent before it changes any file."""
+
+    full: bool
+    """Whether the replicas have no common checkpoint, so that everything is compared."""
+    keep: bool
+    """Whether the replica is on another timeline, and must back up everything that would be overwritten."""
+
+
+class ListingStep(IntEnum):
+    """What the receiver does with a directory listing."""
+
+    CLEAR = 0
+    """Move the entries that do not belong in the directory to the staging directory."""
+    FILL = 1
+    """Restore the entries that belong in the directory from the staging directory, and report those still missing."""
+    VERIFY = 2
+    """Only report the entries that are missing, different or extra."""
+
+
+@dataclass(frozen=True, slots=True)
+class Listing:
+    """One part of the entries of a directory. The reply is ``ListingReply``."""
+
+    directory: ObjectId
+    step: ListingStep
+    depth: DigestDepth
+    """What the digests cover."""
+    entries: tuple[tuple[bytes, ObjectId, bytes], ...]
+    """The name, ID and digest of each entry, sorted by name."""
+    first: bool
+    more: bool
+    """Whether more parts follow. A name that sorts between two parts has been removed in the meantime, or is extra."""
+
+
+@dataclass(frozen=True, slots=True)
+class PutObject:
+    """A request to give an object this state and this name."""
+
+    parent: ObjectId
+    name: bytes
+    state: ObjectState
+    may_create: bool = False
+    """Whether the receiver may create the object, because all of its data follows."""
+    stays_located: bool = True
+    """Whether later messages may refer to the object without locating it again."""
+    data: bytes | None = None
+    """The complete contents of a small file."""
+
+
+@dataclass(frozen=True, slots=True)
+class CompareBlock:
+    """A request to compare a range of a file with a digest. The reply is ``CompareReply``."""
+
+    id: ObjectId
+    offset: int
+    size: int
+    digest: bytes
+    """The digest of the range, or empty if the range is a hole."""
+
+
+@dataclass(frozen=True, slots=True)
+class BeginBatch:
+    """A batch starts or resumes. The reply is ``BatchProgress``.
+
+    The asynchronous replica spools the messages that follow, without changing any file.
+    """
+
+    name: bytes
+    """The random name of the batch. Spooled messages of any other batch are discarded."""
+
+
+@dataclass(frozen=True, slots=True)
+class FullListing:
+    """A directory may have lost unknown names. Every name that the rest of the batch does not list is removed."""
+
+    directory: ObjectId
+
+
+@dataclass(frozen=True, slots=True)
+class AbsentNames:
+    """These names do not exist in the directory."""
+
+    directory: ObjectId
+    names: tuple[bytes, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class CommitBatch:
+    """The end of a batch. The reply is ``CheckpointDurable``, once the batch is applied.
+
+    The batch brings the replica to the primary's state at this checkpoint, which is already durable on every in-sync
+    replica.
+    """
+
+    checkpoint: Checkpoint
+    generation: int
+    """The generation of the in-sync set at the time of the checkpoint."""
+    node: str
+    time: int
+    """The time of the checkpoint on the clock of ``node``, in nanoseconds since the epoch."""
+
+
+@dataclass(frozen=True, slots=True)
+class Unchanged:
+    """Nothing has changed between the last batch and this time."""
+
+    time: int
+
+
+@dataclass(frozen=True, slots=True)
+class Ping:
+    """A liveness probe. The reply is ``Alive``."""
+
+
+# ---- from the receiver
+
+
+@dataclass(frozen=True, slots=True)
+class HelloReply:
+    """The reply to ``Hello``. It follows the receiver's records since the common checkpoint."""
+
+    incarnation: str
+    timeline: str
+    inconsistent: bool
+    common_checkpoint: bytes
+    """The newest of the primary's checkpoints that is also durable on the receiver, or empty if there is none."""
+
+
+@dataclass(frozen=True, slots=True)
+class StaleGeneration:
+    """The reply to ``Hello`` from a replica that has already followed a newer primary."""
+
+    min_generation: int
+
+
+@dataclass(frozen=True, slots=True)
+class Applied:
+    """Everything up to the frame's number has been applied, or rejected with ``ApplyFailed``."""
+
+
+@dataclass(frozen=True, slots=True)
+class ApplyFailed:
+    """The receiver could not apply a message."""
+
+    records: tuple[IntentRecord, ...]
+    """The objects that may now be wrong. The records have no ancestors."""
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class Flushed:
+    """The reply to the ``Flush`` with the same number. It also acknowledges everything before that number."""
+
+
+@dataclass(frozen=True, slots=True)
+class CheckpointDurable:
+    """The reply to ``StartCheckpoint`` and to ``CommitBatch``."""
+
+    name: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class SetStored:
+    """The reply to ``SetChanged``."""
+
+    generation: int
+
+
+@dataclass(frozen=True, slots=True)
+class ListingReply:
+    """The reply to each ``Listing``."""
+
+    directory: ObjectId
+    missing: tuple[bytes, ...]
+    """The missing names. In the ``CLEAR`` step, only those whose objects are not in the staging directory either."""
+    different: tuple[bytes, ...]
+    """The names that have another digest, or that are extra."""
+
+
+@dataclass(frozen=True, slots=True)
+class CompareReply:
+    """The reply to ``CompareBlock``."""
+
+    id: ObjectId
+    offset: int
+    size: int
+    same: bool
+
+
+@dataclass(frozen=True, slots=True)
+class BatchProgress:
+    """The reply to ``BeginBatch``."""
+
+    name: bytes
+    count: int
+    """The number of the batch's messages that were spooled from an earlier connection."""
+    replicated_until: int
+    """The time at which the primary had the replica's current state, or 0 if the replica has no consistent state
+    yet.
+    """
+
+
+@dataclass(frozen=True, slots=True)
+class Alive:
+    """The reply to ``Ping``. It is sent even while the disk is busy."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaFailed:
+    """The receiver's disk has failed, which ends the incarnation of its replica."""
+
+    reason: str
+
+
+ToReceiver: TypeAlias = (
+    Change
+    | Hello
+    | Located
+    | Forgotten
+    | IntentRecords
+    | Flush
+    | StartCheckpoint
+    | TruncateLog
+    | MergeSegment
+    | SetChanged
+    | StartResync
+    | Listing
+    | PutObject
+    | CompareBlock
+    | BeginBatch
+    | FullListing
+    | AbsentNames
+    | CommitBatch
+    | Unchanged
+    | OpenSegment
+    | SegmentsDurable
+    | Ping
+)
+ToPrimary: TypeAlias = (
+    IntentRecords
+    | HelloReply
+    | StaleGeneration
+    | Applied
+    | ApplyFailed
+    | Flushed
+    | CheckpointDurable
+    | SetStored
+    | ListingReply
+    | CompareReply
+    | BatchProgress
+    | Alive
+    | ReplicaFailed
+)
+Message: TypeAlias = ToReceiver | ToPrimary

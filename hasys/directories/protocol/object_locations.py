@@ -1,0 +1,62 @@
+"""Track the objects that a resync has located on both replicas, so that messages can refer to them by ID."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from collections.abc import Set as AbstractSet
+
+from hasys.directories.protocol.changes import ROOT, ObjectId
+from hasys.directories.protocol.interfaces import ApplyError, DirEntry, ObjectStore
+from hasys.directories.protocol.messages import Forgotten, Located, ToReceiver
+
+
+class ObjectLocations:
+    """The objects that one resync has located."""
+
+    def __init__(
+        self, objects: ObjectStore, send: Callable[[ToReceiver], None], located: AbstractSet[ObjectId]
+    ) -> None:
+        """Start without any object. ``located`` holds the IDs that the primary may refer to at any time."""
+        self.hard_links: dict[ObjectId, set[tuple[ObjectId, bytes]]] = {}
+        """The names seen so far for each object with several hard links.
+
+        These objects stay located until the resync ends.
+        """
+        self.located = located
+        self._objects = objects
+        self._send = send
+
+    def locate(self, parent: ObjectId, entry: DirEntry) -> bool:
+        """Locate an entry on both replicas until :meth:`release`. Return False if it no longer exists."""
+        try:
+            self._objects.locate(entry.id, parent, entry.name)
+        except ApplyError:
+            return False
+        self._send(Located(entry.id, parent, entry.name))  # always sent: an earlier attempt may have failed there
+        return True
+
+    def keep(self, parent: ObjectId, entry: DirEntry) -> None:
+        """Locate a hard-linked entry until the resync ends, so that its other names become links."""
+        if entry.id not in self.hard_links:
+            try:
+                self._objects.locate(entry.id, parent, entry.name)
+            except ApplyError:
+                return
+        self.hard_links.setdefault(entry.id, set()).add((parent, entry.name))
+        self._send(Located(entry.id, parent, entry.name))
+
+    def reset_hard_links(self) -> None:
+        """Forget the names seen so far, after a failure.
+
+        The other replica reports no missing names for a directory that it lacks, so a name that was seen may not exist
+        there.
+        """
+        for names in self.hard_links.values():
+            names.clear()
+
+    def release(self, id: ObjectId) -> None:
+        """Release an object that has no work left, and let the other replica forget it unless it is still needed."""
+        if id != ROOT:
+            self._objects.forget(id)
+            if id not in self.located and id not in self.hard_links:
+                self._send(Forgotten(id))

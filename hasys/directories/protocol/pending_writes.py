@@ -1,0 +1,142 @@
+"""Track the application's writes and fsyncs until they may be acknowledged."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from math import inf
+
+from hasys.directories.protocol.environment import Callback
+from hasys.directories.protocol.peer import Peer, ReplicationLimits
+
+
+@dataclass(slots=True)
+class _PendingFlush:
+    """An fsync that waits for the local disk or for other replicas.
+
+    The native fast path reads ``answer`` and ``here``.
+    """
+
+    answer: Callable[[str], None]
+    started: float
+    here: float = inf
+    """The time at which the local fsync completed, or infinity if it has not."""
+    local_only: bool = False
+    flushed_nodes: frozenset[str] = frozenset()
+
+
+class PendingWrites:
+    """The requests that wait for replication. Changes are acknowledged in order, and each fsync independently.
+
+    The native fast path accesses the public attributes, :meth:`add` and :meth:`flush` by name.
+    """
+
+    def __init__(self) -> None:
+        self.needed: tuple[Peer, ...] = ()
+        """The replicas that must have everything that is acknowledged."""
+        self.followed: tuple[Peer, ...] = ()
+        """The required replicas, and the resyncing ones that could not catch up unless writes wait for them."""
+        self.blocked = True
+        """Whether nothing may be acknowledged, because a required replica is missing or has not stored the current set
+        yet.
+        """
+        self.waiting: deque[tuple[int, Callback]] = deque()
+        """The replies that are held back, each with the sequence number that the replicas must reach first."""
+        self.flushes: dict[int, _PendingFlush] = {}
+        self._oldest = (0, 0.0)
+        """The sequence number of the change that has waited longest, and the time at which it was first seen
+        waiting.
+        """
+        self._now = 0.0
+
+    def __bool__(self) -> bool:
+        return bool(self.waiting or self.flushes)
+
+    # ---- changes ----
+
+    def add(self, number: int, reply: Callback) -> None:
+        """Call ``reply`` once the replicas have acknowledged everything up to this sequence number."""
+        if self.blocked or self.followed or self.waiting:
+            self.waiting.append((number, reply))
+        else:
+            reply()
+
+    def answer(self) -> None:
+        """Reply to the changes that all followed replicas have acknowledged."""
+        waiting = self.waiting
+        if not waiting or self.blocked:
+            return
+        done = min([peer.done for peer in self.followed], default=waiting[-1][0])
+        while waiting and waiting[0][0] <= done and not self.blocked:
+            waiting.popleft()[1]()
+
+    # ---- fsync ----
+
+    def flush(self, number: int, reply: Callable[[str], None], local_only: bool) -> None:
+        """Register an fsync. ``local_only`` means that no other replica has to perform it."""
+        self.flushes[number] = _PendingFlush(reply, self._now, local_only=local_only)
+
+    def on_local_flush(self, number: int) -> None:
+        """Record that an fsync has completed on the local disk."""
+        self.flushes[number].here = self._now
+        self.complete_flushes((number,))
+
+    def flushed(self, peer: Peer, number: int) -> None:
+        """Record that an fsync has completed on another replica."""
+        flush = self.flushes.get(number)
+        if flush is not None:
+            flush.flushed_nodes |= {peer.node}
+            self.complete_flushes((number,))
+
+    def fail_flush(self, number: int, error: str) -> None:
+        """Fail an fsync whose local error no other replica can compensate for."""
+        self.flushes.pop(number).answer(error)
+
+    def complete_flushes(self, numbers: Iterable[int] | None = None) -> None:
+        """Reply to those of the given fsyncs that are complete.
+
+        By default, check all, as is needed after a set change.
+        """
+        for number in list(self.flushes) if numbers is None else numbers:
+            flush = self.flushes.get(number)
+            if flush is None or flush.here == inf or self.blocked:
+                continue
+            if flush.local_only or all(_has_flushed(peer, number, flush) for peer in self.needed):
+                del self.flushes[number]
+                flush.answer("")
+
+    # ---- timeouts
+
+    def tick(self, now: float) -> None:
+        """Advance the clock, and note when the oldest waiting change was first seen."""
+        self._now = now
+        if self.waiting and self.waiting[0][0] != self._oldest[0]:
+            self._oldest = (self.waiting[0][0], now)
+
+    def is_stuck(self, now: float, limits: ReplicationLimits) -> bool:
+        """Return whether an fsync has exceeded the timeout for the local disk."""
+        return any(flush.here == inf and now - flush.started >= limits.stuck for flush in self.flushes.values())
+
+    def oldest_waiting_for(self, peer: Peer) -> int | None:
+        """Return the number of the oldest request that is complete on this node and waits for that replica."""
+        if self.waiting and peer.done < self.waiting[0][0]:
+            return self.waiting[0][0]
+        done_here = ((n, flush) for n, flush in self.flushes.items() if flush.here != inf and not flush.local_only)
+        return min((number for number, flush in done_here if not _has_flushed(peer, number, flush)), default=None)
+
+    def is_slow(self, peer: Peer, now: float, limits: ReplicationLimits) -> bool:
+        """Return whether a request that is complete locally has waited for this replica longer than the slow
+        timeout.
+        """
+        number, since = self._oldest
+        if self.waiting and peer.done < number and now - since >= limits.slow_timeout:
+            return True
+        return any(
+            not flush.local_only and now - flush.here >= limits.slow_timeout and not _has_flushed(peer, number, flush)
+            for number, flush in self.flushes.items()
+        )
+
+
+def _has_flushed(peer: Peer, number: int, flush: _PendingFlush) -> bool:
+    return number < peer.required_from or peer.node in flush.flushed_nodes

@@ -1,0 +1,398 @@
+"""The primary: the one replica of a group that the application writes to.
+
+Every change is made locally first and then sent to the other replicas. It is acknowledged once every *required* replica
+has it. The required replicas are the members of the in-sync set according to the store's latest response, and any
+replica that is being added, from the final checkpoint of its resync on.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
+
+from hasys.directories.protocol import intent_cache
+from hasys.directories.protocol.async_sender import AsyncSender, SenderContext
+from hasys.directories.protocol.change_stream import ChangeStream
+from hasys.directories.protocol.changes import Attributes, AttributesChanged, Change, ObjectId, Written
+from hasys.directories.protocol.checkpoints import CheckpointManager
+from hasys.directories.protocol.environment import Callback, InSyncStore, Link, LocalReplica, Spool
+from hasys.directories.protocol.in_sync_set import InSyncSet
+from hasys.directories.protocol.interfaces import BLOCK_BYTES, Touched
+from hasys.directories.protocol.messages import Applied, Flush, Flushed, IntentRecords, PutObject, ToPrimary
+from hasys.directories.protocol.object_ids import IdGenerator
+from hasys.directories.protocol.peer import Peer, PeerState, ReplicationLimits
+from hasys.directories.protocol.pending_writes import PendingWrites
+from hasys.directories.protocol.replica_set import ReplicaSet
+from hasys.model.directory_replicas import Add, Begin, CopySet
+
+
+class Primary:
+    """Replicates the changes of the local file system to the other replicas.
+
+    For the file system, this class implements :class:`hasys.directories.protocol.interfaces.Replicator`.
+
+    The worker keeps trying to connect to every other node of the group, and passes each connection to
+    :meth:`on_connected`. It calls :meth:`tick` several times a second, and :meth:`work` for as long as there is work.
+
+    The native fast path accesses ``checkpoints``, ``durable`` (the last log batch that is on disk), :meth:`flushed` and
+    :meth:`unsure` by name.
+    """
+
+    def __init__(
+        self,
+        replica: LocalReplica,
+        store: InSyncStore,
+        nodes: Iterable[str],
+        random_bytes: Callable[[int], bytes],
+        on_ended: Callable[[str], None],
+        on_event: Callable[[str], None] = lambda text: None,
+        limits: ReplicationLimits | None = None,
+        clock: Callable[[], int] = lambda: 0,
+    ) -> None:
+        """Create a primary that has not started yet.
+
+        ``nodes`` are all nodes of the group. ``on_ended`` is called with the reason when this node must stop serving.
+        ``on_event`` receives messages for the administrator. ``clock`` returns nanoseconds since the epoch.
+        """
+        self.replica = replica
+        self.limits = limits or ReplicationLimits()
+        self.stop_reason = ""
+        """The reason why nothing is acknowledged any more, or an empty string."""
+        self._random_bytes = random_bytes
+        self._clock = clock
+        self._on_ended = on_ended
+        self.stream = ChangeStream(replica.objects)
+        self.pending = PendingWrites()
+        self.in_sync_set = InSyncSet(replica, store, self._on_set_changed, self.on_failed)
+        self._replicas = ReplicaSet(
+            replica,
+            self.in_sync_set,
+            self.stream,
+            self.pending,
+            self.limits,
+            on_event,
+            self._is_app_waiting,
+            self._advance,
+        )
+        self.checkpoints = self._replicas.checkpoints = CheckpointManager(
+            replica, frozenset(nodes), random_bytes, self.stream.send, self.on_failed, self._replicas.update_required
+        )
+        self.checkpoints.retained_segments = self._replicas.retained_segments
+        self._id_generator = self._replicas.id_generator = IdGenerator(0, bytes(4))
+        self._held: list[tuple[Sequence[Touched], Callback]] = []
+        """Changes that are held back because they would force a resync of a replica that may still reconnect as
+        identical.
+        """
+        self._batch = 0
+        self.durable = 0
+        self._log_progress = (0, 0.0)
+        """The value of ``durable``, and the last time at which it changed or no change waited for the log."""
+        self._awaiting_log: deque[tuple[int, Sequence[Touched], Callback]] = deque()
+        """The changes whose log records are being written, each with its batch."""
+        self._on_stopped: Callback | None = None
+        self._handover_node = ""
+        self._handover_requested = False
+        """Whether the store has been asked to add the handover node to the in-sync set."""
+
+    # ---- interface for the worker
+
+    @property
+    def peers(self) -> dict[str, Peer]:
+        """The connected replicas, by node."""
+        return self._replicas.peers
+
+    def begin(
+        self,
+        record: CopySet,
+        epoch: int,
+        on_started: Callback,
+        overridden: bool = False,
+        keeps: bool = False,
+        won: bool = False,
+    ) -> None:
+        """Become the primary, after the guard has permitted the start.
+
+        Once ``on_started`` is called, the worker mounts the directories and may call :meth:`on_connected`. For the
+        remaining arguments, see :class:`Begin`.
+        """
+        begin = Begin(self.replica.incarnation, self._random_bytes(8).hex(), overridden, keeps, won)
+        self.in_sync_set.begin(record, epoch, begin, partial(self._on_started, on_started))
+
+    def _on_started(self, on_started: Callback) -> None:
+        self._id_generator = self._replicas.id_generator = IdGenerator(
+            self.in_sync_set.start_generation, self._random_bytes(4)
+        )
+        self.checkpoints.begin()
+        self._on_set_changed()
+        on_started()
+
+    def on_connected(self, node: str, link: Link) -> None:
+        """Add a connection to the receiver on a node. It replaces any earlier one."""
+        self._replicas.on_connected(node, link)
+
+    def on_disconnected(self, node: str, link: Link) -> None:
+        """Remove a connection that has ended."""
+        self._replicas.on_disconnected(node, link)
+
+    def configure(self, nodes: Sequence[str], limits: ReplicationLimits) -> None:
+        """Update the nodes of the group and the limits."""
+        self.limits = limits
+        self.checkpoints.nodes = frozenset(nodes)
+        self._replicas.limits = limits
+
+    def configure_remote(self, spools: Mapping[str, Spool]) -> None:
+        """Set the nodes that are at another site. They are replicated asynchronously, each through its own spool."""
+        replicas = self._replicas
+        for node in replicas.async_senders.keys() ^ spools.keys():
+            if node in replicas.peers:  # it reconnects in its new mode
+                replicas.disconnect(replicas.peers[node], "its site, or that of the writer, is another one now")
+            if node in replicas.async_senders:
+                sender = replicas.async_senders.pop(node)
+                self.stream.watchers = tuple(watcher for watcher in self.stream.watchers if watcher is not sender)
+                sender.reset()
+        for node in spools.keys() - replicas.async_senders.keys():
+            context = SenderContext(
+                self.replica,
+                spools[node],
+                replicas.checkpoint_for_batch,
+                replicas.is_durable,
+                replicas.repeat_checkpoint,
+                lambda: self.in_sync_set.record.generation,
+                self._random_bytes,
+                self._clock,
+            )
+            replicas.async_senders[node] = AsyncSender(context)
+
+    def async_sender(self, node: str) -> AsyncSender | None:
+        """Return the sender for a replica at another site, or None for any other node."""
+        return self._replicas.async_senders.get(node)
+
+    def drop_reason(self, node: str) -> str:
+        """Return why a node's replica was dropped, or an empty string if it was not."""
+        return self._replicas.drop_reason(node)
+
+    def mark_dead(self, node: str) -> None:
+        """Stop waiting for a node that the agent knows to be dead."""
+        self._replicas.mark_dead(node)
+
+    def on_message(self, node: str, link: Link, number: int, message: ToPrimary) -> None:
+        """Handle a frame from a receiver."""
+        if type(message) is Applied or type(message) is Flushed:
+            return self.confirmed(node, link, number, type(message) is Flushed)
+        peer = self._replicas.peers.get(node)
+        if peer is not None and peer.link is link:
+            peer.heard = True
+            self._replicas.heard(peer, number, message)
+        return None
+
+    def confirmed(self, node: str, link: Link, number: int, synced: bool) -> None:
+        """Record that a replica has everything up to this number.
+
+        ``synced`` means that the number is a completed fsync.
+        """
+        peer = self._replicas.peers.get(node)
+        if peer is None or peer.link is not link:
+            return
+        peer.heard = True
+        if synced:
+            self.pending.flushed(peer, number)
+        if number > peer.done:
+            peer.done = number
+            self.pending.answer()
+
+    def on_failed(self, reason: str) -> None:
+        """Stop acknowledging anything, because the replica has failed or this node is no longer the primary."""
+        if not self.stop_reason:
+            self.stop_reason, self.pending.blocked, self.in_sync_set.start_generation = reason, True, 0
+            self._replicas.close(reason)
+            self._on_ended(reason)
+
+    def stop(self, on_stopped: Callback, handover_node: str = "") -> None:
+        """Shut down gracefully, after the application has stopped and the directories are unmounted.
+
+        ``on_stopped`` is called once all in-sync replicas are identical on disk. That includes ``handover_node``, the
+        node at another site to which the group moves.
+        """
+        if not self.in_sync_set.start_generation:
+            return on_stopped()
+        self._on_stopped = on_stopped
+        if (sender := self.async_sender(handover_node)) is not None:
+            self._handover_node, sender.urgent = handover_node, True
+        self._replicas.checkpoint()
+        return self._replicas.reconcile_membership()
+
+    def tick(self, now: float) -> None:
+        """Check timeouts, start a checkpoint if one is due, and request any necessary change to the set."""
+        if self.stop_reason or not self.in_sync_set.start_generation:
+            self._replicas.now = now  # nodes that are missing at the start count as missing since then
+            self.pending.tick(now)
+            self._log_progress = self.durable, now
+            return None
+        self._replicas.tick(now)
+        self.pending.tick(now)
+        if self._is_stuck(now):
+            return self.on_failed(f"the disk has not answered for {self.limits.stuck:g} s")
+        if self.checkpoints.is_due(now, self.stream.number, self.limits):
+            self._replicas.checkpoint()
+        self.in_sync_set.report_local_changes()
+        return self._advance() if self._handover_node else self._replicas.reconcile_membership()
+
+    def _is_stuck(self, now: float) -> bool:
+        """Return whether the local disk has stalled and another in-sync replica could take over."""
+        if self._log_progress[0] != self.durable or not self._awaiting_log:
+            self._log_progress = self.durable, now
+        timed_out = now - self._log_progress[1] >= self.limits.stuck or self.pending.is_stuck(now, self.limits)
+        return timed_out and any(peer.state == PeerState.IN_SYNC for peer in self.pending.needed)
+
+    def work(self, under_load: bool = False) -> bool:
+        """Do one step of each resync, verification and batch. Steps are smaller with ``under_load``.
+
+        Returns False if nothing can be done until a message arrives or the next tick.
+        """
+        return self._replicas.work(under_load)
+
+    @property
+    def change_count(self) -> int:
+        """The number of changes so far."""
+        return self.stream.number
+
+    def verify(self) -> None:
+        """Compare all objects with the other replicas in the background. Differences are reported and then resynced."""
+        self._replicas.verify()
+
+    # ---- interface for the file system
+
+    def new_id(self) -> ObjectId:
+        """Return the ID for an object that is about to be created."""
+        return self._id_generator.next()
+
+    def before_change(self, touched: Sequence[Touched], proceed: Callback) -> None:
+        """Call ``proceed`` once the write-intent log durably covers the touched parts."""
+        batch = self.checkpoints.cover.required_batch(touched)
+        if 0 <= batch <= self.durable:
+            proceed()
+        elif batch > 0:
+            self._awaiting_log.append((batch, touched, proceed))
+        elif self._replicas.missing and not self.checkpoints.dirty:
+            self._held.append((touched, proceed))
+            self._replicas.reconcile_membership()
+        else:
+            self._log_intent(touched, proceed)
+
+    def _log_intent(self, touched: Sequence[Touched], proceed: Callback) -> None:
+        """Write the missing records to the log on all replicas, and hold the change until they are on the local
+        disk.
+        """
+        self._batch += 1
+        self._awaiting_log.append((self._batch, touched, proceed))
+        added = self.checkpoints.cover.add_missing(touched, self._batch)
+        self.checkpoints.dirty = True
+        records = intent_cache.build_records(self.replica.objects, added)
+        self.stream.send(IntentRecords(records))
+        self.replica.log.add(records, partial(self._on_logged, self._batch))
+
+    def _on_logged(self, batch: int) -> None:
+        self.durable = max(self.durable, batch)
+        waiting = self._awaiting_log
+        ready = [item for item in waiting if item[0] <= self.durable]
+        self._awaiting_log = deque(item for item in waiting if item[0] > self.durable)
+        for _, touched, proceed in ready:
+            self.before_change(touched, proceed)  # a new segment may have been opened in the meantime
+
+    def after_change(self, changes: Sequence[Change], reply: Callback) -> None:
+        """Send the changes, and call ``reply`` once every required replica has them."""
+        if not changes:
+            return reply()  # nothing to replicate
+        for change in changes:
+            self.stream.send_change(change)
+        return self.pending.add(self.stream.number, reply)
+
+    def unsure(self, id: ObjectId, offset: int, length: int, reply: Callback) -> None:
+        """Resend the attributes and a range of a file after a change has failed partway, and then call ``reply``."""
+        objects, location = self.replica.objects, self.replica.objects.location(id)
+        if location is None:
+            return reply()
+        state = objects.get_state(id)
+        self.stream.locate(id)
+        self.stream.send(PutObject(location.parent, location.name, state))
+        mtime, end = state.attributes.mtime or 0, min(offset + length, state.attributes.size or 0)
+        for watcher in self.stream.watchers:
+            watcher.wrote(id, offset, length)
+        for block_start in range(offset, end, BLOCK_BYTES):
+            self.stream.send(
+                Written(id, block_start, objects.read(id, block_start, min(BLOCK_BYTES, end - block_start)), mtime)
+            )
+        return self.after_change((AttributesChanged(id, Attributes(mtime=mtime)),), reply)
+
+    def flush(self, id: ObjectId, data_only: bool, reply: Callable[[str], None]) -> None:
+        """Fsync an object locally and on every required replica, and then call ``reply``."""
+        self.stream.number += 1
+        number, named = self.stream.number, self.stream.locate(id)
+        self.pending.flush(number, reply, local_only=not named)
+        if named:
+            for peer in self.pending.needed:
+                self.stream.send_to(peer, Flush(id, data_only))
+        self.replica.objects.fsync(id, data_only, partial(self.flushed, number))
+
+    def flushed(self, number: int, error: str) -> None:
+        """Handle the completion of a local fsync. ``error`` is empty on success."""
+        if not error:
+            self.pending.on_local_flush(number)
+        elif any(peer.state == PeerState.IN_SYNC for peer in self.pending.needed):
+            self.on_failed(error)  # the group fails over to another in-sync replica
+        else:
+            self.pending.fail_flush(number, error)
+
+    def forget(self, id: ObjectId) -> None:
+        """Tell the receivers that the kernel has forgotten an object."""
+        self.stream.forget(id)
+
+    # ---- required replicas
+
+    def _is_app_waiting(self) -> bool:
+        return bool(self.pending or self._held or self._on_stopped)
+
+    def _on_set_changed(self) -> None:
+        if not self.stop_reason:
+            self._replicas.on_set_changed()
+
+    def _advance(self) -> None:
+        """Release held changes, send the replies that are due and continue a shutdown, after the replicas have
+        changed.
+        """
+        if self.stop_reason:
+            self.pending.blocked = True
+            return None
+        if (
+            self._on_stopped is not None
+            and self._handover_requested
+            and self._handover_node in self.in_sync_set.record.members
+        ):
+            return self._on_stopped()
+        if not self._replicas.missing and self._held:
+            held, self._held = self._held, []
+            for touched, proceed in held:
+                self.before_change(touched, proceed)
+        self.pending.answer()
+        self.pending.complete_flushes()
+        nodes = {self.replica.node, *(peer.node for peer in self.pending.needed)}
+        if self._on_stopped is not None and not self.pending.blocked and self.checkpoints.is_clean_on(nodes):
+            if self._handover_node:
+                return self._hand_over(self._handover_node)
+            on_stopped, self._on_stopped = self._on_stopped, None
+            on_stopped()
+        return self._replicas.reconcile_membership()
+
+    def _hand_over(self, node: str) -> None:
+        """Add the replica at another site to the in-sync set once it is current, so that the group can start there.
+
+        If that replica is not connected, the shutdown continues without it.
+        """
+        sender, peer = self.async_sender(node), self._replicas.peers.get(node)
+        if sender is None or peer is None or peer.state != PeerState.ASYNC:
+            self._handover_node = ""
+            self._advance()
+        elif sender.is_current() and not self.in_sync_set.request_pending:
+            self._handover_requested = True
+            self.in_sync_set.request(Add(node, peer.incarnation))

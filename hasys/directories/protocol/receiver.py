@@ -1,0 +1,130 @@
+"""The secondary side of replication: a replica that follows a primary over one active connection at a time."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from hasys.directories.protocol.async_receiver import AsyncReceiver
+from hasys.directories.protocol.changes import STAGING
+from hasys.directories.protocol.environment import Link, LocalReplica, Spool
+from hasys.directories.protocol.interfaces import ApplyError
+from hasys.directories.protocol.messages import ReplicaFailed, ToReceiver
+from hasys.directories.protocol.receiver_session import ReceiverSession
+from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
+
+
+class Receiver:
+    """Manages the incoming connections of a replica while this node is not the primary.
+
+    The worker passes each incoming frame to :meth:`on_message`, and calls :meth:`on_idle` when nothing more can be
+    read.
+    """
+
+    def __init__(self, replica: LocalReplica, on_ended: Callable[[str], None], spool: Spool | None = None) -> None:
+        """Create the receiver, and resume any batch that is already spooled.
+
+        ``on_ended`` is called with the reason when the replica's incarnation ends. ``spool`` holds the batches of an
+        asynchronous replica.
+        """
+        self.replica = replica
+        self.stop_reason = ""
+        self.on_backup: Callable[[Sequence[str]], None] = lambda _directories: None
+        """Called with the backup directories in which a resync has preserved files that only this replica had."""
+        self._on_ended = on_ended
+        self._session: ReceiverSession | None = None
+        self._pending_session: ReceiverSession | None = None
+        """A connection that has not completed its handshake yet."""
+        self.async_receiver: AsyncReceiver | None = None
+        if spool is not None:
+            self.async_receiver = AsyncReceiver(
+                replica, spool, lambda directories: self.on_backup(directories), self.on_failed
+            )
+            self.async_receiver.resume()
+
+    def work(self) -> bool:
+        """Do one step of applying a batch. Return False if there is nothing to do."""
+        return self.async_receiver is not None and not self.stop_reason and self.async_receiver.work()
+
+    def on_connected(self, link: Link) -> None:
+        """Accept a connection from a primary.
+
+        It replaces the active one once the handshake shows that it is not stale.
+        """
+        if self.stop_reason:
+            link.close(self.stop_reason)
+        else:
+            if self._pending_session is not None:
+                self._pending_session.close("another writer has come")
+            self._pending_session = ReceiverSession(self, link)
+
+    def on_message(self, link: Link, number: int, message: ToReceiver) -> None:
+        """Pass a frame from a primary to its session."""
+        session = self._session_of(link)
+        if session is not None:
+            session.on_message(number, message)
+
+    def fast_path_session(self, link: Link) -> object:
+        """Return the session if the fast path may apply its writes directly, or None if they need
+        :meth:`on_message`.
+        """
+        session = self._session
+        return session if session is not None and session.link is link and session.can_use_fast_path() else None
+
+    def on_idle(self, link: Link) -> None:
+        """Acknowledge what has been applied, because no more frames have arrived."""
+        session = self._session_of(link)
+        if session is not None:
+            session.acknowledge()
+
+    def on_disconnected(self, link: Link) -> None:
+        """End the session of a connection that has broken."""
+        session = self._session_of(link)
+        if session is not None:
+            session.end()
+
+    def on_failed(self, reason: str) -> None:
+        """Stop after a disk failure, which may have lost data that was not written back, and notify the primary."""
+        if not self.stop_reason:
+            if self._session is not None:
+                self._session.send(ReplicaFailed(reason))
+            self.stop(reason)
+            self._on_ended(reason)
+
+    def stop(self, reason: str) -> None:
+        """Stop following any primary, because this node is about to become the primary or the worker is exiting."""
+        self.stop_reason = reason
+        for session in (self._session, self._pending_session):
+            if session is not None:
+                session.close(reason)
+
+    def back_up_staged(self) -> None:
+        """Preserve the objects that an interrupted resync left staged, because this replica is about to become the
+        primary.
+
+        Some of these objects were on their way to another name, and no primary will send them again.
+        """
+        objects = self.replica.objects
+        with suppress(ApplyError):  # on a full disk they stay staged; that must not prevent the start
+            if objects.list_names(STAGING):
+                self.on_backup(
+                    ResyncReceiver(objects, LocatedObjects(objects), preserve_all=True).finish(
+                        self.replica.metadata_store.metadata.line
+                    )
+                )
+
+    def _session_of(self, link: Link) -> ReceiverSession | None:
+        session = self._session
+        if session is None or session.link is not link:
+            session = self._pending_session
+        return session if session is not None and session.link is link else None
+
+    def is_active(self, session: ReceiverSession) -> bool:
+        """Return whether this session is the one whose messages are applied."""
+        return session is self._session
+
+    def activate(self, session: ReceiverSession) -> None:
+        """Make this session the active one, and close the previous one."""
+        if self._session is not None and self._session is not session:
+            self._session.close("another writer has come")
+        self._session, self._pending_session = session, None

@@ -1,0 +1,469 @@
+"""The receiver's side of one connection from a primary.
+
+Messages are processed strictly in order. An in-sync replica that cannot apply a message closes the connection, because
+later messages may depend on it. During a resync, the receiver reports the failure instead, and the primary sends what
+is missing.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Protocol, cast, get_args
+
+from hasys.directories.protocol import mismatches
+from hasys.directories.protocol.async_receiver import AsyncReceiver
+from hasys.directories.protocol.changes import Allocated, AttributesChanged, Change, Created, Written
+from hasys.directories.protocol.environment import Callback, IntentRecord, Link, LocalReplica
+from hasys.directories.protocol.failed_changes import affected_records, extent_record
+from hasys.directories.protocol.interfaces import BLOCK_BYTES, ApplyError, IdMismatchError, NoSpaceError
+from hasys.directories.protocol.messages import (
+    AbsentNames,
+    Alive,
+    Applied,
+    ApplyFailed,
+    BatchProgress,
+    BeginBatch,
+    CheckpointDurable,
+    CommitBatch,
+    CompareBlock,
+    CompareReply,
+    Flush,
+    Flushed,
+    Forgotten,
+    FullListing,
+    Hello,
+    HelloReply,
+    IntentRecords,
+    Listing,
+    ListingReply,
+    ListingStep,
+    Located,
+    MergeSegment,
+    OpenSegment,
+    Ping,
+    PutObject,
+    SegmentsDurable,
+    SetChanged,
+    SetStored,
+    StaleGeneration,
+    StartCheckpoint,
+    StartResync,
+    ToPrimary,
+    ToReceiver,
+    TruncateLog,
+    Unchanged,
+    chunk_records,
+)
+from hasys.directories.protocol.resync_queue import ALL_EXTENTS
+from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
+from hasys.directories.protocol.wire import pack
+from hasys.model.directory_replicas import CopySet, Notes
+
+_CHANGE_TYPES = frozenset(get_args(Change))
+_BATCH_TYPES = frozenset(
+    (Located, PutObject, Written, AttributesChanged, Allocated, FullListing, AbsentNames, CommitBatch)
+)
+"""The message types that make up a batch."""
+NO_SPOOL_SPACE_REASON = "there is no room for the next round"
+
+
+class SessionOwner(Protocol):
+    """The receiver, as its sessions see it."""
+
+    replica: LocalReplica
+    async_receiver: AsyncReceiver | None
+    on_backup: Callable[[Sequence[str]], None]
+
+    def is_active(self, session: ReceiverSession) -> bool:
+        """Return whether this session is the one whose messages are applied."""
+
+    def activate(self, session: ReceiverSession) -> None:
+        """Make this session the active one, and close the previous one."""
+
+    def on_failed(self, reason: str) -> None:
+        """Report a disk failure, which may have lost data that was not written back."""
+
+
+class ReceiverSession:
+    """Applies the messages of one primary to the local replica.
+
+    The native fast path accesses ``done`` (the last sequence number processed), ``confirmed`` (the last one
+    acknowledged) and :meth:`flushed` by name.
+    """
+
+    def __init__(self, owner: SessionOwner, link: Link) -> None:
+        self.link = link
+        self._owner = owner
+        self._async_receiver = owner.async_receiver
+        self._replica = owner.replica
+        self._objects = owner.replica.objects
+        self._located = LocatedObjects(self._objects)
+        self._resync: ResyncReceiver | None = None
+        """The resync in progress, if any."""
+        self._helper: ResyncReceiver | None = None
+        self._open = True
+        self._paused = False
+        """Whether a disk write has to complete before the next message is processed."""
+        self._draining = False
+        self._queue: deque[tuple[int, ToReceiver]] = deque()
+        self.done = 0
+        self.confirmed = 0
+        self._failure_count = 0
+        self._primary_has_all = False
+        """Whether the primary has every write that this replica ever acknowledged, so that no backup is needed."""
+        self._primary_timeline = ""
+        self._no_space_error = ""
+        """The disk-full error of this resync pass.
+
+        Later failures follow from it, and are reported with the same text.
+        """
+        self._verifying = False
+        """Whether the primary has started a verification on this connection."""
+        self._mismatches: dict[IntentRecord, None] = {}
+        """The mismatches that verifications on this connection have found."""
+
+    # ---- message ordering
+
+    def on_message(self, number: int, message: ToReceiver) -> None:
+        """Process a message, or queue it while the session is paused. A ``Ping`` is always answered at once."""
+        if self._paused or self._queue:
+            if type(message) is Ping:
+                self.send(Alive())
+            else:
+                self._queue.append((number, message))
+        elif self._open:
+            self._dispatch(number, message)
+
+    def can_use_fast_path(self) -> bool:
+        """Return whether no message is queued and neither a resync nor a batch is in progress."""
+        return self._open and not self._paused and not self._queue and self._resync is None and not self._is_spooling()
+
+    def _is_spooling(self) -> bool:
+        return self._async_receiver is not None and self._async_receiver.spooling
+
+    def _pause(self, on_resume: Callback | None = None) -> Callback:
+        """Pause message processing, and return the callback that runs ``on_resume`` and then resumes it."""
+        self._paused = True
+        return partial(self._resume, on_resume)
+
+    def _resume(self, on_resume: Callback | None) -> None:
+        if not self._open:
+            return
+        self._paused = False
+        if on_resume is not None:
+            on_resume()
+        if self._draining:
+            return  # the disk write completed at once, inside the loop below
+        self._draining = True
+        while self._queue and not self._paused and self._open:
+            self._dispatch(*self._queue.popleft())
+        self._draining = False
+        self.acknowledge()
+
+    def acknowledge(self) -> None:
+        """Send ``Applied`` for the messages that have been processed since the last acknowledgment."""
+        if self.done > self.confirmed and self._open:
+            self.confirmed = self.done
+            self.send(Applied(), self.done)
+
+    def send(self, message: ToPrimary, number: int = 0) -> None:
+        self.link.send(pack(message, number))
+
+    def close(self, reason: str) -> None:
+        if self._open:
+            self.link.close(reason)
+            self.end()
+
+    def end(self) -> None:
+        """Release the state of the session after its connection has ended."""
+        if self._open:
+            self._open = False
+            self._queue.clear()
+            self._located.clear()
+            if self._async_receiver is not None and self._owner.is_active(self):
+                self._async_receiver.pause()
+
+    # ---- messages ----
+
+    def _dispatch(self, number: int, message: ToReceiver) -> None:
+        if type(message) in _BATCH_TYPES and self._is_spooling():
+            self._spool_message(message)
+        elif type(message) in _CHANGE_TYPES:
+            self._apply(number, cast(Change, message))
+        else:
+            self._handle_control(number, message)
+        if number > self.done:
+            if type(message) is Flush and self.confirmed == self.done:
+                self.confirmed = number  # the Flushed reply acknowledges it
+            self.done = number
+
+    def _apply(self, number: int, change: Change) -> None:
+        try:
+            if self._resync is not None:
+                self._resync.apply(change)
+            else:
+                self._objects.apply(change)
+            if type(change) is Created:
+                self._located.add_created(change.id)
+        except ApplyError as e:
+            self._report_failure(number, affected_records(change), e)
+
+    def _report_failure(self, number: int, records: tuple[IntentRecord, ...], error: ApplyError) -> None:
+        """Send ``ApplyFailed``. Outside a resync, also close the connection."""
+        self._failure_count += 1
+        if isinstance(error, NoSpaceError):
+            self._no_space_error = str(error)
+        self.send(ApplyFailed(records, self._no_space_error or str(error)), number)
+        if self._resync is None:
+            if isinstance(error, IdMismatchError):  # no write explains this on an in-sync replica
+                for record in records:
+                    with suppress(ApplyError):
+                        self._replica.log.add((mismatches.record_for(self._objects, record.id),), lambda: None)
+            self.close(str(error))  # later messages may depend on this one
+        elif isinstance(error, NoSpaceError) and (
+            backups := self._resync.free_space(self._replica.metadata_store.metadata.line)
+        ):
+            self._owner.on_backup(backups)
+
+    def _spool_message(self, message: ToReceiver) -> None:
+        """Spool one message of a batch, and close the connection if the spool is full."""
+        assert self._async_receiver is not None
+        if isinstance(message, CommitBatch):
+            stored = self._async_receiver.commit(
+                message, self._pause(partial(self._send_durable, message.checkpoint.name))
+            )
+        else:
+            stored = self._async_receiver.add(message)
+        if not stored:
+            self.send(ApplyFailed((), NO_SPOOL_SPACE_REASON))
+            self.close(NO_SPOOL_SPACE_REASON)
+
+    def _on_unchanged(self, time: int) -> None:
+        metadata = self._replica.metadata_store.metadata
+        if metadata.until:
+            self._replica.metadata_store.write(replace(metadata, until=time), lambda: None)
+
+    def _handle_control(self, number: int, message: ToReceiver) -> None:
+        """Handle a message that is neither a change nor part of a batch."""
+        log, resync = self._replica.log, self._resync
+        match message:
+            case Ping():
+                self.send(Alive())
+            case Located(id, parent, name):
+                if resync is not None:
+                    resync.locate(id, parent, name)
+                else:
+                    self._try(number, (IntentRecord(parent),), partial(self._located.locate, id, parent, name))
+            case Forgotten(id):
+                self._located.forget(id)
+            case IntentRecords(records):
+                if resync is not None:
+                    resync.add_mismatches(mismatches.mismatched_ids(records))
+                log.add(records, self._pause())
+            case Flush(id, data_only):
+                sync = partial(self._objects.fsync, id, data_only, partial(self.flushed, number))
+                self._try(number, (IntentRecord(id),), sync)
+            case StartCheckpoint():
+                self._try(number, (), partial(self._on_checkpoint, message))
+            case TruncateLog(name):
+                log.drop_before(name)
+            case MergeSegment(name):
+                log.merge(name)
+            case SetChanged(in_sync_set):
+                metadata = self._replica.metadata_store.metadata
+                timeline = metadata.line if metadata.joining else in_sync_set.line
+                min_generation = max(metadata.floor, in_sync_set.generation)
+                on_stored = partial(self._on_set_stored, in_sync_set.generation)
+                self._replica.metadata_store.write(
+                    replace(metadata, copies=in_sync_set, line=timeline, floor=min_generation, since=0), on_stored
+                )
+            case Hello():
+                self._on_hello(message)
+            case StartResync():
+                self._start_resync(message)
+            case BeginBatch(name) if self._async_receiver is not None:
+                count = self._async_receiver.begin(name, self._resync)
+                self._resync = None
+                self.send(BatchProgress(name, count, self._replica.metadata_store.metadata.until))
+            case OpenSegment(checkpoint):
+                log.open(checkpoint)
+            case SegmentsDurable(names):
+                for name in names:
+                    log.mark_durable(name, lambda: None)
+            case Unchanged(time):
+                self._on_unchanged(time)
+            case Listing(step=step) if resync is not None or step == ListingStep.VERIFY:
+                self._on_listing(number, resync or self._resync_helper(), message)
+            case PutObject(parent, _, state):
+                put = partial((resync or self._resync_helper()).put_object, message)
+                self._try(number, (IntentRecord(parent), IntentRecord(state.id, extent_count=ALL_EXTENTS)), put)
+            case CompareBlock():
+                self._on_compare(number, message)
+
+    def _resync_helper(self) -> ResyncReceiver:
+        """Return a resync receiver for the operations that an in-sync replica performs in the same way."""
+        if self._helper is None:
+            self._helper = ResyncReceiver(self._objects, self._located, preserve_all=False)
+        return self._helper
+
+    def _try(self, number: int, records: tuple[IntentRecord, ...], action: Callback) -> None:
+        try:
+            action()
+        except ApplyError as e:
+            self._report_failure(number, records, e)
+
+    def _on_hello(self, hello: Hello) -> None:
+        """Reject a foreign or stale primary.
+
+        Otherwise activate this session, and reply once the generation is stored.
+        """
+        metadata = self._replica.metadata_store.metadata
+        if hello.identity != metadata.identity:
+            return self.close("this is a copy of other directories")
+        if hello.in_sync_set.generation < metadata.floor:
+            self.send(StaleGeneration(metadata.floor))
+            return None
+        self._owner.activate(self)
+        if self._async_receiver is not None and self._async_receiver.is_applying:
+            return self._async_receiver.when_idle(self._pause(partial(self._on_hello, hello)))
+        self._primary_has_all = _primary_has_all_writes(hello.in_sync_set, metadata)
+        self._primary_timeline = hello.in_sync_set.line
+        on_stored = self._pause(partial(self._send_hello_reply, hello))
+        return self._replica.metadata_store.write(replace(metadata, floor=hello.in_sync_set.generation), on_stored)
+
+    def _send_hello_reply(self, hello: Hello) -> None:
+        """Send the records since the newest common checkpoint, and then the state of this replica."""
+        metadata, log = self._replica.metadata_store.metadata, self._replica.log
+        local_names = {checkpoint.name for checkpoint in log.durable_checkpoints()}
+        common = next((checkpoint.name for checkpoint in hello.checkpoints if checkpoint.name in local_names), b"")
+        for records in chunk_records(tuple(log.records_since(common)) if common else ()):
+            self.send(records)
+        self.send(HelloReply(self._replica.incarnation, metadata.line, metadata.joining, common))
+
+    def _start_resync(self, message: StartResync) -> None:
+        """Start a resync. The replica is marked as inconsistent before any file changes."""
+        metadata_store, log = self._replica.metadata_store, self._replica.log
+        preserve_all, timeline = self._decide_retention(message)
+        self._resync = ResyncReceiver(self._objects, self._located, preserve_all)
+        on_stored = self._pause()
+        metadata = replace(metadata_store.metadata, joining=True, line=timeline)
+        if message.full:
+            log.clear(partial(metadata_store.write, metadata, on_stored))
+        else:
+            metadata_store.write(metadata, on_stored)
+
+    def _decide_retention(self, message: StartResync) -> tuple[bool, str]:
+        """Decide whether the resync preserves every version that it replaces.
+
+        Also returns the timeline to store, which makes a resync that follows an interruption decide the same.
+        """
+        metadata = self._replica.metadata_store.metadata
+        if not message.full:
+            return message.keep and not self._primary_has_all, metadata.line
+        if self._objects.is_empty():
+            return False, self._primary_timeline  # whatever a later resync finds here came from the primary
+        if message.keep:
+            return True, metadata.line
+        if metadata.joining and not self._replica.log.durable_checkpoints():
+            return False, metadata.line  # this resumes the sync of a replica that was empty
+        return True, ""  # no shared log explains the differences
+
+    def _on_listing(self, number: int, resync: ResyncReceiver, message: Listing) -> None:
+        differences: Sequence[IntentRecord] = ()
+        if message.step == ListingStep.CLEAR:
+            self._no_space_error = ""
+        try:
+            reply = resync.handle_listing(message)
+            if message.step == ListingStep.VERIFY:
+                self._verifying = True
+                differences = mismatches.records_for_listing(self._objects, message, reply)
+        except ApplyError as e:
+            missing = tuple(name for name, _, _ in message.entries) if message.step == ListingStep.CLEAR else ()
+            reply = ListingReply(message.directory, missing, (b"",) if message.step == ListingStep.VERIFY else ())
+            if message.step == ListingStep.FILL:
+                self._report_failure(number, (IntentRecord(message.directory, extent_count=ALL_EXTENTS),), e)
+        self._send_reply(reply, differences)
+
+    def _send_reply(self, reply: ListingReply | CompareReply, differences: Sequence[IntentRecord]) -> None:
+        """Send a reply once the differences that it reports are durable."""
+        new = [record for record in differences if record not in self._mismatches]
+        if new:
+            self._mismatches |= dict.fromkeys(new)
+            self._replica.log.add(new, self._pause(partial(self.send, reply)))
+        else:
+            self.send(reply)
+
+    def _on_compare(self, number: int, message: CompareBlock) -> None:
+        id, offset, size = message.id, message.offset, message.size
+        differences: Sequence[IntentRecord] = ()
+        try:
+            if message.digest:
+                same = self._objects.digest(id, offset, size) == message.digest
+            else:
+                same = self._objects.seek_data(id, offset) >= offset + size
+                same = same or (size <= BLOCK_BYTES and not self._objects.read(id, offset, size).lstrip(b"\0"))
+            # A longer range is a hole on the primary, which goes on to compare it block by block.
+            if not same and self._verifying and self._resync is None and size <= BLOCK_BYTES:
+                differences = (mismatches.record_for(self._objects, id),)
+        except ApplyError as e:
+            same = self._resync is not None  # in a resync, the data is sent later with the object
+            if same:
+                self._report_failure(number, (extent_record(id, offset, offset + size),), e)
+        self._send_reply(CompareReply(id, offset, size, same), differences)
+
+    # ---- durability
+
+    def flushed(self, number: int, error: str) -> None:
+        """Reply to a ``Flush`` whose fsync has completed, or fail the replica if it returned an error."""
+        if error:
+            self._owner.on_failed(error)
+        elif self._open:
+            self.send(Flushed(), number)
+
+    def _on_set_stored(self, generation: int) -> None:
+        if self._open:
+            self.send(SetStored(generation))
+
+    def _on_checkpoint(self, message: StartCheckpoint) -> None:
+        """Open a log segment and flush the replica. The final checkpoint of a resync also ends the resync."""
+        if self._resync is not None:
+            if message.resync_failures != self._failure_count:
+                return  # the primary has not seen the latest failure yet
+            if backups := self._resync.finish(self._replica.metadata_store.metadata.line):
+                self._owner.on_backup(backups)
+            self._resync = None
+        self._replica.log.open(message.checkpoint)
+        if self._mismatches:  # a resync reads only the segments since the newest checkpoint
+            self._replica.log.add(tuple(self._mismatches), lambda: None)
+        self._objects.sync(partial(self._on_checkpoint_synced, message))
+
+    def _on_checkpoint_synced(self, message: StartCheckpoint, error: str) -> None:
+        if error:
+            return self._owner.on_failed(error)
+        if not self._open:
+            return None
+        if message.resync_failures < 0:
+            return self._mark_durable(message.checkpoint.name)
+        metadata = self._replica.metadata_store.metadata
+        consistent = replace(metadata, joining=False, line=metadata.copies.line, until=0, clock="")
+        return self._replica.metadata_store.write(consistent, partial(self._mark_durable, message.checkpoint.name))
+
+    def _mark_durable(self, name: bytes) -> None:
+        if self._open:
+            self._replica.log.mark_durable(name, partial(self._send_durable, name))
+
+    def _send_durable(self, name: bytes) -> None:
+        if self._open:
+            self.send(CheckpointDurable(name))
+
+
+def _primary_has_all_writes(in_sync_set: CopySet, metadata: Notes) -> bool:
+    """Return whether the primary's current incarnation was in the set under which this replica last acknowledged
+    writes.
+    """
+    in_sync = metadata.copies.in_sync_nodes({in_sync_set.writer: in_sync_set.members.get(in_sync_set.writer, "")})
+    return bool(in_sync and metadata.line and not metadata.joining)

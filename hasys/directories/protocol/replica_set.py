@@ -1,0 +1,461 @@
+"""The primary's management of the other replicas.
+
+This module decides which replicas receive changes, which of them must acknowledge each write, and when a replica leaves
+or enters the in-sync set.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+
+from hasys.directories.protocol import messages
+from hasys.directories.protocol.async_sender import UNKNOWN_CHECKPOINT, AsyncSender
+from hasys.directories.protocol.backoff import DropBackoff
+from hasys.directories.protocol.change_stream import ChangeStream
+from hasys.directories.protocol.checkpoints import CheckpointManager
+from hasys.directories.protocol.environment import Checkpoint, IntentRecord, Link, LocalReplica
+from hasys.directories.protocol.in_sync_set import InSyncSet
+from hasys.directories.protocol.object_ids import IdGenerator
+from hasys.directories.protocol.peer import Peer, PeerState, ReplicationLimits
+from hasys.directories.protocol.pending_writes import PendingWrites
+from hasys.directories.protocol.remote_checkpoints import RemoteCheckpoints
+from hasys.directories.protocol.resync_queue import LISTING_SIZE, LISTING_SIZE_UNDER_LOAD
+from hasys.directories.protocol.resync_sender import ResyncSender
+from hasys.directories.protocol.verification import VERIFIED_SUFFIX, Verifier
+from hasys.model.directory_replicas import Add, Drop, Settle
+
+SLOW_DISK_REASON = "its disk kept the application waiting; it joins again after a rest"
+
+
+class ReplicaSet:
+    """The replicas that one primary is connected to."""
+
+    def __init__(
+        self,
+        replica: LocalReplica,
+        in_sync_set: InSyncSet,
+        stream: ChangeStream,
+        pending: PendingWrites,
+        limits: ReplicationLimits,
+        on_event: Callable[[str], None],
+        is_app_waiting: Callable[[], bool],
+        on_required_updated: Callable[[], None],
+    ) -> None:
+        """Create the set without any connected replica.
+
+        ``is_app_waiting`` returns whether the application has outstanding requests. ``on_required_updated`` is called
+        after the required replicas have been recomputed.
+        """
+        self.peers: dict[str, Peer] = {}
+        self.missing: frozenset[str] = frozenset()
+        """The required nodes that currently cannot acknowledge writes."""
+        self.checkpoints: CheckpointManager
+        self.id_generator: IdGenerator
+        self.now = 0.0
+        self.async_senders: dict[str, AsyncSender] = {}
+        """The senders for asynchronous replicas, by node. These replicas are not members of the in-sync set."""
+        self._remote_checkpoints = RemoteCheckpoints(self.async_senders, replica.log, stream)
+        self._replica = replica
+        self._in_sync_set = in_sync_set
+        self._stream = stream
+        self._pending = pending
+        self.limits = limits
+        self._on_event = on_event
+        self._is_app_waiting = is_app_waiting
+        self._on_required_updated = on_required_updated
+        self._last_contact: dict[str, float] = {}
+        """The time since which each node has been unreachable."""
+        self._backoff = DropBackoff(limits.initial_backoff)
+        self._drop_reasons: dict[str, str] = {}
+        """The reason why each replica was dropped, until it receives changes again."""
+        self._mismatches: dict[str, dict[IntentRecord, None]] = {}
+        """The mismatches that verifications have found, by node. Only a resync clears them; a checkpoint does not."""
+
+    # ---- connections
+
+    def on_connected(self, node: str, link: Link) -> None:
+        """Start the handshake on a new connection, which replaces any earlier one to that node."""
+        if node in self.peers:
+            self.on_disconnected(node, self.peers[node].link)
+        self._last_contact.setdefault(node, self.now)
+        peer = self.peers[node] = Peer(node, link, self.now, async_sender=self.async_senders.get(node))
+        checkpoints = tuple(reversed(self._replica.log.durable_checkpoints()))
+        self._stream.send_to(
+            peer, messages.Hello(self._replica.metadata_store.metadata.identity, self._in_sync_set.record, checkpoints)
+        )
+
+    def on_disconnected(self, node: str, link: Link) -> None:
+        """Clean up after a connection has ended."""
+        peer = self.peers.get(node)
+        if peer is not None and peer.link is link:
+            del self.peers[node]
+            if peer.join is not None:
+                peer.join.close()
+            if isinstance(peer.join, Verifier):
+                self._remember_mismatches(peer, peer.join)
+            if peer.async_sender is not None:
+                peer.async_sender.on_disconnected()
+            if peer.state >= PeerState.RESYNCING:  # a mere connection does not show that the replica works
+                self._last_contact[node] = peer.last_seen
+            self.update_required()
+
+    def mark_dead(self, node: str) -> None:
+        """Stop waiting for a node that is known to be dead."""
+        self._last_contact[node] = -self.limits.loss_timeout
+        self.reconcile_membership()
+
+    def close(self, reason: str) -> None:
+        """Close all connections, because this node is no longer the primary."""
+        for peer in self.peers.values():
+            peer.link.close(reason)
+        self.peers.clear()
+        self._stream.receivers = self._pending.needed = self._pending.followed = ()
+
+    def tick(self, now: float) -> None:
+        """Close the connections to replicas that are unresponsive or too slow, and do the periodic work of the others.
+
+        :meth:`reconcile_membership` decides separately whether such a replica leaves the in-sync set.
+        """
+        elapsed, self.now = now - self.now, now
+        for peer in list(self.peers.values()):
+            if peer.heard:
+                peer.last_seen, peer.heard = now, False
+            elif now - peer.last_seen >= peer.loss_timeout(self.limits):
+                self.disconnect(peer, "no sign of life")
+                continue
+            peer.stalls.sample(self._pending.oldest_waiting_for(peer) if peer.followed else None, elapsed)
+            stalls_often = peer.stalls.seconds >= 2 * self.limits.slow_timeout
+            if peer.followed and (stalls_often or self._pending.is_slow(peer, now, self.limits)):
+                self._backoff.record_drop(peer.node, now)
+                self._drop(peer, SLOW_DISK_REASON)
+                # it has already been waited for long enough
+                self._last_contact[peer.node] = now - self.limits.loss_timeout
+                continue
+            if peer.state == PeerState.WAITING:
+                self._admit(peer)
+            elif peer.state == PeerState.ASYNC and peer.async_sender is not None:
+                peer.async_sender.tick(now, self.limits)
+            peer.refill_budget(elapsed, self.limits)
+            if now - peer.last_ping >= self.limits.loss_timeout / 4:
+                peer.last_ping = now
+                self._stream.send_to(peer, messages.Ping())
+
+    def drop_reason(self, node: str) -> str:
+        """Return why this primary dropped the node's replica, or an empty string if it did not."""
+        return self._drop_reasons.get(node, "")
+
+    def disconnect(self, peer: Peer, reason: str) -> None:
+        """Close the connection to a replica."""
+        peer.link.close(reason)
+        self.on_disconnected(peer.node, peer.link)
+
+    def _drop(self, peer: Peer, reason: str) -> None:
+        """Report that a replica is out of sync, and disconnect it."""
+        self._drop_reasons[peer.node] = reason
+        self._on_event(f"the copy on {peer.node} is out of step: {reason}")
+        self.disconnect(peer, reason)
+
+    # ---- messages from receivers
+
+    def heard(self, peer: Peer, number: int, message: messages.ToPrimary) -> None:
+        """Handle any message from a receiver except ``Applied`` and ``Flushed``."""
+        match message:
+            case messages.IntentRecords(records):
+                peer.records += records
+            case messages.HelloReply():
+                self._on_hello_reply(peer, message)
+            case messages.StaleGeneration(min_generation):
+                self.disconnect(peer, "it served a newer writer")
+                if self._in_sync_set.record.generation < min_generation:
+                    self._in_sync_set.request(Settle(above=min_generation))
+            case messages.SetStored(generation):
+                peer.stored_generation = max(peer.stored_generation, generation)
+                self.update_required()
+            case messages.CheckpointDurable(name):
+                if peer.async_sender is not None:
+                    peer.async_sender.on_durable(name)
+                self.checkpoints.on_durable(peer.node, name)
+                if peer.state == PeerState.FINALIZING and name == peer.final_checkpoint:
+                    peer.state = PeerState.READY
+                    self._mismatches.pop(peer.node, None)
+                    self._remote_checkpoints.name(peer)
+                    self.reconcile_membership()
+            case messages.ApplyFailed():
+                self._on_apply_failed(peer, message)
+            case messages.CompareReply() if peer.state == PeerState.ASYNC and peer.async_sender is not None:
+                peer.async_sender.on_compare_reply(message)
+            case messages.ListingReply() | messages.CompareReply() if peer.join is not None:
+                peer.join.on_reply(message)
+            case messages.BatchProgress() if peer.async_sender is not None:
+                peer.async_sender.on_progress(message)
+            case messages.ReplicaFailed(reason):
+                self._drop(peer, reason)
+
+    def _on_apply_failed(self, peer: Peer, message: messages.ApplyFailed) -> None:
+        """Schedule more resync work after a replica could not apply a message, or drop a replica that is required."""
+        peer.failure_count += 1
+        if peer.state == PeerState.ASYNC and peer.async_sender is not None and not message.records:
+            return peer.async_sender.on_rejected(message.reason)
+        resyncing = (
+            peer.state in (PeerState.RESYNCING, PeerState.FINALIZING) and peer.node not in self._in_sync_set.needed()
+        )
+        if resyncing and peer.join is not None:
+            peer.state, peer.required_from = PeerState.RESYNCING, 0
+            peer.join.on_apply_failed(message.records, message.reason)
+            self.update_required()
+        else:
+            self._drop(peer, message.reason)
+        return None
+
+    # ---- admission and resync
+
+    def _on_hello_reply(self, peer: Peer, reply: messages.HelloReply) -> None:
+        """Determine from the handshake whether the replica is identical to the local one, and admit it."""
+        peer.incarnation, peer.timeline, peer.common_checkpoint, peer.inconsistent = (
+            reply.incarnation,
+            reply.timeline,
+            reply.common_checkpoint,
+            reply.inconsistent,
+        )
+        common, records = self._differences(peer)
+        peer.identical = common is not None and not records and not reply.inconsistent
+        peer.state = PeerState.WAITING
+        self._admit(peer)
+
+    def _differences(self, peer: Peer) -> tuple[Checkpoint | None, list[IntentRecord]]:
+        """Return the newest common checkpoint and the records of everything that may differ, including known
+        mismatches.
+        """
+        common, records = peer.differences(self._replica.log)
+        return common, [*records, *self._mismatches.get(peer.node, ())] if common else []
+
+    def _remember_mismatches(self, peer: Peer, verifier: Verifier) -> None:
+        """Remember what a verification has found.
+
+        A replica that runs an earlier release does not record that itself.
+        """
+        if verifier.mismatches:
+            self._mismatches.setdefault(peer.node, {}).update(verifier.mismatches)
+
+    def _admit(self, peer: Peer) -> None:
+        """Start to send changes to a replica, if possible.
+
+        An identical replica that is still a member resumes as a member. Any other replica needs a resync, which can
+        start only after it has left the in-sync set.
+        """
+        record = self._in_sync_set.record
+        if self._backoff.is_delayed(peer.node, self.now):
+            return self.reconcile_membership()
+        if peer.async_sender is not None and not peer.inconsistent and not peer.records:
+            common, _ = self._differences(peer)
+            if common is not None or peer.timeline == record.line:
+                return self._resume_async(peer, common or UNKNOWN_CHECKPOINT)
+        if peer.identical and peer.async_sender is None and record.members.get(peer.node) == peer.incarnation:
+            peer.state, peer.required_from, peer.done = PeerState.IN_SYNC, self._stream.number + 1, self._stream.number
+        elif (peer.identical and peer.async_sender is None) or peer.node not in self._in_sync_set.needed():
+            common, records = self._differences(peer)
+            self._stream.send_to(peer, messages.StartResync(common is None, peer.timeline != record.line))
+            send, located = partial(self._stream.send_to, peer), self._stream.located
+            foreign = common is None and not peer.timeline
+            peer.join = ResyncSender(
+                self._replica.objects, send, located, common, records, self.id_generator.max_id(), foreign
+            )
+            peer.state, peer.records = PeerState.RESYNCING, []
+        else:
+            return self.reconcile_membership()
+        self._last_contact.pop(peer.node, None)
+        self._drop_reasons.pop(peer.node, None)
+        self._stream.located.clear()  # the new receiver knows no locations yet
+        peer.sent_generation = record.generation
+        self._stream.send_to(peer, messages.SetChanged(record))
+        return self.update_required()
+
+    def _resume_async(self, peer: Peer, common: Checkpoint) -> None:
+        """Resume batches to an asynchronous replica that has a consistent state."""
+        assert peer.async_sender is not None
+        peer.state, record = PeerState.ASYNC, self._in_sync_set.record
+        peer.sent_generation = record.generation
+        self._stream.send_to(peer, messages.SetChanged(record))
+        self._stream.add_watcher(peer.async_sender)
+        peer.async_sender.on_connected(peer, common)
+        self._drop_reasons.pop(peer.node, None)
+        return self.reconcile_membership()
+
+    def _finish_async_resync(self, peer: Peer, sender: AsyncSender) -> None:
+        """Switch an asynchronous replica from resync to batches once it has acknowledged everything that was sent."""
+        if not peer.required_from:
+            self._stream.number += 1
+            peer.required_from = self._stream.number
+            return self._stream.send_to(peer, messages.SetChanged(self._in_sync_set.record))
+        if peer.done >= peer.required_from:
+            assert peer.join is not None
+            peer.join.close()
+            peer.join, peer.state, peer.required_from = None, PeerState.ASYNC, 0
+            self._stream.located.clear()
+            self._stream.add_watcher(sender)
+            sender.on_resynced(peer, self.id_generator.max_id())
+            self.update_required()
+        return None
+
+    def work(self, under_load: bool) -> bool:
+        """Do one step of each resync, verification and batch.
+
+        Returns False if nothing can be done until a message arrives or the next tick.
+        """
+        busy = False
+        for peer in self.peers.values():
+            if peer.state == PeerState.ASYNC and peer.async_sender is not None:
+                busy = bool(peer.async_sender.step(self.limits)) or busy
+        for peer in self._stream.receivers:
+            if (
+                peer.join is None
+                or peer.state not in (PeerState.RESYNCING, PeerState.IN_SYNC)
+                or not peer.can_send(self.limits)
+            ):
+                continue
+            peer.join.listing_size = LISTING_SIZE_UNDER_LOAD if under_load else LISTING_SIZE
+            followed, sent = peer.followed, peer.join.step()
+            if sent is None and isinstance(peer.join, Verifier):
+                self._finish_verification(peer, peer.join)
+            elif sent is None and peer.async_sender is not None:
+                self._finish_async_resync(peer, peer.async_sender)
+            elif sent is None:
+                self._finish_resync(peer)
+            elif sent:
+                peer.byte_budget -= sent
+                busy = True
+            if peer.followed != followed:
+                self.update_required()
+        return busy
+
+    def _finish_resync(self, peer: Peer) -> None:
+        """Make a resynced replica required, and send it the final checkpoint that it has to acknowledge."""
+        self._stream.located.clear()
+        peer.required_from, peer.state = self._stream.number + 1, PeerState.FINALIZING
+        self._remote_checkpoints.send_segments(peer)
+        self.update_required()
+        peer.final_checkpoint = self.checkpoint(peer)
+
+    def verify(self) -> None:
+        """Start a full comparison with every in-sync replica."""
+        for peer in self._pending.needed:
+            if peer.state == PeerState.IN_SYNC and peer.join is None:
+                send = partial(self._stream.send_to, peer)
+                peer.join = Verifier(self._replica.objects, send, self._stream.located, self.id_generator.max_id())
+
+    def _finish_verification(self, peer: Peer, verifier: Verifier) -> None:
+        """Report the result of a verification. A replica that differs is dropped once the mismatches are logged."""
+        peer.join = None
+        verifier.close()
+        if not verifier.mismatches:
+            return self._on_event(f"the copy on {peer.node} {VERIFIED_SUFFIX}")
+        self._remember_mismatches(peer, verifier)
+        self.checkpoints.dirty = True
+        count = len(verifier.mismatches)
+        drop = partial(self._drop, peer, f"it differs in {count} place{'s' if count > 1 else ''}")
+        return self._replica.log.add(tuple(verifier.mismatches), drop)
+
+    def checkpoint(self, resynced: Peer | None = None) -> bytes:
+        """Start a checkpoint at the current stream position on all required replicas, and return its name."""
+
+        def broadcast(message: messages.StartCheckpoint) -> None:
+            for peer in self._pending.needed:
+                self._stream.send_to(
+                    peer, replace(message, resync_failures=peer.failure_count) if peer is resynced else message
+                )
+
+        self._stream.number += 1
+        return self.checkpoints.open(self.id_generator.max_id(), broadcast)
+
+    def checkpoint_for_batch(self) -> Checkpoint:
+        """Start and return the checkpoint of a batch. The asynchronous replica reaches it later than the others."""
+        self.checkpoint()
+        return self.checkpoints.latest
+
+    def repeat_checkpoint(self) -> None:
+        """Start another checkpoint, because an in-sync replica missed the previous one."""
+        if not self.checkpoints.is_syncing:
+            self.checkpoint()
+
+    def retained_segments(self) -> frozenset[bytes]:
+        """Return the names of the log segments that asynchronous replicas still need."""
+        return self._remote_checkpoints.retained_segments()
+
+    def is_durable(self, name: bytes) -> bool:
+        """Return whether the named checkpoint is durable on all in-sync replicas."""
+        nodes = {self._replica.node, *self._in_sync_set.needed()}
+        return not self._pending.blocked and all(self.checkpoints.is_durable_on(node, name) for node in nodes)
+
+    # ---- in-sync set
+
+    def on_set_changed(self) -> None:
+        """Send the current in-sync set to the replicas, and update their states to match it."""
+        record = self._in_sync_set.record
+        for node in record.members:
+            self._last_contact.setdefault(node, self.now)
+        for peer in list(self.peers.values()):
+            if peer.state >= PeerState.RESYNCING and peer.sent_generation != record.generation:
+                peer.sent_generation = record.generation
+                self._stream.send_to(peer, messages.SetChanged(record))
+            is_member = record.members.get(peer.node) == peer.incarnation
+            if peer.state == PeerState.WAITING:
+                self._admit(peer)
+            elif peer.state == PeerState.IN_SYNC and not is_member:
+                if peer.join is not None:
+                    peer.join.close()
+                    peer.join = None
+                peer.state = PeerState.READY  # it reconnected while being dropped, and is still identical
+            elif peer.state == PeerState.READY and is_member:
+                if peer.join is not None:
+                    peer.join.close()
+                peer.state, peer.join = PeerState.IN_SYNC, None
+                self._on_event(f"the copy on {peer.node} has everything")
+        self.update_required()
+
+    def update_required(self) -> None:
+        """Recompute which replicas must acknowledge each write, and whether writes can be acknowledged at all."""
+        record, pending = self._in_sync_set.record, self._pending
+        self._stream.receivers = tuple(peer for peer in self.peers.values() if peer.state >= PeerState.RESYNCING)
+        pending.needed = tuple(peer for peer in self._stream.receivers if peer.needed)
+        pending.followed = tuple(peer for peer in self._stream.receivers if peer.followed)
+        self.missing = frozenset(self._in_sync_set.needed() - {peer.node for peer in pending.needed})
+        stored_generation = min(
+            [self._in_sync_set.stored_generation, *(peer.stored_generation for peer in pending.needed)]
+        )
+        pending.blocked = bool(self.missing) or stored_generation < record.generation
+        self._on_required_updated()
+
+    def reconcile_membership(self) -> None:
+        """Request the next necessary change to the in-sync set, if there is one.
+
+        Dropping lost replicas comes first, then adding a ready one, then settling a request that got no response.
+        """
+        in_sync_set = self._in_sync_set
+        if in_sync_set.request_pending or not in_sync_set.start_generation:
+            return None
+        lost = tuple(sorted(node for node in in_sync_set.needed() if self._should_drop(node)))
+        if lost:
+            self._on_event(f"goes on without the copy on {', '.join(lost)}")
+            return in_sync_set.request(Drop(lost))
+        ready = next((peer for peer in self.peers.values() if peer.state == PeerState.READY), None)
+        if ready is not None:
+            return in_sync_set.request(Add(ready.node, ready.incarnation))
+        if in_sync_set.unsure:
+            return in_sync_set.request(Settle())
+        return None
+
+    def _should_drop(self, node: str) -> bool:
+        peer = self.peers.get(node)
+        if peer is not None and peer.state == PeerState.WAITING:
+            return True  # it differs and needs a resync; until then the group must not start there
+        if node not in self.checkpoints.nodes:
+            return True  # it has left the group
+        if node in self.async_senders:
+            return True  # it is at another site
+        if not self._is_app_waiting():
+            return False
+        if peer is not None and peer.state >= PeerState.RESYNCING:
+            return False
+        return self.checkpoints.dirty or self.now - self._last_contact.get(node, self.now) >= self.limits.loss_timeout

@@ -1,0 +1,474 @@
+"""The primary's side of a resync.
+
+Everything that may differ is either compared or sent in its current state. The other replica receives all new changes
+in the meantime. Data is read and put into the stream in the same event loop iteration, so it is never older than the
+changes that precede it. Whatever the other replica cannot apply yet is repeated in another pass.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from contextlib import suppress
+from stat import S_ISDIR, S_ISREG
+
+from hasys.directories.protocol import intent_cache
+from hasys.directories.protocol.block_resync import BlockResync
+from hasys.directories.protocol.changes import ROOT, Attributes, AttributesChanged, ObjectId, Renamed, Written
+from hasys.directories.protocol.environment import Checkpoint, IntentRecord
+from hasys.directories.protocol.failed_changes import affected_records
+from hasys.directories.protocol.interfaces import SMALL_FILE_BYTES, ApplyError, DigestDepth, DirEntry, ObjectStore
+from hasys.directories.protocol.messages import (
+    CompareReply,
+    Listing,
+    ListingReply,
+    ListingStep,
+    PutObject,
+    ToReceiver,
+    chunk_records,
+)
+from hasys.directories.protocol.object_locations import ObjectLocations
+from hasys.directories.protocol.resync_queue import (
+    ALL_EXTENTS,
+    BACKED_UP_REASON,
+    FILES_PER_STEP,
+    LISTING_SIZE,
+    MAX_PENDING_REQUESTS,
+    DirectoryScan,
+    EntryChunk,
+    FileTransfer,
+    ObjectWork,
+    ResyncCounters,
+    ResyncPlan,
+)
+
+ERROR_DISPLAY_SECONDS = 30.0
+"""How long the status shows the last error of a resync."""
+
+
+class ResyncSender:
+    """Resyncs one replica in small steps."""
+
+    window, listing_size = MAX_PENDING_REQUESTS, LISTING_SIZE  # maximum outstanding requests, and names per listing
+
+    def __init__(
+        self,
+        objects: ObjectStore,
+        send: Callable[[ToReceiver], None],
+        located: AbstractSet[ObjectId],
+        common: Checkpoint | None,
+        records: Iterable[IntentRecord],
+        max_id: ObjectId,
+        foreign: bool = False,
+    ) -> None:
+        """Prepare the first pass.
+
+        ``common`` is the newest checkpoint that both replicas have, and ``records`` are the records that either side
+        has logged since. ``located`` holds the IDs that the primary may refer to at any time. Objects with an ID
+        greater than ``max_id`` arrive as ordinary changes. ``foreign`` means that the other side's files may never have
+        been part of a replica.
+        """
+        self.counters = ResyncCounters()
+        self.clean_passes = 0
+        """The number of consecutive passes in which the other replica reported no failure."""
+        self.last_error = ""
+        """The last error that the other replica reported."""
+        self.backoff = 0.0
+        """Seconds until the resync continues. Retrying at once would not help with a full disk."""
+        self._failed_passes = 0
+        """The number of consecutive passes in which the other replica reported a failure."""
+        self._pass_failed = False
+        self._since_failure = 0.0
+        self._objects = objects
+        self._send = send
+        self._locations = ObjectLocations(objects, send, located)
+        self._common = common
+        self._max_id = max_id
+        self._foreign = foreign
+        self._first_pass = True
+        self._step = ListingStep.CLEAR
+        self._full_scan = False
+        """Whether this pass visits every directory, because the location of some object is unknown."""
+        self._full_scan_next = False
+        self.plan = ResyncPlan()
+        self._next_records: dict[IntentRecord, None] = {}
+        self._stack: list[DirectoryScan] = []
+        """The directories that still have names to read, deepest last."""
+        self._active: dict[ObjectId, DirectoryScan] = {}
+        """The directories on the stack, and those that have unfinished work."""
+        self._filled: set[ObjectId] = set()
+        self._chunks: deque[EntryChunk] = deque()
+        """The chunks that the other replica has replied to, or that need no reply."""
+        self._pending_listings = 0
+        self._blocks = BlockResync(objects, send, self.counters, self._on_file_done)
+        self._deferred_links: list[tuple[DirectoryScan, DirEntry]] = []
+        """Missing hard links. The replica may have their objects under other names, so they wait until the end of the
+        pass.
+        """
+        self._pinned: set[ObjectId] = set()
+        """The directories that stay located because a deferred link has to be added to them."""
+        self._start_pass(list(records))
+
+    # ---- passes
+
+    def _start_pass(
+        self, records: Sequence[IntentRecord], not_found: Mapping[ObjectId, ObjectWork] | None = None
+    ) -> None:
+        """Start a pass. The other replica first logs everything that the pass may change."""
+        if self._common is not None:
+            self._send_records(records)
+        self.plan = ResyncPlan(records, not_found)
+        self._moved: set[ObjectId] = set()  # renamed during this pass
+        self._step = ListingStep.CLEAR
+        self._push_root()
+
+    def _send_records(self, records: Sequence[IntentRecord]) -> None:
+        for message in chunk_records(records):
+            self._send(message)
+
+    def _push_root(self) -> None:
+        deep = self._first_pass and self._common is None
+        compared = deep or ROOT in self.plan.work
+        self._push(DirectoryScan(ROOT, (), deep, compared, self._digest_depth(deep, compared)))
+
+    def _digest_depth(self, deep: bool, compared: bool, is_new: bool = False) -> DigestDepth:
+        """Return what the digests of a directory's entries have to cover."""
+        if self._step == ListingStep.CLEAR:
+            return DigestDepth.ATTRIBUTES if compared and self._foreign else DigestDepth.NONE
+        if not compared or is_new:
+            return DigestDepth.NONE
+        return DigestDepth.DATA if deep else DigestDepth.ATTRIBUTES
+
+    def _push(self, directory: DirectoryScan) -> None:
+        self._stack.append(directory)
+        self._active[directory.id] = directory
+
+    def step(self) -> int | None:
+        """Do a small amount of work, and return the number of bytes sent.
+
+        Returns 0 if replies have to arrive first, and None if the resync is complete.
+        """
+        may_request = self._pending_listings + self._blocks.pending_compares < self.window
+        sent = self._blocks.step(may_request)
+        if sent is not None:
+            return sent
+        if self._chunks:
+            return self._process_chunk(self._chunks[0])
+        if self._stack and may_request:
+            self._scan_directory(self._stack[-1])
+            return 1
+        return 0 if self._pending_listings or self._blocks.pending_compares else self._advance_pass()
+
+    def _advance_pass(self) -> int | None:
+        """Start the next phase or the next pass. Return None if no work is left."""
+        if self._step == ListingStep.CLEAR:
+            self._step = ListingStep.FILL
+            self._push_root()
+            return 1
+        if self._pass_failed:
+            self._locations.reset_hard_links()
+        if self._deferred_links:
+            self._create_deferred_links()
+            return 1
+        self.clean_passes = 0 if self._pass_failed else self.clean_passes + 1
+        self._failed_passes, self._pass_failed = self._failed_passes + 1 if self._pass_failed else 0, False
+        self.backoff = min(0.01 * 2.0**self._failed_passes, 2.0) if self._failed_passes > 3 else self.backoff
+        remaining = self.plan.work.items()
+        not_found = {
+            id: work for id, work in remaining if self._full_scan_next or (work.hard_linked and not self._full_scan)
+        }
+        if not not_found and not self._next_records:
+            return None
+        self._filled = set()
+        self._first_pass, self._full_scan, self._full_scan_next = False, self._full_scan_next or bool(not_found), False
+        records, self._next_records = list(self._next_records), {}
+        self._start_pass(records, not_found)
+        return 1
+
+    def _create_deferred_links(self) -> None:
+        """Create the hard links that were deferred.
+
+        If an object has names that this pass has not seen, the other replica may have it under one of them. A full scan
+        then comes first.
+        """
+        deferred, self._deferred_links = self._deferred_links, []
+        missing = Counter(entry.id for _, entry in deferred)
+        for directory, entry in deferred:
+            if (
+                len(self._locations.hard_links.get(entry.id, ())) + missing[entry.id] < entry.links
+                and not self._full_scan
+            ):
+                self._full_scan_next = True
+                self._next_records[intent_cache.build_record(self._objects, directory.id)] = None
+            else:
+                self._prepare_chunk(EntryChunk(directory, [entry], {entry.name}))
+                self._process_file(directory, entry, missing=True, different=False)
+                self._locations.keep(directory.id, entry)
+        for id in dict.fromkeys(directory.id for directory, _ in deferred):
+            self._restore_mtime(id)
+
+    def _restore_mtime(self, id: ObjectId) -> None:
+        """Send a directory's modification time, which the replica's file system has changed with its entries."""
+        with suppress(ApplyError):  # the application has removed the directory
+            if id != ROOT and self._objects.location(id) is not None:
+                self._send(AttributesChanged(id, Attributes(mtime=self._objects.get_state(id).attributes.mtime)))
+
+    def advance_time(self, seconds: float) -> None:
+        """Count down the backoff, and stop reporting an error that no longer occurs."""
+        self.backoff -= seconds
+        self._since_failure += seconds
+        if self._since_failure >= ERROR_DISPLAY_SECONDS:
+            self.last_error = ""
+
+    def is_holding(self, id: ObjectId) -> bool:
+        """Return whether the other replica must keep an object located, even if the local kernel has forgotten it."""
+        return id in self._blocks or id in self._locations.hard_links or id in self._active or id in self._pinned
+
+    def _is_located(self, id: ObjectId) -> bool:
+        """Return whether messages may refer to an object without sending its location first."""
+        return id in self._locations.located or id in self._active or self.is_holding(id)
+
+    def close(self) -> None:
+        """Release all located objects, because the resync has finished or the connection has ended."""
+        for id in [*self._locations.hard_links, *self._pinned, *self._blocks.close(), *self._active]:
+            if id != ROOT:
+                self._objects.forget(id)
+        for held in (self._locations.hard_links, self._pinned, self._active, self._stack, self._chunks):
+            held.clear()
+
+    # ---- directories ----
+
+    def _is_created_since(self, id: ObjectId) -> bool:
+        """Return whether an object was created after the common checkpoint, but before the resync started."""
+        return self._first_pass and id <= self._max_id and (self._common is None or id > self._common.max_id)
+
+    def _scan_directory(self, directory: DirectoryScan) -> None:
+        """Read the next chunk of a directory, and either send it for comparison or queue it for traversal."""
+        first = directory.names is None
+        try:
+            if directory.names is None:
+                all_names = directory.compared or self._full_scan
+                candidates = (
+                    self._objects.list_names(directory.id)
+                    if all_names
+                    else self.plan.names_to_visit(self._objects, directory.id)
+                )
+                directory.names = sorted(candidates, reverse=True)
+            names = directory.names[-self.listing_size :]
+            del directory.names[-self.listing_size :]
+            entries = self._objects.entries(directory.id, names[::-1], directory.depth)
+        except ApplyError:  # removed in the meantime, on both replicas
+            self._stack.remove(directory)
+            directory.names = []
+            self._finish_directory(directory)
+            return
+        if not directory.names:
+            self._stack.remove(directory)
+        directory.open_chunks += 1
+        if directory.compared:
+            directory.awaiting_reply.append(entries)
+            self._pending_listings += 1
+            listed = tuple([(entry.name, entry.id, entry.digest) for entry in entries])
+            more = bool(directory.names)
+            self._send(Listing(directory.id, self._step, directory.depth, listed, first, more))
+        else:
+            self._chunks.append(EntryChunk(directory, entries))
+
+    def _process_chunk(self, chunk: EntryChunk) -> int:
+        """Process some entries of a chunk. Return the number of bytes sent, at least 1."""
+        if not chunk.position:
+            chunk.drop_unchanged(self._step == ListingStep.CLEAR, self.plan.work, self.counters)
+            self._prepare_chunk(chunk)
+        entries, directory, sent, budget = chunk.entries, chunk.directory, 1, FILES_PER_STEP
+        while chunk.position < len(entries) and budget:
+            entry = entries[chunk.position]
+            chunk.position += 1
+            size = self._process_entry(chunk, entry, entry.name in chunk.missing, entry.name in chunk.different)
+            if size:
+                sent += size
+                budget -= 1
+        if chunk.position == len(entries):
+            self._chunks.popleft()
+            directory.open_chunks -= 1
+            self._finish_directory(directory)
+        return sent
+
+    def _prepare_chunk(self, chunk: EntryChunk) -> None:
+        """Prefetch the small files of a chunk, and have the other replica log everything that the chunk may change."""
+        wanted = [entry for entry in chunk.entries if entry.name in chunk.missing or entry.id in self.plan.work]
+        small = [entry.name for entry in wanted if 0 < entry.size <= SMALL_FILE_BYTES]
+        if self._step == ListingStep.FILL and small:
+            self._objects.prefetch(chunk.directory.id, small)
+        if self._common is not None and self._step == ListingStep.FILL:
+            self._send_records(chunk.unlogged_records(self._common.max_id, self.plan.work))
+
+    def _finish_directory(self, directory: DirectoryScan) -> None:
+        """Complete a directory if none of its entries has work left."""
+        if directory.open_chunks or directory.names:
+            return
+        id = directory.id
+        del self._active[id]
+        if self._step == ListingStep.FILL:
+            self._filled.add(id)
+            self.plan.work.pop(id, None)
+            if directory.compared:
+                self._restore_mtime(id)
+        (self._pinned.add if directory.has_deferred_links else self._locations.release)(id)
+
+    def _process_entry(self, chunk: EntryChunk, entry: DirEntry, missing: bool, different: bool) -> int:
+        """Process one entry. Return the number of bytes sent, 1 for work without data, or 0 if there was no work."""
+        directory = chunk.directory
+        if S_ISDIR(entry.mode):
+            if self._step == ListingStep.CLEAR:
+                return 0 if missing else self._descend(directory, entry)
+            sent = (missing or different) and self._send_state(directory, entry, missing)
+            return self._descend(directory, entry, missing) or int(sent)
+        if self._step == ListingStep.CLEAR:
+            return 0
+        if entry.links > 1:
+            if missing:
+                self._deferred_links.append((directory, entry))
+                directory.has_deferred_links = True
+                return 0
+            self._locations.keep(directory.id, entry)
+        return self._process_file(directory, entry, missing, different)
+
+    def _descend(self, directory: DirectoryScan, entry: DirEntry, is_new: bool = False) -> int:
+        """Queue a subdirectory if it may contain work. Return 1 if it was queued, otherwise 0."""
+        work = self.plan.work.get(entry.id)
+        deep = is_new or directory.recursive or (work is not None and work.recursive)
+        compared = deep or work is not None or (directory.compared and self._is_created_since(entry.id))
+        if not compared and not self._full_scan and entry.id not in self.plan.children:
+            return 0
+        if entry.id in self._active or not self._locations.locate(directory.id, entry):
+            return 0
+        depth = self._digest_depth(deep, compared, is_new)
+        self._push(DirectoryScan(entry.id, (*directory.ancestors, entry.id), deep, compared, depth))
+        return 1
+
+    # ---- files ----
+
+    def _process_file(self, directory: DirectoryScan, entry: DirEntry, missing: bool, different: bool) -> int:
+        """Resync an entry that is not a directory. The result is that of :meth:`_process_entry`."""
+        may_have_moved = entry.id in self.plan.work and (entry.links > 1 or entry.id in self._moved)
+        if may_have_moved and getattr(self._objects.entry(directory.id, entry.name), "id", b"") != entry.id:
+            return 0  # it was renamed, and is handled under its new name
+        work = self.plan.work.pop(entry.id, None)
+        if directory.depth == DigestDepth.DATA and not missing and not different and entry.size <= SMALL_FILE_BYTES:
+            self.counters.add_completed(entry.size)
+            return 0
+        entire_file = missing or directory.recursive or (directory.compared and self._is_created_since(entry.id))
+        if S_ISREG(entry.mode) and (entire_file or work is not None):
+            sent = self._send_small_file(directory, entry, missing)
+            if sent:
+                return sent
+            extents = [(0, ALL_EXTENTS)] if entire_file or work is None else work.extents
+            if missing or different or work is not None:
+                self._send_state(directory, entry, missing)
+            self._queue_blocks(directory, entry, extents, missing)
+            return 1
+        return int((missing or different or work is not None) and self._send_state(directory, entry, missing))
+
+    def _send_small_file(self, directory: DirectoryScan, entry: DirEntry, missing: bool) -> int:
+        """Send a small file in one frame, and return the bytes sent.
+
+        Return 0 if it is too large or no longer exists.
+        """
+        result = self._objects.read_small_file(directory.id, entry)
+        if result is None:
+            return 0
+        state, data = result
+        self._send(PutObject(directory.id, entry.name, state, missing, self._is_located(entry.id), data))
+        self.counters.add_completed(len(data))
+        return len(data) or 1
+
+    def _send_state(self, directory: DirectoryScan, entry: DirEntry, missing: bool) -> bool:
+        """Send everything about an object except its data. Return False if it no longer has this name."""
+        try:
+            self._objects.locate(entry.id, directory.id, entry.name)
+        except ApplyError:
+            return False  # it was moved, and that change is replicated as usual
+        state = self._objects.get_state(entry.id)
+        self._send(PutObject(directory.id, entry.name, state, missing, self._is_located(entry.id)))
+        self._objects.forget(entry.id)
+        return True
+
+    def _queue_blocks(
+        self, directory: DirectoryScan, entry: DirEntry, extents: Iterable[tuple[int, int]], is_new: bool
+    ) -> None:
+        """Queue the data of a file for comparison, or for sending if the other replica has none of it."""
+        if entry.id not in self._blocks and self._locations.locate(directory.id, entry):
+            size = self._objects.get_state(entry.id).attributes.size or 0
+            self._blocks.take(entry.id, extents, size, is_new and entry.links == 1, entry.links > 1)
+
+    def _on_file_done(self, file: FileTransfer) -> None:
+        (self._objects.forget if file.hard_linked else self._locations.release)(file.id)
+
+    # ---- replies and concurrent changes
+
+    def on_reply(self, message: ListingReply | CompareReply) -> None:
+        """Handle the reply to a listing or to a block comparison."""
+        if isinstance(message, CompareReply):
+            return self._blocks.on_reply(message)
+        directory = self._active.get(message.directory)
+        if directory is not None and directory.awaiting_reply:
+            self._pending_listings -= 1
+            entries = directory.awaiting_reply.pop(0)
+            self._chunks.append(
+                EntryChunk(directory, entries, frozenset(message.missing), frozenset(message.different))
+            )
+        return None
+
+    def on_apply_failed(self, records: Iterable[IntentRecord], reason: str) -> None:
+        """Schedule the objects that the other replica could not update for the next pass.
+
+        The replica either lacks an object or has it under the wrong name.
+        """
+        self.last_error, self._pass_failed = "" if reason == BACKED_UP_REASON else reason, True
+        self._since_failure = 0.0
+        for record in records:
+            try:
+                location = self._objects.location(record.id)
+            except ApplyError:  # it is no longer located
+                location = None
+            if location is None:
+                self._full_scan_next |= record.id != ROOT
+                self._next_records[record] = None
+            else:
+                self._next_records[intent_cache.build_record(self._objects, location.parent)] = None
+                self._next_records[
+                    intent_cache.build_record(self._objects, record.id, record.first_extent, record.extent_count)
+                ] = None
+
+    def defer_write(self, change: Written) -> None:
+        """Schedule the range of a write for the next pass. The write is not sent because the backlog is too large."""
+        (record,) = affected_records(change)
+        self._next_records[
+            intent_cache.build_record(self._objects, change.id, record.first_extent, record.extent_count)
+        ] = None
+
+    def on_rename(self, change: Renamed) -> None:
+        """Make sure that a concurrent rename does not move unprocessed objects into a part that is already done."""
+        exchanged = [(change.replaced, change.to, change.parent)] if change.exchange else []
+        for id, source, destination in [(change.id, change.parent, change.to), *exchanged]:
+            self._moved.add(id)
+            if id in self.plan.children:
+                self._full_scan_next = True
+            elif source not in self._filled and (self._has_work(id) or self._has_work(source)):
+                has_work, deep = self._has_work(id), source in self._active and self._active[source].recursive
+                if not self._will_list(destination) or (deep and not has_work):
+                    self._next_records[
+                        intent_cache.build_record(self._objects, id, 0, ALL_EXTENTS if deep or has_work else 0)
+                    ] = None
+
+    def _will_list(self, id: ObjectId) -> bool:
+        """Return whether the entries of a directory will still be compared in this pass."""
+        directory = self._active.get(id)
+        if directory is not None:
+            return directory.compared and (self._step == ListingStep.CLEAR or directory.names is None)
+        return id not in self._filled and (id in self.plan.work or self._is_created_since(id))
+
+    def _has_work(self, id: ObjectId) -> bool:
+        """Return whether this pass still has work to do on an object."""
+        return id in self.plan.work or (id in self._active and self._active[id].compared) or self._is_created_since(id)

@@ -1,0 +1,1 @@
+"""The replica on the local disk: its files, metadata and write-intent log."""

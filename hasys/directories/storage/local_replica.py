@@ -1,0 +1,374 @@
+"""Open a group's replica for exclusive use by one worker: its directories, metadata, log and incarnation."""
+
+from __future__ import annotations
+
+import ast
+import os
+import sys
+import time
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+
+from hasys.directories.control_protocol import Directory, Settings
+from hasys.directories.fs import syscalls as fs_syscalls
+from hasys.directories.fs.tree import Tree
+from hasys.directories.fs.virtual_root import VirtualRoot, root_id
+from hasys.directories.protocol.environment import LocalReplica
+from hasys.directories.storage import standby_view, write_tracking
+from hasys.directories.storage.external_changes import Finding
+from hasys.directories.storage.incarnation import Incarnation, birth_time
+from hasys.directories.storage.metadata_file import METADATA_DIR, MetadataFile
+from hasys.directories.storage.metadata_writer import MetadataWriter
+from hasys.directories.storage.object_store import DiskStore
+from hasys.directories.storage.spool_file import SpoolFile
+from hasys.directories.storage.stall_detector import DiskStallDetector
+from hasys.directories.storage.write_intent_log import IntentLogFile
+from hasys.linux.fuse.event_loop import EventLoop
+from hasys.model.directory_replicas import Notes
+from hasys.model.errors import Refused
+from hasys.util import dataclass_json
+from hasys.util.files import ensure_private_directory, replace_file
+
+MAX_SPOOL_BYTES = 10 << 30
+"""The maximum size of an outgoing spool. Changes that do not fit are sent directly."""
+_METADATA_FILES = ("notes", "lists", "shape")
+"""The files that one directory stores on behalf of the whole group."""
+_INCOMING_SPOOL = "round"
+
+
+@dataclass(frozen=True, slots=True)
+class Known:
+    """Records on the node's own disk that a replica exists, because an unmounted disk looks like an empty one.
+
+    The class name and the field names are stored in the file.
+    """
+
+    path: str = ""
+    """The directory that holds the replica metadata. Empty if an earlier version wrote the file."""
+    left: bool = False
+    """Whether the node has left the group, so that any program may have changed the files since."""
+
+
+@dataclass(frozen=True, slots=True)
+class AtSite:
+    """Records on the node's own disk how far a replica lags. ``hasys site recover`` uses it to report the data loss.
+
+    The class name and the field names are stored in the file.
+    """
+
+    until: int = 0
+    """The time at which the primary had this replica's state, in seconds since the epoch, or 0 if it is unknown."""
+    clock: str = ""
+    """The node whose clock ``until`` refers to."""
+    mixed: bool = False
+    """Whether a resync or a batch was in progress, so that old and new files are mixed."""
+    modified: bool = False
+    """Whether another program has changed the files.
+
+    ``mixed`` is set as well, so the replica does not start by itself.
+    """
+
+
+def read_lag(data_dir: Path, group: str) -> AtSite | None:
+    """Return how far the replica on this node lags, or None if nothing is recorded."""
+    try:
+        lag: AtSite = dataclass_json.decode(AtSite, lag_file(data_dir, group).read_bytes())
+    except (FileNotFoundError, dataclass_json.DecodeError):
+        return None
+    return lag
+
+
+def lag_file(data_dir: Path, group: str) -> Path:
+    """Return the path of the file that records how far this replica lags."""
+    return marker_file(data_dir, group).with_suffix(".site")
+
+
+class OpenReplica:
+    """A replica that this process holds until it exits.
+
+    One directory stores the metadata and the write-intent log for all of them. For a new replica, that is the first one
+    by name.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        loop: EventLoop,
+        run_dir: Path,
+        on_failed: Callable[[str], None],
+        on_layout_mismatch: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Open and lock the replica. Raises :class:`Refused` and ``OSError``.
+
+        ``on_failed`` is called when a failure ends the replica's incarnation. ``on_layout_mismatch`` is called when a
+        primary has other directories.
+        """
+        self.settings = settings
+        directories = sorted(settings.directories, key=lambda entry: entry.name)
+        if not directories:
+            raise Refused("the group has no directory")
+        for directory in directories:
+            standby_view.unmount(directory.path, fail_if_busy=True, keep_view=True)
+            standby_view.check_replicable(directory.path)
+        self._marker_file = marker_file(Path(settings.data_dir), settings.group)
+        marker = _read_marker(self._marker_file)
+        directories.sort(
+            key=lambda entry: (
+                marker is None or entry.path != marker.path,
+                not os.path.exists(f"{entry.path}/{METADATA_DIR}/notes"),
+            )
+        )
+        self._metadata_path = directories[0].path
+        self._old_metadata_path = ""
+        """The directory that held the metadata before, and that no longer belongs to the group."""
+        self._lag = read_lag(Path(settings.data_dir), settings.group)
+        self._marker_written = marker == Known(self._metadata_path)
+        self.incarnation = incarnation_of(run_dir, settings.group)
+        self._roots: dict[str, int] = {}
+        self._mount_ids: dict[str, int] = {}
+        with ExitStack() as undo:  # a descriptor left open would prevent unmounting the disk
+            for entry in directories:
+                self._roots[entry.name], self._mount_ids[entry.name] = standby_view.open_past_view(entry.path)
+                undo.callback(os.close, self._roots[entry.name])
+            if marker is not None and not os.path.exists(f"{self._metadata_path}/{METADATA_DIR}/notes"):
+                self._migrate_metadata(marker.path or self._metadata_path, self._roots[directories[0].name])
+            last_record = _last_record(f"{self._metadata_path}/{METADATA_DIR}")
+            self._metadata_writer = MetadataWriter(loop, on_failed)
+            self._open_metadata(directories, self._metadata_writer, undo)
+            layout_file = Path(f"/proc/self/fd/{self._metadata_fd}/shape")
+            self.write_tracker = write_tracking.WriteTracker(run_dir, settings.group, directories, self._roots, undo)
+            self.write_tracker.prepare(self._previous_directories(layout_file), last_record, self._is_idle())
+            self.disks: dict[str, DiskStore] = {}
+            for entry in directories:
+                tree = Tree(self._roots[entry.name], [os.fsencode(path) for path in entry.exclude], root_id(entry.name))
+                tree.birth_time = self._birth_times[entry.name]
+                self.disks[entry.name] = DiskStore(tree, loop, on_failed)
+                undo.callback(self.disks[entry.name].close)
+            self.virtual_root = VirtualRoot(self.disks, on_layout_mismatch)
+            self.replica = LocalReplica(
+                settings.node, self.incarnation.name(self._mount_ids), self.virtual_root, self.log, self.metadata_file
+            )
+            self._check_layout(layout_file, left=marker is not None and marker.left)
+            undo.pop_all()
+
+    def _open_metadata(
+        self, directories: Sequence[Directory], metadata_writer: MetadataWriter, undo: ExitStack
+    ) -> None:
+        """Open and lock the metadata file and the log. ``undo`` closes them again."""
+        settings = self.settings
+
+        for fd in self._roots.values():
+            os.makedirs(f"/proc/self/fd/{fd}/{METADATA_DIR}", 0o700, exist_ok=True)
+            _disable_cow(f"/proc/self/fd/{fd}/{METADATA_DIR}")
+        self._birth_times = {name: birth_time(fd, METADATA_DIR) for name, fd in self._roots.items()}
+        flags = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+        self._metadata_fd = os.open(METADATA_DIR, flags, dir_fd=self._roots[directories[0].name])
+        undo.callback(os.close, self._metadata_fd)
+        self.metadata_file = MetadataFile(self._metadata_fd, metadata_writer)
+        undo.callback(self.metadata_file.close)
+        if not self.metadata_file.initialized:
+            self.metadata_file.metadata = Notes(settings.identity)
+        elif self.metadata_file.metadata.identity != settings.identity:
+            other_identity = self.metadata_file.metadata.identity
+            raise Refused(
+                f"{self._metadata_path} has a copy of {other_identity}: if that is gone, move {self._metadata_path}/{METADATA_DIR} out of it;"
+                " files that were set aside are in there"
+            )
+        self.log = IntentLogFile(self._metadata_fd, metadata_writer)
+        undo.callback(self.log.close)
+
+    def _check_layout(self, file: Path, *, left: bool) -> None:
+        """Force a full resync that preserves all replaced files if the layout has changed or the node had left the
+        group.
+
+        The log says nothing about an added directory, a directory that used to be excluded, or files that were moved to
+        another disk.
+        """
+        directories = self.settings.directories
+        layout = repr(
+            sorted(
+                (directory.name, sorted(directory.exclude), self._birth_times[directory.name])
+                for directory in directories
+            )
+        ).encode()
+        if left or not file.exists() or file.read_bytes() != layout:
+            if self.metadata_file.initialized:
+                metadata = self.metadata_file.metadata
+                self.metadata_file.write(replace(metadata, line="", released=metadata.released or left), lambda: None)
+            self.log.clear(partial(replace_file, file, layout))
+
+    def _previous_directories(self, layout_file: Path) -> Mapping[str, Collection[str]]:
+        """Return the directories that the previous worker held, by name, each with its excluded paths."""
+        if not self.metadata_file.metadata.copies.generation:
+            return {}
+        try:
+            return {name: exclude for name, exclude, _ in ast.literal_eval(layout_file.read_text("utf-8"))}
+        except (FileNotFoundError, SyntaxError, TypeError, ValueError):
+            return {directory.name: () for directory in self.settings.directories}
+
+    def _is_idle(self) -> bool:
+        """Return whether hasys has changed nothing since the last checkpoint."""
+        checkpoints = self.log.durable_checkpoints()
+        return (
+            bool(checkpoints)
+            and not self.metadata_file.metadata.joining
+            and not any(True for _ in self.log.records_since(checkpoints[-1].name))
+        )
+
+    def invalidate(self, finding: Finding, on_done: Callable[[], None]) -> None:
+        """Make the next resync compare every file and quarantine what differs. Raises ``OSError``.
+
+        Call this before anything uses :attr:`replica`. ``on_done`` is called when the decision is durable.
+        """
+        self.incarnation.end()
+        self.replica = replace(self.replica, incarnation=self.incarnation.name(self._mount_ids))
+        with suppress(FileNotFoundError):
+            os.unlink(
+                _INCOMING_SPOOL, dir_fd=self._metadata_fd
+            )  # Applying a pending batch would declare the replica consistent.
+        metadata = self.metadata_file.metadata
+        self.metadata_file.write(
+            replace(metadata, line="", modified=metadata.modified or finding.certain), lambda: None
+        )
+        self.log.clear(on_done)
+
+    @property
+    def roots(self) -> Mapping[str, int]:
+        """The descriptors of the writable directories, by name."""
+        return self._roots
+
+    def record_lag(self) -> None:
+        """Record on the node's own disk how far the replica lags, or remove that record if it does not lag."""
+        metadata = self.metadata_file.metadata
+        mixed = metadata.joining or metadata.modified
+        lag = (
+            AtSite(metadata.until // 10**9, metadata.clock, mixed, metadata.modified)
+            if metadata.until or mixed
+            else None
+        )
+        if lag == self._lag:
+            return
+        self._lag, file = lag, lag_file(Path(self.settings.data_dir), self.settings.group)
+        if lag is None:
+            file.unlink(missing_ok=True)
+        else:
+            ensure_private_directory(file.parent)
+            replace_file(file, dataclass_json.encode(lag))
+
+    def incoming_spool(self) -> SpoolFile:
+        """Return the spool for batches from another site. It leaves half of the free space for applying them."""
+        return SpoolFile(self._metadata_fd, _INCOMING_SPOOL, self._metadata_writer, 0.5, sys.maxsize)
+
+    def outgoing_spool(self, node: str) -> SpoolFile:
+        """Return the spool for batches to a node at another site.
+
+        It leaves most of the free space to the application.
+        """
+        return SpoolFile(self._metadata_fd, f"round-{node}", self._metadata_writer, 0.1, MAX_SPOOL_BYTES)
+
+    def stall_detectors(self) -> Sequence[DiskStallDetector]:
+        """Return a stall detector for each disk that holds one of the directories."""
+        by_device = {os.fstat(fd).st_dev: fd for fd in self._roots.values()}
+        metadata_dirs = (os.open(METADATA_DIR, os.O_RDONLY | os.O_DIRECTORY, dir_fd=fd) for fd in by_device.values())
+        return [DiskStallDetector(metadata_dir) for metadata_dir in metadata_dirs]
+
+    def seconds_since_verification(self) -> float:
+        """Return the seconds since the replica was last verified. The first call starts the count and returns 0."""
+        try:
+            return max(0.0, time.time() - os.stat("compared", dir_fd=self._metadata_fd).st_mtime)
+        except FileNotFoundError:
+            self.record_verification()
+            return 0.0
+
+    def record_verification(self) -> None:
+        """Record the time of a verification on disk, because a group may move more often than it is verified."""
+        os.close(os.open("compared", os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600, dir_fd=self._metadata_fd))
+        os.utime("compared", dir_fd=self._metadata_fd)
+
+    def mark_untrusted(self) -> None:
+        """Force a new incarnation and a full comparison, because other programs may have written to the replica."""
+        self.write_tracker.mark_unprotected()
+        with suppress(FileNotFoundError):
+            os.unlink("shape", dir_fd=self._metadata_fd)
+        os.fsync(self._metadata_fd)
+        self.incarnation.end()
+
+    def _migrate_metadata(self, path: str, target_fd: int) -> None:
+        """Copy the metadata from a directory that was removed from the group. The others are still the same replica."""
+        try:
+            metadata = Path(path, METADATA_DIR, "notes").read_bytes()
+        except FileNotFoundError:
+            raise Refused(
+                f"{path} has lost its copy: mount its disk; if that is a new one, remove {self._marker_file}"
+            ) from None
+        metadata_dir = Path(f"/proc/self/fd/{target_fd}", METADATA_DIR)
+        ensure_private_directory(metadata_dir)
+        replace_file(metadata_dir / "notes", metadata)
+        standby_view.unmount(path, fail_if_busy=True)
+        self._old_metadata_path = path
+
+    def write_marker(self) -> None:
+        """Record on the node's own disk that it has a replica, once the replica has metadata."""
+        if self.metadata_file.initialized and not self._marker_written:
+            self._marker_written = True
+            ensure_private_directory(self._marker_file.parent)
+            replace_file(self._marker_file, dataclass_json.encode(Known(self._metadata_path)))
+            for name in _METADATA_FILES if self._old_metadata_path else ():
+                with suppress(OSError):  # harmless if it fails: the new marker supersedes these files
+                    Path(self._old_metadata_path, METADATA_DIR, name).unlink(missing_ok=True)
+
+
+def _last_record(metadata: str) -> int:
+    """Return when a worker last wrote the replica metadata or the log, in nanoseconds since the epoch."""
+    files = (Path(metadata, name) for name in ("notes", "lists"))
+    return max((file.stat().st_mtime_ns for file in files if file.exists()), default=0)
+
+
+def _disable_cow(metadata_dir: str) -> None:
+    """Disable copy-on-write for new files in a directory, so that Btrfs can overwrite them on a full disk."""
+    fd = os.open(metadata_dir, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    with suppress(OSError):  # other file systems do not support this flag
+        fs_syscalls.set_flags(fd, on=fs_syscalls.NO_COW)
+    os.close(fd)
+
+
+def release_replica(data_dir: Path, run_dir: Path, group: str, paths: Collection[str]) -> None:
+    """Record that this node no longer maintains the replica, so that any program may change its files.
+
+    If the node returns to the group, all files are compared. Raises ``OSError``.
+    """
+    file = marker_file(data_dir, group)
+    marker = _read_marker(file) or next(
+        (Known(path) for path in paths if os.path.exists(f"{path}/{METADATA_DIR}/notes")), None
+    )
+    if marker is not None:
+        write_tracking.release(run_dir, group, paths)
+        ensure_private_directory(file.parent)
+        replace_file(file, dataclass_json.encode(replace(marker, left=True)))
+        incarnation_of(run_dir, group).end()
+
+
+def marker_file(data_dir: Path, group: str) -> Path:
+    """Return the path of the file that records that this node has a replica of the group."""
+    return data_dir / "directories" / f"{group}.known"
+
+
+def incarnation_of(run_dir: Path, group: str) -> Incarnation:
+    """Return the incarnation tracker for the group's replica on this node."""
+    return Incarnation(run_dir / "directories" / f"{group}.life")
+
+
+def _read_marker(file: Path) -> Known | None:
+    """Read the marker file. Return None if the node has never had a replica."""
+    try:
+        content = file.read_bytes()
+    except FileNotFoundError:
+        return None
+    try:
+        marker: Known = dataclass_json.decode(Known, content)
+    except dataclass_json.DecodeError:
+        return Known()  # an earlier version left it empty
+    return marker

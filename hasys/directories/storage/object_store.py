@@ -1,0 +1,390 @@
+"""The on-disk implementation of the object store, which addresses the files of one directory by ID."""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat as modes
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from hashlib import blake2b
+from types import MappingProxyType
+
+from hasys.directories.fs import syscalls as fs_syscalls
+from hasys.directories.fs.namespace_operations import check_name, create, format_name, remove, rename, undo_create
+from hasys.directories.fs.tree import DIRECTORY, FILE, ID_XATTR, SYMLINK, Node, Tree
+from hasys.directories.protocol import object_diff
+from hasys.directories.protocol.changes import (
+    STAGING,
+    Allocated,
+    Attributes,
+    AttributesChanged,
+    Change,
+    Created,
+    Linked,
+    ObjectId,
+    Removed,
+    Renamed,
+    Written,
+    XattrChanged,
+)
+from hasys.directories.protocol.interfaces import (
+    ApplyError,
+    DigestDepth,
+    DirEntry,
+    IdMismatchError,
+    Location,
+    NoSpaceError,
+    ObjectState,
+)
+from hasys.directories.storage.bulk_io import BulkIO, read_xattrs
+from hasys.directories.storage.resync_backups import StagingDirectory
+from hasys.directories.storage.writeback import Executor, Writeback
+
+DISK_ERROR_PREFIX = "the disk answers"
+"""The start of the message for an operation that failed because of the replica's disk."""
+DISK_FAILURE_ERRNOS = {errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, 117}
+"""The errors that indicate a failed disk rather than an invalid change. 117 (EUCLEAN) means a corrupt file system."""
+
+
+class DiskStore:
+    """Implements :class:`hasys.directories.protocol.interfaces.ObjectStore` for one replicated directory."""
+
+    def __init__(self, tree: Tree, executor: Executor, on_failed: Callable[[str], None] = lambda _reason: None) -> None:
+        """Create the store. ``on_failed`` is called after a disk failure, which ends the incarnation of the replica."""
+        self.tree = tree
+        self._executor = executor
+        self._on_failed = on_failed
+        self._writeback = Writeback(tree, executor, on_failed)
+        self._bulk = BulkIO(tree, self._writeback)
+        self._appliers: dict[type, Callable[..., None]] = {
+            Created: self._create,
+            Linked: self._link,
+            Removed: self._remove,
+            Renamed: self._rename,
+            Written: self._write,
+            Allocated: self._allocate,
+            AttributesChanged: self._set_attributes,
+            XattrChanged: self._set_xattr,
+        }
+        self._staging = StagingDirectory(tree, executor)
+
+    def close(self) -> None:
+        """Close the descriptors that the store itself holds."""
+        self._writeback.close()
+
+    # ---- lookup
+
+    def locate(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
+        with self._translating_errors():
+            node, _ = self.tree.lookup(self._node(parent), check_name(name))
+            if self.tree.identify(node) != id:
+                self.tree.drop_if_unused(node)
+                raise IdMismatchError(f"{format_name(name)} is another object here")
+            node.refs += 1
+
+    def forget(self, id: ObjectId) -> None:
+        node = self.tree.ids.get(id)
+        if node is not None and id != STAGING and node is not self.tree.root:
+            self._writeback.apply_mtime(node)
+            self.tree.unref(node)
+
+    def location(self, id: ObjectId) -> Location | None:
+        node = self._node(id)
+        if node.parent is None and node.name == b"" and node is not self.tree.root and id != STAGING:
+            self.tree.find_other_name(node)
+        if node.parent is None or node.name is None:
+            return None
+        links = 1 if node.kind == DIRECTORY else self.tree.stat(node).st_nlink
+        return Location(self.tree.identify(node.parent), node.name, links)
+
+    def entry(self, directory: ObjectId, name: bytes) -> DirEntry | None:
+        with self._translating_errors():
+            try:
+                node, stat = self.tree.lookup(self._node(directory), check_name(name))
+            except FileNotFoundError:
+                return None
+            return self._entry(name, node, stat)
+
+    def list_names(self, directory: ObjectId, directories_only: bool = False) -> Sequence[bytes]:
+        parent = self._node(directory)
+        with self._translating_errors():
+            return self._bulk.list_names(parent, directories_only)
+
+    def entries(
+        self,
+        directory: ObjectId,
+        names: Iterable[bytes] | None = None,
+        depth: DigestDepth = DigestDepth.NONE,
+        adoptable: Mapping[bytes, tuple[ObjectId, bytes]] = MappingProxyType({}),
+    ) -> Sequence[DirEntry]:
+        selected = self.list_names(directory) if names is None else names
+        parent = self._node(directory)
+        with self._translating_errors():
+            entries = self._bulk.entries(parent, selected, depth, adoptable)
+        for entry in entries if depth else ():
+            if not entry.digest:
+                self.locate(entry.id, directory, entry.name)
+                entry.digest = object_diff.digest(self.get_state(entry.id))
+                self.forget(entry.id)
+        return entries
+
+    def foreign_names(self, directory: ObjectId, names: Iterable[bytes]) -> Collection[bytes]:
+        parent = self._node(directory)
+        with self._translating_errors():
+            return self._bulk.foreign_names(parent, names)
+
+    def is_empty(self) -> bool:
+        return not self.list_names(self.tree.identify(self.tree.root)) and not self.list_names(STAGING)
+
+    def _entry(self, name: bytes, node: Node, stat: os.stat_result) -> DirEntry:
+        links = 1 if node.kind == DIRECTORY else stat.st_nlink
+        entry = DirEntry(name, self.tree.identify(node), stat.st_mode, links)
+        self.tree.drop_if_unused(node)
+        return entry
+
+    # ---- reading ----
+
+    def get_state(self, id: ObjectId) -> ObjectState:
+        node = self._node(id)
+        with self._translating_errors():
+            self._writeback.apply_mtime(node)
+            stat = self.tree.stat(node)
+            attributes = Attributes(
+                modes.S_IMODE(stat.st_mode),
+                stat.st_uid,
+                stat.st_gid,
+                stat.st_size if node.kind == FILE else None,
+                fs_syscalls.clamp_time(stat.st_atime_ns),
+                fs_syscalls.clamp_time(stat.st_mtime_ns),
+            )
+            target = os.readlink(b"", dir_fd=self.tree.open(node)) if node.kind == SYMLINK else b""
+            return ObjectState(id, stat.st_mode, attributes, stat.st_rdev, target, self.read_xattrs(node))
+
+    def read_xattrs(self, node: Node) -> tuple[tuple[bytes, bytes], ...]:
+        """Return the extended attributes of a node, excluding the private ones."""
+        return read_xattrs(self.tree.fd_or_path(node))
+
+    def read(self, id: ObjectId, offset: int, size: int) -> bytes:
+        with self._translating_errors():
+            return os.pread(self.tree.open(self._file(id)), size, offset)
+
+    def digest(self, id: ObjectId, offset: int, size: int) -> bytes:
+        return blake2b(self.read(id, offset, size), digest_size=16).digest()
+
+    def seek_data(self, id: ObjectId, offset: int) -> int:
+        with self._translating_errors():
+            return fs_syscalls.seek_data(self.tree.open(self._file(id)), offset)
+
+    def prefetch(self, directory: ObjectId, names: Iterable[bytes]) -> None:
+        parent = self._node(directory)
+        with self._translating_errors():
+            self._bulk.prefetch(parent, names)
+
+    def read_small_file(self, directory: ObjectId, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
+        parent = self._node(directory)
+        with self._translating_errors():
+            return self._bulk.read_small_file(parent, entry)
+
+    # ---- changes
+
+    def create_file(self, parent: ObjectId, name: bytes, state: ObjectState, data: bytes) -> bool:
+        directory = self._node(parent)
+        with self._translating_errors():
+            try:
+                return self._bulk.create_file(directory, check_name(name), state, data)
+            except PermissionError:
+                if not fs_syscalls.clear_immutable(self.tree.open(directory)):
+                    raise
+                return self._bulk.create_file(directory, check_name(name), state, data)
+
+    def apply(self, change: Change) -> None:
+        """Apply a change. If an immutable or append-only flag prevents it, clear the flag and retry."""
+        with self._translating_errors():
+            try:
+                self._appliers[type(change)](change)
+            except PermissionError:
+                if not self._clear_immutable(change):
+                    raise
+                self._appliers[type(change)](change)
+
+    def _clear_immutable(self, change: Change) -> bool:
+        """Clear the immutable and append-only flags of everything that a change touches, and return whether any was
+        set.
+
+        A user may have set them on this node only.
+        """
+        nodes = [self.tree.ids.get(getattr(change, field, b"")) for field in ("id", "parent", "to")]
+        for directory, field in ((nodes[1], "name"), (nodes[2], "new")):
+            with suppress(OSError):
+                if directory is not None:
+                    nodes.append(self.tree.lookup(directory, check_name(getattr(change, field)))[0])
+        return bool([node for node in nodes if node is not None and fs_syscalls.clear_immutable(self.tree.open(node))])
+
+    def _create(self, change: Created) -> None:
+        name = check_name(change.name)
+        parent = self._node(change.parent)
+        directory = self.tree.open(parent)
+        create(directory, name, change.mode, change.device, change.target)
+        try:
+            node, stat = self.tree.lookup(parent, name)
+            target = self.tree.fd_or_path(node)
+            if (stat.st_uid, stat.st_gid) != (change.uid, change.gid):
+                os.chown(
+                    target, change.uid, change.gid
+                )  # before the extended attributes, because it removes capabilities
+            if node.kind != SYMLINK and change.xattrs:
+                for xattr, value in change.xattrs:
+                    fs_syscalls.set_xattr(target, xattr, value)
+            if node.kind != SYMLINK:
+                os.chmod(target, modes.S_IMODE(change.mode))
+            id_value = self.tree.id_xattr_value(node, change.id)
+            os.setxattr(b"/proc/self/fd/%d/%s" % (directory, name), ID_XATTR, id_value, follow_symlinks=False)
+            fs_syscalls.set_times(as_path(target), change.mtime, change.mtime)
+        except OSError:
+            undo_create(self.tree, parent, name)
+            raise
+        node.refs += 1
+        node.id = change.id
+        self.tree.ids[change.id] = node
+
+    def _link(self, change: Linked) -> None:
+        node, parent, name = self._node(change.id), self._node(change.parent), check_name(change.name)
+        target = b"/proc/self/fd/%d" % self.tree.open(node)
+        os.link(target, name, dst_dir_fd=self.tree.open(parent), follow_symlinks=True)
+        self.tree.add_name(node, parent, name)
+
+    def _remove(self, change: Removed) -> None:
+        parent, name = self._node(change.parent), check_name(change.name)
+        node, stat = self._lookup_expected(parent, name, change.id)
+        remove(self.tree, parent, name, node, stat)
+
+    def _rename(self, change: Renamed) -> None:
+        parent, name = self._node(change.parent), check_name(change.name)
+        to, new = self._node(change.to), check_name(change.new)
+        node, _ = self._lookup_expected(parent, name, change.id)
+        replaced = self._lookup_expected(to, new, change.replaced) if change.replaced else None
+        flags = fs_syscalls.EXCHANGE if change.exchange else 0 if replaced else fs_syscalls.NOREPLACE
+        rename(self.tree, (parent, name, node), (to, new, replaced), flags)
+
+    def _write(self, change: Written) -> None:
+        node = self._file(change.id)
+        fs_syscalls.write_all(self.tree.open(node), change.data, change.offset)
+        self._writeback.wrote(node, change.mtime)
+
+    def _allocate(self, change: Allocated) -> None:
+        node = self._file(change.id)
+        fs_syscalls.allocate(self.tree.open(node), change.mode, change.offset, change.length)
+        self._writeback.wrote(node, change.mtime)
+
+    def _set_attributes(self, change: AttributesChanged) -> None:
+        node, wanted = self._node(change.id), change.attributes
+        target = self.tree.fd_or_path(node)
+        if wanted.uid is not None or wanted.gid is not None:
+            # The primary sends the owner with every change of attributes, and any chown removes file capabilities.
+            stat = os.stat(target)
+            if wanted.uid not in (None, stat.st_uid) or wanted.gid not in (None, stat.st_gid):
+                os.chown(target, -1 if wanted.uid is None else wanted.uid, -1 if wanted.gid is None else wanted.gid)
+        if wanted.mode is not None and node.kind != SYMLINK:
+            os.chmod(target, wanted.mode)
+        if wanted.size is not None:
+            os.truncate(target, wanted.size)
+            self._writeback.wrote(node)
+        if wanted.atime is not None or wanted.mtime is not None:
+            fs_syscalls.set_times(as_path(target), wanted.atime, wanted.mtime)
+            if wanted.mtime is not None:
+                self._writeback.update_mtime(node, wanted.mtime)
+
+    def _set_xattr(self, change: XattrChanged) -> None:
+        target = self.tree.fd_or_path(self._node(change.id))
+        if change.value is not None:
+            fs_syscalls.set_xattr(target, change.name, change.value)
+            return
+        try:
+            os.removexattr(target, change.name)
+        except OSError as error:
+            if error.errno != errno.ENODATA:
+                raise
+
+    def _lookup_expected(self, parent: Node, name: bytes, id: ObjectId) -> tuple[Node, os.stat_result]:
+        """Look up a name, and raise :class:`IdMismatchError` unless it belongs to the object with this ID."""
+        node, stat = self.tree.lookup(parent, name)
+        if self.tree.identify(node) != id:
+            self.tree.drop_if_unused(node)
+            raise IdMismatchError(f"{format_name(name)} is another object here")
+        return node, stat
+
+    # ---- durability
+
+    @property
+    def written(self) -> dict[Node, int]:
+        """The files that were written since the last sync."""
+        return self._writeback.written
+
+    def wrote(self, node: Node) -> None:
+        """Record that the FUSE file system has written to a file directly."""
+        self._writeback.wrote(node)
+
+    def sync(self, on_done: Callable[[str], None]) -> None:
+        self._writeback.sync(on_done)
+
+    def fsync(self, id: ObjectId, data_only: bool, on_done: Callable[[str], None]) -> None:
+        self._writeback.fsync(self._node(id), data_only, on_done)
+
+    def fsync_blocking(self, id: ObjectId) -> None:
+        node = self._node(id)
+        with self._translating_errors():
+            for item in (node, node.parent or self.tree.root):
+                os.fsync(self.tree.open(item))
+
+    # ---- staging directory
+
+    def discard(self, names: Iterable[bytes]) -> Collection[bytes]:
+        return self._staging.discard(names)
+
+    def clear_staging(self, backup_label: str, original_paths: Mapping[bytes, bytes]) -> Sequence[str]:
+        with self._translating_errors():
+            return self._staging.clear(backup_label, original_paths)
+
+    def prepare_backup(self) -> None:
+        """Make sure that :meth:`clear_staging` needs no free space. Raises :class:`ApplyError`."""
+        with self._translating_errors():
+            self._staging.create_spare()
+
+    def has_backup(self, directory: str) -> bool:
+        return self._staging.has_backup(directory)
+
+    # ---- helpers ----
+
+    def _node(self, id: ObjectId) -> Node:
+        node = self.tree.ids.get(id)
+        if node is None:
+            raise ApplyError(f"no object {id.hex()} here")
+        return node
+
+    def _file(self, id: ObjectId) -> Node:
+        node = self._node(id)
+        if node.kind != FILE:
+            raise ApplyError(f"{id.hex()} is no file here")
+        return node
+
+    @contextmanager
+    def _translating_errors(self) -> Iterator[None]:
+        """Turn an ``OSError`` into an :class:`ApplyError`."""
+        try:
+            yield
+        except OSError as error:
+            raise self._translate_error(error) from error
+
+    def _translate_error(self, error: OSError) -> ApplyError:
+        if error.errno in DISK_FAILURE_ERRNOS:
+            self._on_failed(f"{DISK_ERROR_PREFIX}: {error.strerror}")
+        kind = NoSpaceError if error.errno in (errno.ENOSPC, errno.EDQUOT) else ApplyError
+        return kind(f"{DISK_ERROR_PREFIX}: {error.strerror}")
+
+
+def as_path(target: int | bytes) -> bytes:
+    """Return a path for the result of :meth:`hasys.directories.fs.tree.Tree.fd_or_path`, for calls that take no
+    descriptor.
+    """
+    return target if isinstance(target, bytes) else b"/proc/self/fd/%d" % target

@@ -1,0 +1,198 @@
+"""The staging directory of a replica, ``.hasys/aside``, and the backups that are made from it.
+
+At the end of a resync, the staged objects are either deleted or preserved for the administrator. Preserved objects get
+their original paths back below a backup directory, because users look for a file by a path such as
+``orders/invoice.pdf``.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+
+from hasys.directories.fs import syscalls as fs_syscalls
+from hasys.directories.fs.tree import DIRECTORY, METADATA_NAME, Node, Tree
+from hasys.directories.protocol.changes import STAGING
+from hasys.directories.storage.writeback import Executor
+
+_TRASH_PREFIX = "gone"
+"""The name prefix of entries that are waiting to be deleted."""
+_SPARE = "spare"
+"""An empty directory that replaces ``aside`` when that becomes a backup. A full disk has no space to create one."""
+_DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY
+
+
+class StagingDirectory:
+    """The staging directory of one replicated directory."""
+
+    def __init__(self, tree: Tree, executor: Executor) -> None:
+        self._tree = tree
+        self._executor = executor
+        self._open()
+        self._empty_trash()
+
+    def discard(self, names: Iterable[bytes]) -> Collection[bytes]:
+        """Implement :meth:`hasys.directories.protocol.interfaces.ObjectStore.discard`."""
+        staging, discarded, token = self._tree.ids[STAGING], [], os.urandom(4).hex()
+        metadata_fd = fs_syscalls.open_beneath(_fd(self._tree.root), METADATA_NAME, os.O_RDONLY | os.O_DIRECTORY)
+        for number, name in enumerate(names):
+            with suppress(OSError):
+                node, _ = self._tree.lookup(staging, name)
+                is_used = node.refs or node.lookups
+                self._tree.drop_if_unused(node)
+                if not is_used:
+                    os.rename(
+                        name, f"{_TRASH_PREFIX}-{token}-{number}", src_dir_fd=_fd(staging), dst_dir_fd=metadata_fd
+                    )
+                    discarded.append(name)
+        os.close(metadata_fd)
+        self._empty_trash()
+        return discarded
+
+    def clear(self, backup_label: str, original_paths: Mapping[bytes, bytes]) -> Sequence[str]:
+        """Implement :meth:`hasys.directories.protocol.interfaces.ObjectStore.clear_staging`."""
+        staging, backups = self._tree.ids[STAGING], list[str]()
+        if not os.listdir(_fd(staging)):
+            return backups
+        if backup_label:
+            self.create_spare()
+        self._tree.detach(staging)
+        name = f"{'kept' if backup_label else _TRASH_PREFIX}-{backup_label}-{os.urandom(4).hex()}"
+        metadata_fd = fs_syscalls.open_beneath(_fd(self._tree.root), METADATA_NAME, _DIRECTORY_FLAGS)
+        try:
+            os.rename("aside", name, src_dir_fd=metadata_fd, dst_dir_fd=metadata_fd)
+            with suppress(FileNotFoundError):
+                os.rename(_SPARE, "aside", src_dir_fd=metadata_fd, dst_dir_fd=metadata_fd)
+            if backup_label:
+                backups = restore_paths(metadata_fd, name, original_paths)
+                os.fsync(metadata_fd)  # the quarantine is about to refer to this name
+        finally:
+            os.close(metadata_fd)
+        self._tree.unref(staging)
+        try:
+            self._open()
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
+            self._delete(self._trash_paths())  # free space now; this deletion cannot run in the background
+            self._open()
+        self._empty_trash()
+        return backups
+
+    def create_spare(self) -> None:
+        """Create the spare directory if it is missing. Raises ``OSError``."""
+        with suppress(FileExistsError):
+            os.mkdir(self._path(_SPARE), 0o700)
+
+    def has_backup(self, directory: str) -> bool:
+        """Implement :meth:`hasys.directories.protocol.interfaces.ObjectStore.has_backup`."""
+        return os.path.isdir(self._path(os.path.basename(directory)))
+
+    def _empty_trash(self) -> None:
+        """Delete discarded objects in a thread, including those that an earlier process left."""
+        if paths := self._trash_paths():
+            self._executor.run_in_thread(lambda: self._delete(paths), lambda _: None)
+
+    def _trash_paths(self) -> Sequence[str]:
+        return [self._path(name) for name in os.listdir(self._path("")) if name.startswith(_TRASH_PREFIX)]
+
+    def _path(self, name: str) -> str:
+        return f"/proc/self/fd/{_fd(self._tree.root)}/{METADATA_NAME.decode()}/{name}"
+
+    @staticmethod
+    def _delete(paths: Sequence[str]) -> bool:
+        for path in paths:
+            with suppress(OSError):
+                os.unlink(path)
+                continue
+            with suppress(OSError):
+                remove_tree(path)
+        return True
+
+    def _open(self) -> None:
+        root = _fd(self._tree.root)
+        for name in (METADATA_NAME, METADATA_NAME + b"/aside"):
+            with suppress(FileExistsError):
+                os.mkdir(name, 0o700, dir_fd=root)
+        with suppress(OSError):  # retried when the spare directory is needed
+            self.create_spare()
+        fd = fs_syscalls.open_beneath(root, METADATA_NAME + b"/aside", os.O_RDONLY | os.O_DIRECTORY)
+        node = Node(os.fstat(fd).st_ino, DIRECTORY, None, b"", None)
+        node.file, node.id, node.refs = fd, STAGING, 1
+        self._tree.nodes[node.inode] = self._tree.ids[STAGING] = node
+
+
+def restore_paths(metadata_fd: int, backup_name: str, original_paths: Mapping[bytes, bytes]) -> list[str]:
+    """Move the objects in a backup directory to their original paths below it.
+
+    ``original_paths`` is keyed by their current names. An object whose path is unknown or in use stays where it is.
+    Returns a list with the path of the backup directory, relative to the replicated directory.
+    """
+    backup_path = b"/proc/self/fd/%d/%s" % (metadata_fd, backup_name.encode())
+    for name, path in original_paths.items():
+        target = os.path.join(backup_path, path)
+        with suppress(OSError):
+            _make_parents(backup_path, path)
+            if not os.path.lexists(target):
+                os.rename(os.path.join(backup_path, name), target)
+    return [f"{METADATA_NAME.decode()}/{backup_name}"]
+
+
+def _make_parents(top: bytes, path: bytes) -> None:
+    """Create the directories that lead to ``path``.
+
+    Raises ``OSError`` instead of following a preserved symbolic link.
+    """
+    for name in path.split(b"/")[:-1]:
+        top = os.path.join(top, name)
+        with suppress(FileExistsError):
+            os.mkdir(top, 0o700)
+        if os.path.islink(top):
+            raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
+
+
+def remove_tree(path: str) -> None:
+    """Delete a directory of any depth, with one descriptor and without recursion. Raises ``OSError``.
+
+    Symbolic links are not followed, and other file systems are not entered.
+    """
+    fd = os.open(path, _DIRECTORY_FLAGS | os.O_NOFOLLOW)
+    try:
+        names = os.listdir(fd)
+        parents: list[tuple[int, str, list[str]]] = []  # the inode, the entry that was entered, and the entries left
+        while names or parents:
+            if names:
+                name = names.pop()
+                if (child := _unlink_or_open(fd, name)) is not None:
+                    parent_fd, fd = fd, child
+                    parents.append((os.fstat(parent_fd).st_ino, name, names))
+                    os.close(parent_fd)
+                    names = os.listdir(fd)
+                continue
+            inode, name, names = parents.pop()
+            child_fd, fd = fd, os.open("..", _DIRECTORY_FLAGS, dir_fd=fd)
+            os.close(child_fd)
+            if os.fstat(fd).st_ino != inode:
+                raise OSError(errno.ESTALE, "the directory was moved while it was being deleted")
+            with suppress(OSError):
+                os.rmdir(name, dir_fd=fd)
+    finally:
+        os.close(fd)
+    os.rmdir(path)
+
+
+def _unlink_or_open(directory: int, name: str) -> int | None:
+    """Delete a file, or open a subdirectory. Errors are ignored, so that the other entries still free their space."""
+    with suppress(OSError):
+        try:
+            os.unlink(name, dir_fd=directory)
+        except IsADirectoryError:
+            return fs_syscalls.open_beneath(directory, os.fsencode(name), _DIRECTORY_FLAGS)
+    return None
+
+
+def _fd(node: Node) -> int:
+    assert node.file is not None
+    return node.file

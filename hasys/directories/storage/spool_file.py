@@ -1,0 +1,108 @@
+"""The spool file for a batch, stored next to the replica metadata on both the sending and the receiving side."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from typing import cast
+
+from hasys.directories.protocol.environment import Callback
+from hasys.directories.protocol.messages import ToReceiver
+from hasys.directories.protocol.wire import FrameDecoder, pack
+from hasys.directories.storage.metadata_writer import MetadataWriter
+
+_CHUNK_BYTES = 1 << 20
+"""The size of one read, and the amount that is written between two checks of the free space."""
+
+
+class SpoolFile:
+    """Implements :class:`hasys.directories.protocol.environment.Spool`. The file has a temporary name until it is sealed."""
+
+    def __init__(self, dir_fd: int, name: str, writer: MetadataWriter, share: float, max_bytes: int) -> None:
+        """Open the spool in the replica's ``.hasys`` directory, ``dir_fd``. Raises ``OSError``.
+
+        The spool may use the fraction ``share`` of the free space, up to ``max_bytes``.
+        """
+        self.size = 0
+        self._dir_fd = dir_fd
+        self._name, self._temp_name = name, f"{name}.new"
+        self._writer = writer
+        self._share, self._max_bytes = share, max_bytes
+        self._checked_size = 0
+        self._fd = -1
+        with suppress(FileNotFoundError):
+            os.unlink(self._temp_name, dir_fd=dir_fd)  # it is unknown how much of an unsealed spool is on disk
+        with suppress(FileNotFoundError):
+            self._fd = os.open(name, os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW, dir_fd=dir_fd)
+            self.size = os.fstat(self._fd).st_size
+        self.sealed = self._fd >= 0
+
+    def close(self) -> None:
+        """Close the descriptor. A sealed spool stays on disk."""
+        if self._fd >= 0:
+            os.close(self._fd)
+            self._fd = -1
+
+    def free_bytes(self) -> int:
+        disk = os.fstatvfs(self._dir_fd)
+        free = disk.f_bavail * disk.f_frsize
+        return min(self._max_bytes, int(self._share * (free + self.size))) - self.size
+
+    def add(self, message: ToReceiver) -> bool:
+        try:
+            if self._fd < 0:
+                flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC | os.O_NOFOLLOW
+                self._fd = os.open(self._temp_name, flags, 0o600, dir_fd=self._dir_fd)
+            parts = [memoryview(part) for part in pack(message)]
+            while parts:
+                count = os.pwritev(self._fd, parts, self.size)
+                self.size += count
+                while parts and count >= len(parts[0]):
+                    count -= len(parts.pop(0))
+                if parts:
+                    parts[0] = parts[0][count:]
+        except OSError:  # the disk is full
+            return False
+        if self.size - self._checked_size < _CHUNK_BYTES:
+            return True
+        self._checked_size = self.size
+        return self.free_bytes() >= 0
+
+    def read(self) -> Iterator[ToReceiver]:
+        decoder, offset = FrameDecoder(), 0
+        while offset < self.size and self._fd >= 0:
+            buffer = decoder.get_buffer(_CHUNK_BYTES)
+            size = os.preadv(self._fd, [buffer[:_CHUNK_BYTES]], offset)
+            del buffer
+            if not size:
+                return
+            offset += size
+            for _, message in decoder.decode(size):
+                yield cast(ToReceiver, message)
+
+    def seal(self, on_done: Callback) -> None:
+        self.sealed = True
+        self._writer.submit(lambda: partial(self._sync, self._fd), lambda _: on_done())
+
+    def _sync(self, fd: int) -> None:
+        os.fsync(fd)
+        os.rename(self._temp_name, self._name, src_dir_fd=self._dir_fd, dst_dir_fd=self._dir_fd)
+        os.fsync(self._dir_fd)
+
+    def clear(self, on_done: Callback = lambda: None) -> None:
+        if self._fd < 0:
+            return on_done()
+        if not self.sealed:
+            os.unlink(self._temp_name, dir_fd=self._dir_fd)
+        job = partial(self._remove, self._fd, self.sealed)
+        self._fd, self.size, self._checked_size, self.sealed = -1, 0, 0, False
+        return self._writer.submit(lambda: job, lambda _: on_done())
+
+    def _remove(self, fd: int, was_sealed: bool) -> None:
+        """Close and delete the file. This runs in the writer's thread, because freeing a large file takes a while."""
+        os.close(fd)
+        if was_sealed:
+            os.unlink(self._name, dir_fd=self._dir_fd)
+            os.fsync(self._dir_fd)

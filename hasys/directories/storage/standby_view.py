@@ -1,0 +1,188 @@
+"""The view of a replicated directory on a node where the group is not running: read-only, or an empty directory.
+
+The read-only view stays mounted for as long as this node has a replica, even underneath the FUSE mount that the
+application uses. No program can therefore write to the replica itself when a worker dies. The next worker opens the
+directory past the view, which needs Linux 5.12.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from struct import pack
+
+from hasys.directories.storage import incarnation
+from hasys.linux.fuse import mount as fuse
+from hasys.model import mounts
+from hasys.model.errors import Refused
+from hasys.model.mounts import Mount
+
+_READONLY, _NOSUID, _NODEV, _NOEXEC, _REMOUNT, _BIND = 1, 2, 4, 8, 32, 4096
+_DETACH, _NOFOLLOW = 2, 8
+_INHERITED_FLAGS = {os.ST_NOSUID: _NOSUID, os.ST_NODEV: _NODEV, os.ST_NOEXEC: _NOEXEC}
+_SOURCE = "hasys"
+_OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
+"""The system call numbers, which are the same on every architecture."""
+_AT_FDCWD, _EMPTY_PATH, _CLONE, _FROM_DESCRIPTOR = -100, 0x1000, 1, 4
+
+
+def mount_view(path: str, hidden: bool) -> None:
+    """Mount the view, unless it is already in place. With ``hidden``, the path shows an empty directory.
+
+    Raises ``OSError``.
+    """
+    if is_view_intact(path, hidden):
+        return
+    if _own_mount(path) is None:
+        # Other mount namespaces receive a new mount but no remount, so it must be read-only before it is attached.
+        with _clone(path, readonly=True) as tree:
+            _call_libc("syscall", _MOVE_MOUNT, tree, b"", _AT_FDCWD, os.fsencode(path), _FROM_DESCRIPTOR)
+    if hidden:
+        _mount(_SOURCE, path, "tmpfs", _READONLY | _NOSUID | _NODEV | _NOEXEC, "size=4k,mode=755")
+
+
+def is_view_intact(path: str, hidden: bool) -> bool:
+    """Return False if the view has been unmounted or made writable."""
+    top = _own_mount(path)
+    return top is not None and not top.writable and (top.source == _SOURCE) == hidden
+
+
+def is_protected(path: str) -> bool:
+    """Return whether a mount of hasys keeps other programs from writing to the directory itself."""
+    return _own_mount(path) is not None
+
+
+def file_system_type(path: str) -> str:
+    """Return the type of the file system that is seen at the path."""
+    containing = [m for m in reversed(_mount_table()) if f"{path}/".startswith(f"{m.point.rstrip('/')}/")]
+    return max(containing, key=lambda m: len(m.point)).type if containing else ""
+
+
+def restore_view(path: str, hidden: bool) -> None:
+    """Restore a view that was unmounted or made writable. Raises ``OSError``.
+
+    Processes that have files open for writing can still write to them.
+    """
+    if _own_mount(path, include_writable=True) is not None:
+        with suppress(OSError):  # files are open for writing
+            _remount_readonly(path)
+    mount_view(path, hidden)
+
+
+def _remount_readonly(path: str) -> None:
+    inherited = sum(flag for statvfs_flag, flag in _INHERITED_FLAGS.items() if os.statvfs(path).f_flag & statvfs_flag)
+    _mount("", path, "", _BIND | _REMOUNT | _READONLY | inherited, "")
+
+
+def open_past_view(path: str) -> tuple[int, int]:
+    """Open the directory itself for writing, and return the descriptor and the ID of the mount that contains it.
+
+    Other processes still see the view. Raises ``OSError``.
+    """
+    flags = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+    visible, view = os.open(path, flags), _own_mount(path)
+    if view is None:
+        return visible, incarnation.mount_id(visible)
+    try:
+        with _clone(path, readonly=False) as tree:
+            return os.open(".", flags, dir_fd=tree), incarnation.parent_mount_id(visible, view.parent)
+    finally:
+        os.close(visible)
+
+
+@contextmanager
+def _clone(path: str, *, readonly: bool) -> Iterator[int]:
+    """Yield the descriptor of a bind mount of the path that is not attached anywhere."""
+    tree = _call_libc("syscall", _OPEN_TREE, _AT_FDCWD, os.fsencode(path), _CLONE | os.O_CLOEXEC)
+    try:
+        to_set, to_clear = (_READONLY, 0) if readonly else (0, _READONLY)
+        attributes = pack("=4Q", to_set, to_clear, 0, 0)  # struct mount_attr
+        _call_libc("syscall", _MOUNT_SETATTR, tree, b"", _EMPTY_PATH, attributes, ctypes.c_size_t(len(attributes)))
+        yield tree
+    finally:
+        os.close(tree)
+
+
+def unmount(path: str, fail_if_busy: bool = False, keep_view: bool = False) -> None:
+    """Remove everything that hasys has mounted at the path, including the file system of a dead worker.
+
+    Processes that are reading there are not disturbed. With ``fail_if_busy``, raises :class:`Refused` while a process
+    uses such a file system, because it could then write to the directory underneath. With ``keep_view``, the read-only
+    view stays. Raises ``OSError``.
+    """
+    for _ in range(16):  # no mount is added meanwhile; the bound is only a precaution
+        top = _own_mount(path)
+        if top is None or (keep_view and not top.type.startswith("fuse") and top.source != _SOURCE):
+            return
+        if top.type.startswith("fuse") and fail_if_busy:
+            try:
+                fuse.unmount(path)
+            except OSError as e:
+                raise Refused(f"{path} is still used by programs from before: {e.strerror}") from None
+        elif top.type.startswith("fuse"):
+            fuse.force_unmount(path)
+        else:
+            _call_libc("umount2", path.encode(), _DETACH | _NOFOLLOW)
+
+
+def unmount_in_namespace(path: str) -> None:
+    """Expose the directory itself to a process that has its own mount namespace. Other namespaces are unaffected.
+
+    Raises ``OSError``.
+    """
+    for _ in range(16):
+        if _own_mount(path) is None:
+            return
+        _call_libc("umount2", os.fsencode(path), _DETACH | _NOFOLLOW)
+
+
+def check_replicable(path: str) -> None:
+    """Raise :class:`Refused` if the path cannot be replicated."""
+    try:
+        status = os.lstat(path)
+    except OSError as e:
+        raise Refused(f"{path}: {e.strerror}: make the directory, or mount its disk, on this node too") from None
+    if not stat.S_ISDIR(status.st_mode):
+        raise Refused(f"{path} is no directory (a link is none): name the directory itself")
+    if (top := mounts.mount_at(_mount_table(), path)) is not None and top.type in ("tmpfs", "ramfs"):
+        raise Refused(f"{path} lies in memory ({top.type}), and is empty after a reboot: mount a disk there")
+    inside = [m.point for m in _mount_table() if m.point.startswith(path.rstrip("/") + "/")]
+    if inside:
+        raise Refused(f"{inside[0]} is mounted inside {path}: give it an object of its own, and exclude nothing for it")
+
+
+def _own_mount(path: str, include_writable: bool = False) -> Mount | None:
+    """Return the topmost mount at the path if hasys made it.
+
+    The view is recognized as a bind mount of the directory onto itself. With ``include_writable``, it is also
+    recognized after it has been made writable.
+    """
+    table = _mount_table()
+    top = mounts.mount_at(table, path)
+    if top is None or top.type == "fuse.hasys" or (top.type, top.source) == ("tmpfs", _SOURCE):
+        return top
+    parent = next((m for m in table if m.id == top.parent), None)
+    if parent is None or top.device != parent.device or (top.writable and not include_writable):
+        return None
+    own_root = (parent.root.rstrip("/") + path.removeprefix(parent.point.rstrip("/"))).rstrip("/") or "/"
+    return top if top.root == own_root else None
+
+
+def _mount_table() -> tuple[Mount, ...]:
+    return mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape"))
+
+
+def _mount(source: str, path: str, type: str, flags: int, options: str) -> None:
+    _call_libc("mount", source.encode(), os.fsencode(path), type.encode(), ctypes.c_ulong(flags), options.encode())
+
+
+def _call_libc(function: str, *arguments: object) -> int:
+    libc = ctypes.CDLL(None, use_errno=True)
+    result: int = libc[function](*arguments)
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result

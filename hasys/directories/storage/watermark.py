@@ -1,0 +1,133 @@
+"""The time up to which hasys itself may have changed a replicated directory.
+
+The worker stores the current time in an extended attribute of ``.hasys`` several times a second. A file whose ctime is
+later than the stored time was changed by another program. The attribute is not synced: ext4 and XFS commit metadata in
+order, so after a power loss the attribute is as recent as the ctimes that survived.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+from struct import Struct
+from zlib import crc32
+
+from hasys.directories.storage import incarnation
+from hasys.linux import procfs
+
+SECOND_NS = 10**9
+INTERVAL_SECONDS = 0.2
+"""The time between two updates of the watermark."""
+FINISH_TIMEOUT_SECONDS = 3.0
+"""How long an exiting worker waits for its final watermark. A busy disk can delay it by a journal commit."""
+_ATTRIBUTE = "trusted.hasys.watermark"
+_FORMAT = Struct(">qqI?")
+
+
+@dataclass(frozen=True, slots=True)
+class Watermark:
+    """The stored value. Times are nanoseconds since the epoch."""
+
+    last: int
+    """The time of the last update."""
+    highest: int
+    """The latest time of any update. It is later than ``last`` after the clock was set back."""
+    boot: int = 0
+    """The :attr:`Boot.id` of the last update, or 0 if it is unknown."""
+    final: bool = False
+    """Whether hasys changed nothing after this update."""
+
+
+@dataclass(frozen=True, slots=True)
+class Boot:
+    """The current boot of this machine. Times are nanoseconds since the epoch."""
+
+    id: int
+    start: int
+    """When the init process started, according to the clock as it is set now."""
+    start_as_stamped: int
+    """The same moment according to the clock as it was set then, before any time synchronization."""
+    now: int
+
+
+def current_boot() -> Boot:
+    """Describe the current boot. In a container, that is the start of the container."""
+    ticks, now = procfs.started_at(1) or 0, time.time_ns()
+    start = now - time.clock_gettime_ns(time.CLOCK_BOOTTIME) + ticks * SECOND_NS // os.sysconf("SC_CLK_TCK")
+    return Boot(crc32(f"{procfs.boot_id()} {ticks}".encode()) or 1, start, _creation_of_run() or start, now)
+
+
+def _creation_of_run() -> int:
+    """Return the time stamp that ``/run`` got when it was mounted early in this boot, or 0 if there is none."""
+    with suppress(OSError):
+        if os.path.ismount("/run"):
+            run = os.open("/run", os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+            try:
+                return incarnation.birth_time(run, "")
+            finally:
+                os.close(run)
+    return 0
+
+
+def read(metadata: int) -> Watermark | None:
+    """Return the watermark of an open ``.hasys`` directory, or None if it has none."""
+    try:
+        stored = os.getxattr(metadata, _ATTRIBUTE)
+    except OSError:
+        return None
+    return Watermark(*_FORMAT.unpack_from(stored)) if len(stored) >= _FORMAT.size else None
+
+
+def write(metadata: int, mark: Watermark) -> None:
+    """Store a watermark. Errors are ignored, because a watermark that lags can only cause an unnecessary resync."""
+    with suppress(OSError):
+        os.setxattr(metadata, _ATTRIBUTE, _FORMAT.pack(mark.last, mark.highest, mark.boot, mark.final))
+
+
+def advance(metadata: int, boot: int, final: bool = False) -> None:
+    """Set the watermark to the current time."""
+    earlier, now = read(metadata), time.time_ns()
+    write(metadata, Watermark(now, max(now, earlier.highest if earlier else 0), boot, final))
+
+
+class Heartbeat:
+    """Advances watermarks from a thread of its own, so that a frozen file system does not block the worker's loop."""
+
+    def __init__(self, directories: Iterable[int]) -> None:
+        """Create a stopped heartbeat. ``directories`` are open ``.hasys`` directories."""
+        self._directories = tuple(directories)
+        self._boot = current_boot().id
+        self._stopped = threading.Event()
+        self._final = False
+        self._thread = threading.Thread(target=self._run, name="watermark", daemon=True)
+
+    def start(self) -> None:
+        """Advance the watermarks now, which may block, and from then on at each interval."""
+        if not self._stopped.is_set():
+            self._advance()
+            self._thread.start()
+
+    def stop(self) -> None:
+        """Leave the watermarks as they are, so that every later change counts as that of another program."""
+        self._stopped.set()
+
+    def finish(self) -> None:
+        """Record that hasys has made its last change. A disk that does not respond keeps its earlier watermark."""
+        if self._thread.is_alive() and not self._stopped.is_set():
+            self._final = True
+            self._stopped.set()
+            self._thread.join(FINISH_TIMEOUT_SECONDS)
+
+    def _run(self) -> None:
+        while not self._stopped.wait(INTERVAL_SECONDS):
+            self._advance()
+        if self._final:
+            self._advance(final=True)
+
+    def _advance(self, final: bool = False) -> None:
+        for directory in self._directories:
+            advance(directory, self._boot, final)

@@ -1,0 +1,407 @@
+"""The worker's primary role: mount the group's directories and replicate them to every other node."""
+
+from __future__ import annotations
+
+import errno
+import os
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+from hasys.directories.control_protocol import Event, Peer, Role, Settings, Standing, Write
+from hasys.directories.fs.filesystem import FuseFileSystem
+from hasys.directories.protocol.messages import ToPrimary
+from hasys.directories.protocol.peer import PeerState, ReplicationLimits
+from hasys.directories.protocol.primary import Primary
+from hasys.directories.protocol.verification import VERIFIED_SUFFIX
+from hasys.directories.storage import standby_view
+from hasys.directories.storage.local_replica import OpenReplica
+from hasys.directories.storage.object_store import DISK_ERROR_PREFIX
+from hasys.directories.storage.spool_file import SpoolFile
+from hasys.directories.worker.agent_channel import AgentChannel
+from hasys.directories.worker.connections import ConnectError, TlsLink, dial
+from hasys.directories.worker.resync_progress import ResyncProgress, TreeSize, measure_trees
+from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
+from hasys.linux.fuse import mount
+from hasys.linux.fuse.event_loop import EventLoop
+from hasys.model.directory_replicas import CopySet
+from hasys.model.timing import format_seconds
+
+OUTDATED_SECONDS = 600.0
+"""An event is raised when the last consistent state of a replica at another site is this old."""
+TICK_SECONDS = 0.25
+APP_TIME_FACTOR = 2
+"""A busy application gets this many times as much of the worker's time as resyncs do."""
+MIN_REDIAL_SECONDS, MAX_REDIAL_SECONDS = 0.1, 2.0
+
+
+class PrimaryRole:
+    """Runs the primary, from the agent's request to start until the process exits."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        opened: OpenReplica,
+        loop: EventLoop,
+        agent: AgentChannel,
+        exit_process: Callable[[int, str], None],
+        on_state_changed: Callable[[], None],
+    ) -> None:
+        """Create the role. ``exit_process`` ends the process, and ``on_state_changed`` reports the status to the
+        agent.
+        """
+        self.settings = settings
+        self.role = Role.BEGINNING
+        self.error = ""
+        self._opened = opened
+        self._loop = loop
+        self._agent = agent
+        self._exit = exit_process
+        self._on_state_changed = on_state_changed
+        nodes, limits = (settings.node, *settings.peers), _limits(settings)
+        self._primary = Primary(
+            opened.replica, agent, nodes, os.urandom, self._on_ended, self._on_event, limits, time.time_ns
+        )
+        self._spools: dict[str, SpoolFile] = {}
+        """The spools for the replicas at another site, by node."""
+        self._configure_remote()
+        self._handover_node = ""
+        self._outdated: set[str] = set()
+        """The remote replicas that have been reported as outdated."""
+        self._started_at = time.time()
+        self._file_systems: list[FuseFileSystem] = []
+        self._links: dict[str, TlsLink] = {}
+        self._redial_delays: dict[str, float] = {}
+        self._work_scheduled = False
+        self._last_change = 0, 0.0
+        """The number of changes that the application has made, and the time at which that number last changed."""
+        self._verified_at = time.monotonic() - opened.seconds_since_verification()
+        """The time of the last verification or, before the first one, the start of its interval."""
+        self._membership_since: dict[str, tuple[bool, float]] = {}
+        self._connection_errors: dict[str, str] = {}
+        self._progress: dict[str, ResyncProgress] = {}
+
+    def configure(self, settings: Settings) -> None:
+        """Apply new settings, in which nodes may have been added, removed or moved."""
+        previous, self.settings = self.settings, settings
+        self._primary.configure((settings.node, *settings.peers), _limits(settings))
+        self._configure_remote()
+        for node in previous.peers.keys() - settings.peers.keys():
+            if node in self._links:
+                self._links[node].close("it is no node of the group any more")
+                self._primary.on_disconnected(node, self._links[node])
+            self._primary.mark_dead(node)
+        if self.role == Role.WRITING:
+            for node in settings.peers.keys() - previous.peers.keys():
+                self._dial(node, settings.peers[node])
+
+    def _configure_remote(self) -> None:
+        remote = {node for node, peer in self.settings.peers.items() if peer.far}
+        for node in remote - self._spools.keys():
+            self._spools[node] = self._opened.outgoing_spool(node)
+            self._spools[node].clear()
+        self._spools = {node: spool for node, spool in self._spools.items() if node in remote}
+        self._primary.configure_remote(self._spools)
+
+    def begin(self, request: Write) -> None:
+        """Ask the store to make this node the primary. Then mount the directories and connect to the other nodes."""
+        on_started = partial(self._on_started, request.absent)
+        self._primary.begin(request.copies, request.epoch, on_started, request.on_oath, request.keeps, request.won)
+        self._tick()
+
+    def _on_started(self, absent: Sequence[str]) -> None:
+        opened = self._opened
+        try:
+            opened.write_marker()
+            for directory in self.settings.directories:
+                standby_view.unmount(directory.path, keep_view=True)
+                self._file_systems.append(
+                    FuseFileSystem(
+                        directory.path,
+                        opened.disks[directory.name],
+                        self._primary,
+                        self._loop,
+                        self._on_unmounted,
+                        self._on_disk_error,
+                        f"hasys:{self.settings.group}",
+                        directory.exported,
+                    )
+                )
+        except OSError as e:
+            self._on_ended(f"the directories cannot be mounted: {e}")
+            return
+        self.role = Role.WRITING
+        for node in absent:
+            self._primary.mark_dead(node)
+        for node, peer in self.settings.peers.items():
+            self._dial(node, peer)
+        self._on_state_changed()
+
+    # ------------------------------------------------------------ shutdown and failures
+    def shut_down(self, handover_node: str = "") -> None:
+        """Unmount the directories, make all replicas identical, and exit.
+
+        The agent repeats the request while a program is using a directory. For ``handover_node``, see
+        :class:`hasys.directories.control_protocol.End`.
+        """
+        self._handover_node = handover_node
+        if self.role == Role.WRITING:
+            self.role = Role.ENDING
+            self._loop.run_in_thread(
+                partial(_unmount, [directory.path for directory in self.settings.directories]), self._on_unmount_done
+            )
+
+    def _on_unmount_done(self, error: str) -> None:
+        self.error = error
+        if error:
+            self.role = Role.WRITING
+        else:
+            self._primary.stop(lambda: self._exit(0, ""), self._handover_node)
+        self._on_state_changed()
+
+    def verify(self) -> None:
+        """Start a full comparison with all in-sync replicas."""
+        self._verified_at = time.monotonic()
+        self._primary.verify()
+        self._work()
+
+    def on_failed(self, reason: str) -> None:
+        """Stop being the primary, because the local disk has failed."""
+        self._primary.on_failed(reason)
+
+    def _on_disk_error(self, reason: str) -> bool:
+        """Fail over if the set has another replica, and return whether it has.
+
+        Otherwise the application gets the error.
+        """
+        if len(self._primary.in_sync_set.record.members) == 1:
+            return False
+        self._opened.incarnation.end()
+        self._primary.on_failed(reason)
+        return True
+
+    def _on_unmounted(self) -> None:
+        if self.role != Role.ENDING:
+            self._on_ended("somebody unmounted the directory")
+
+    def _on_ended(self, reason: str) -> None:
+        """Exit without replying to any more requests.
+
+        The end of the process aborts the requests that are still waiting, and the next worker removes the dead mount.
+        """
+        self._exit(1, reason)
+
+    # ------------------------------------------------------------ connections
+    def _dial(self, node: str, peer: Peer) -> None:
+        settings = self.settings
+
+        def job() -> TlsSocket | str:
+            try:
+                return dial(peer.addresses, peer.port, settings.group, node, settings)
+            except ConnectError as e:
+                return str(e)
+
+        self._loop.run_in_thread(job, partial(self._on_dialed, node))
+
+    def _on_dialed(self, node: str, result: TlsSocket | str) -> None:
+        if isinstance(result, str):
+            self._connection_errors[node] = result
+            self._schedule_redial(node)
+            return
+        on_message = partial(self._on_message, node)
+        hooks = FastPathHooks(confirmed=partial(self._primary.confirmed, node), pending=self._primary.pending)
+        link = TlsLink(
+            self._loop, result, on_message, self._on_idle, partial(self._on_disconnected, node), self._work, hooks
+        )
+        self._links[node] = link
+        if node in self._spools:
+            link.rate_limiter = result.create_rate_limiter()
+        self._primary.on_connected(node, link)
+
+    def _on_message(self, node: str, link: TlsLink, number: int, message: ToPrimary) -> None:
+        self._redial_delays[node] = MIN_REDIAL_SECONDS
+        self._primary.on_message(node, link, number, message)
+
+    def _on_idle(self, link: TlsLink) -> None:
+        self._work()
+
+    def _on_disconnected(self, node: str, link: TlsLink, reason: str) -> None:
+        self._connection_errors[node] = reason
+        self._primary.on_disconnected(node, link)
+
+    def _schedule_redial(self, node: str) -> None:
+        delay = self._redial_delays.get(node, MIN_REDIAL_SECONDS)
+        self._redial_delays[node] = min(2 * delay, MAX_REDIAL_SECONDS)
+        self._loop.call_later(delay, partial(self._redial, node))
+
+    def _redial(self, node: str) -> None:
+        peer = self.settings.peers.get(node)
+        if peer is not None:
+            self._dial(node, peer)
+
+    def _check_remote_lag(self) -> None:
+        """Raise an event for each replica at another site that has become outdated."""
+        for node in self._spools:
+            status, now = self._replica_status(node, self._primary.in_sync_set.record), time.time()
+            if status.current or now - (status.until or self._started_at) < OUTDATED_SECONDS:
+                self._outdated.discard(node)
+            elif node not in self._outdated:
+                self._outdated.add(node)
+                lag = (
+                    f"is {format_seconds(round(now - status.until))} behind"
+                    if status.until
+                    else "has no whole state yet"
+                )
+                detail = f": {status.why}" if status.why else ""
+                self._agent.send(Event("CopyOutdated", f"the copy on {node} {lag}{detail}", node))
+
+    def _maintain_links(self) -> None:
+        """Reconnect every closed connection, whichever side closed it, and adjust the rate limits."""
+        for node, link in list(self._links.items()):
+            if not link.open:
+                del self._links[node]
+                self._schedule_redial(node)
+            elif link.rate_limiter is not None:
+                link.rate_limiter.adjust(time.monotonic())
+
+    # ------------------------------------------------------------ scheduling
+    def _tick(self) -> None:
+        self._primary.tick(time.monotonic())
+        self._maintain_links()
+        self._check_remote_lag()
+        interval = self.settings.compare_every
+        members = [peer for peer in self._primary.peers.values() if peer.state == PeerState.IN_SYNC]
+        if interval and members and self.role == Role.WRITING and time.monotonic() - self._verified_at >= interval:
+            self.verify()
+        self._work()
+        self._loop.call_later(TICK_SECONDS, self._tick)
+
+    def _work(self) -> None:
+        """Do one step of each resync per event loop iteration, so that the application's requests wait only briefly.
+
+        While the application is writing, it gets more of the time than the resyncs.
+        """
+        if self._work_scheduled:
+            return
+        started, changes = time.monotonic(), self._primary.change_count
+        if changes != self._last_change[0]:
+            self._last_change = changes, started
+        idle = started - self._last_change[1] > TICK_SECONDS
+        if self._primary.work(under_load=not idle):
+            self._work_scheduled = True
+            if idle:
+                self._loop.call_soon(self._resume_work)
+            else:
+                self._loop.call_later(APP_TIME_FACTOR * (time.monotonic() - started), self._resume_work)
+
+    def _resume_work(self) -> None:
+        self._work_scheduled = False
+        self._work()
+
+    # ------------------------------------------------------------ status for the agent
+    def _on_event(self, text: str) -> None:
+        if text.endswith(VERIFIED_SUFFIX):
+            self._opened.record_verification()
+        self._agent.send(Event("DirectoryCopies", text))
+        self._on_state_changed()
+
+    def status(self) -> tuple[CopySet, Mapping[str, Standing]]:
+        """Return the in-sync set and the status of each other replica."""
+        in_sync_set = self._primary.in_sync_set.record
+        return in_sync_set, {node: self._replica_status(node, in_sync_set) for node in self.settings.peers}
+
+    def logged_record_count(self) -> int:
+        """Return the number of places in which a replica that is not in sync may differ.
+
+        The number is rounded to one significant digit, because users only need to see its growth.
+        """
+        if self._primary.in_sync_set.record.members.keys() >= self.settings.peers.keys():
+            return 0
+        return int(float(f"{self._opened.log.record_count():.0e}"))
+
+    def _replica_status(self, node: str, in_sync_set: CopySet) -> Standing:
+        status, sender = self._sync_status(node, in_sync_set), self._primary.async_sender(node)
+        if sender is None:
+            return status
+        peer, until = self._primary.peers.get(node), round(sender.replicated_until / 1e9)
+        if peer is None or peer.state != PeerState.ASYNC:
+            return replace(status, in_step=False, far=True, until=until)
+        return Standing(
+            False,
+            status.since,
+            sender.last_error,
+            sender.bytes_left,
+            far=True,
+            until=until,
+            current=sender.is_current(),
+        )
+
+    def _sync_status(self, node: str, in_sync_set: CopySet) -> Standing:
+        """Return the status of a replica with respect to the in-sync set, including the progress of its resync."""
+        is_member, reason = (
+            node in in_sync_set.members,
+            self._primary.drop_reason(node) or self._connection_errors.get(node, "not connected yet"),
+        )
+        since = self._membership_since.get(node)
+        if since is None or since[0] != is_member:
+            since = self._membership_since[node] = is_member, round(time.time(), 1)
+        peer = self._primary.peers.get(node)
+        if is_member and (peer is None or peer.state < PeerState.RESYNCING):
+            return Standing(True, since[1], reason)
+        if is_member:
+            return Standing(True, since[1])
+        if peer is None or peer.join is None:
+            self._progress.pop(node, None)
+            return Standing(False, since[1], reason)
+        now, resync = time.monotonic(), peer.join
+        progress = self._progress.get(node)
+        if progress is None:
+            progress = self._progress[node] = ResyncProgress(now)
+            if not peer.common_checkpoint:  # everything is compared
+                self._measure_total(progress)
+        if peer.common_checkpoint:
+            progress.total = TreeSize(resync.counters.bytes_found, resync.counters.files_found + len(resync.plan.work))
+        progress.update(resync.counters.bytes_done, resync.counters.files_done, now)
+        remaining, activity = (
+            progress.remaining(),
+            resync.last_error if resync.last_error.startswith(DISK_ERROR_PREFIX) else "it is brought up to date",
+        )
+        rate, stalled = round(progress.rate), round(progress.seconds_stalled(now))
+        return Standing(
+            False, since[1], activity, remaining.size, remaining.files, rate, stalled, True, progress.seconds_left()
+        )
+
+    def _measure_total(self, progress: ResyncProgress) -> None:
+        roots = [disk.tree.root.file for disk in self._opened.disks.values()]
+
+        def on_measured(total: TreeSize) -> None:
+            progress.total = total
+
+        self._loop.run_in_thread(lambda: measure_trees([f"/proc/self/fd/{root}/." for root in roots]), on_measured)
+
+
+def _limits(settings: Settings) -> ReplicationLimits:
+    return ReplicationLimits(
+        loss_timeout=settings.loss_timeout,
+        slow_timeout=settings.slow_timeout,
+        max_rate=settings.join_limit,
+        batch_interval=settings.round_every,
+    )
+
+
+def _unmount(paths: list[str]) -> str:
+    """Unmount the paths, and return an error message or an empty string.
+
+    This runs in a thread, because the kernel may still send requests.
+    """
+    for path in paths:
+        if path not in mount.mount_points(path):
+            continue  # an earlier attempt has unmounted it
+        try:
+            mount.unmount(path)
+        except OSError as e:
+            if e.errno == errno.EBUSY:
+                return f"{path} is in use: end the programs that have files open there"
+            return f"{path}: {e.strerror}"
+    return ""

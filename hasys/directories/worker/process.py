@@ -1,0 +1,437 @@
+"""The worker: the only process that accesses a group's replica on this node.
+
+A worker starts as a receiver and may be told once to become the primary. It exits when it stops being the primary, so
+no process serves two incarnations. If the agent dies, the worker continues in its current role.
+"""
+
+from __future__ import annotations
+
+import socket
+import sys
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from hasys.directories import control_protocol, native
+from hasys.directories.control_protocol import Role, Settings, State, ToWorker, control_socket, handoff_socket
+from hasys.directories.protocol.receiver import Receiver
+from hasys.directories.storage import quarantine_index, standby_view
+from hasys.directories.storage.external_changes import Finding
+from hasys.directories.storage.local_replica import OpenReplica
+from hasys.directories.storage.mount_watcher import MountWatcher
+from hasys.directories.storage.object_store import DISK_FAILURE_ERRNOS
+from hasys.directories.worker.agent_channel import AgentChannel, bind_private_socket
+from hasys.directories.worker.connections import ConnectError, KeepaliveSender, TlsLink, accept
+from hasys.directories.worker.primary_role import PrimaryRole
+from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
+from hasys.linux.fuse.event_loop import EventLoop
+from hasys.model.errors import Refused
+
+OPEN_RETRY_SECONDS = 1.0
+"""The delay before a replica that could not be opened is tried again."""
+REPORT_INTERVAL_SECONDS = 1.0
+"""The interval at which the worker checks whether its status has changed."""
+REGISTER_RETRY_SECONDS = 30.0
+"""The delay before a failed update of the quarantine index is retried."""
+SLOW_INSPECTION_SECONDS = 2.0
+"""After this time, the status shows that the replica is being inspected."""
+
+T = TypeVar("T")
+
+
+class Worker:
+    """The worker of one group. It runs until :meth:`run` returns the exit status."""
+
+    def __init__(self, run_dir: Path, group: str) -> None:
+        """Create the worker and its sockets. The caller must hold the group's lock."""
+        self._run_dir = run_dir
+        self._loop = EventLoop()
+        self._agent = AgentChannel(self._loop, control_socket(run_dir, group), self._on_agent_message)
+        self._handoff_socket = bind_private_socket(handoff_socket(run_dir, group), socket.SOCK_DGRAM)
+        self._loop.watch(self._handoff_socket.fileno(), lambda _: self._on_handoff())
+        self._settings: Settings | None = None
+        self._opened: OpenReplica | None = None
+        self._receiver: Receiver | None = None
+        self._primary: PrimaryRole | None = None
+        self._keepalives: KeepaliveSender | None = None
+        self._error = ""
+        self._finding: Finding | None = None
+        self._configured_directories: tuple[control_protocol.Directory, ...] = ()
+        """The directories in the latest settings. The open replica may have others."""
+        self._layout_mismatch = False
+        """Whether the primary has other directories than this replica."""
+        self._mount_watcher = MountWatcher(self._loop, self._check_views)
+        self._deferred_start: control_protocol.Write | None = None
+        """A request to become the primary that has to wait until a batch has been applied."""
+        self._frozen = False
+        """Whether a ``Hold`` was in effect until the agent's next message."""
+        self._last_state: State | None = None
+        self._exit_status = 0
+        self._exiting = False
+        if native.DISABLED_REASON:
+            log(f"the fast path is not used: {native.DISABLED_REASON}")
+        self._tick()
+
+    def run(self) -> int:
+        """Run the event loop, and return the exit status. The status is 0 after a graceful shutdown."""
+        self._loop.run()
+        if self._opened is not None and not self._exit_status:
+            self._opened.write_tracker.finish()
+        return self._exit_status
+
+    # ------------------------------------------------------------ agent
+    def _on_agent_message(self, message: ToWorker) -> None:
+        if self._frozen:
+            self._frozen = False
+            self._agent.send(
+                control_protocol.Event(
+                    "GoesOn", "" if isinstance(message, control_protocol.GoOn) else "the group changed meanwhile"
+                )
+            )
+        match message:
+            case control_protocol.Settings():
+                self._configure(message)
+            case control_protocol.Write():
+                self._become_primary(message)
+            case control_protocol.Answer():
+                self._agent.on_response(message)
+            case control_protocol.Compare() if self._primary is not None:
+                self._primary.verify()
+            case control_protocol.Hold():
+                self._freeze(message.seconds)
+            case control_protocol.End(handover_node):
+                self._shut_down(handover_node)
+        self._report_state()
+
+    def _freeze(self, seconds: float) -> None:
+        """Block until the agent's next message, so that the replica can be cloned.
+
+        The primary waits in the meantime. Keepalives continue, because another thread sends them.
+        """
+        if self._receiver is None or self._primary is not None or self._receiver.stop_reason:
+            self._agent.send(control_protocol.Event("GoesOn", "the copy does not follow another one"))
+            return
+        if self._receiver.async_receiver is not None and self._receiver.async_receiver.is_applying:
+            self._agent.send(control_protocol.Event("GoesOn", "its next state is being made"))
+            return
+        self._agent.send(control_protocol.Event("Holds", ""))
+        if self._agent.wait_times_out(seconds):
+            self._agent.send(control_protocol.Event("GoesOn", f"it took more than {seconds:g} s"))
+        else:
+            self._frozen = True
+
+    def _tick(self) -> None:
+        if self._receiver is not None and self._receiver.async_receiver is not None:
+            self._receiver.async_receiver.retry()
+            self._apply_batch()
+            self._record_lag()
+        self._report_state()
+        self._loop.call_later(REPORT_INTERVAL_SECONDS, self._tick)
+
+    def _record_lag(self) -> None:
+        """Record how far the replica lags. If the other site is lost, no other node may be left to report that."""
+        opened, async_receiver = self._opened, self._receiver.async_receiver if self._receiver is not None else None
+        if opened is not None and async_receiver is not None and not async_receiver.is_applying:
+            opened.record_lag()
+
+    def _apply_batch(self) -> None:
+        """Apply a batch from another site step by step, and then carry out a deferred start."""
+        receiver = self._receiver
+        if receiver is None or receiver.async_receiver is None or self._primary is not None or receiver.stop_reason:
+            return
+        if receiver.work():
+            self._loop.call_soon(self._apply_batch)
+        elif self._deferred_start is not None and not receiver.async_receiver.is_applying:
+            request, self._deferred_start = self._deferred_start, None
+            self._become_primary(request)
+
+    def _report_state(self) -> None:
+        """Send the status to the agent if it has changed since the last report."""
+        if self._opened is not None:
+            self._opened.write_marker()
+        state = self._build_state()
+        if state != self._last_state:
+            self._last_state = state
+            self._agent.send(state)
+
+    def _build_state(self) -> State:
+        opened, primary = self._opened, self._primary
+        if opened is None or self._receiver is None:
+            return State(Role.IDLE, trouble=self._error)
+        metadata = opened.metadata_file.metadata if opened.metadata_file.initialized else None
+        directories = opened.settings.directories
+        if primary is None:
+            apply_error = self._receiver.async_receiver.apply_error if self._receiver.async_receiver else ""
+            error = self._error or (apply_error and f"the last round from the other site waits: {apply_error}")
+            if metadata is not None and metadata.modified and not metadata.joining:
+                error = error or _describe_modified(opened.settings, self._finding)
+            return State(Role.RECEIVING, opened.replica.incarnation, metadata, error, directories=directories)
+        in_sync_set, nodes = primary.status()
+        error, record_count = self._error or primary.error, primary.logged_record_count()
+        return State(
+            primary.role, opened.replica.incarnation, metadata, error, in_sync_set, nodes, directories, record_count
+        )
+
+    # ------------------------------------------------------------ replica
+    def _configure(self, settings: Settings) -> None:
+        """Apply settings from the agent. Each new agent sends them again, even if they are unchanged."""
+        is_first, self._last_state = self._settings is None, None
+        self._configured_directories = settings.directories
+        if self._opened is not None:  # only the next worker can open other directories
+            self._opened.virtual_root.set_visible(directory.name for directory in settings.directories)
+            settings = replace(settings, directories=self._opened.settings.directories)
+        self._settings = settings
+        self._agent.resend_requests()
+        if is_first:  # Otherwise the replica is open, or a retry is scheduled and will use these settings.
+            self._open_replica()
+        elif self._primary is not None:
+            self._primary.configure(settings)
+        self._exit_if_layout_changed()
+
+    def _on_layout_mismatch(self) -> None:
+        self._layout_mismatch = True
+        self._loop.call_soon(self._exit_if_layout_changed)
+
+    def _exit_if_layout_changed(self) -> None:
+        """Exit if the primary has other directories and the settings do too, so that the next worker opens those."""
+        opened = self._opened
+        if (
+            self._layout_mismatch
+            and self._primary is None
+            and opened is not None
+            and opened.settings.directories != self._configured_directories
+        ):
+            self._shut_down()
+
+    def _open_replica(self) -> None:
+        """Open the replica, and keep retrying until that succeeds."""
+        settings = self._settings
+        if self._receiver is not None or settings is None:
+            return
+        try:
+            if self._opened is None:
+                self._opened = OpenReplica(
+                    settings, self._loop, self._run_dir, self._on_disk_failed, self._on_layout_mismatch
+                )
+            for directory in settings.directories:
+                standby_view.mount_view(directory.path, directory.hidden)
+        except (Refused, OSError) as e:
+            self._retry_open(e)
+            return
+        self._mount_watcher.begin()
+        opened = self._opened
+        if opened.write_tracker.needs_inspection:
+            self._loop.call_later(SLOW_INSPECTION_SECONDS, self._show_inspection)
+            self._in_thread(opened.write_tracker.inspect, partial(self._on_inspected, opened))
+        else:
+            self._on_inspected(opened, None)
+
+    def _retry_open(self, error: Refused | OSError) -> None:
+        assert self._settings is not None
+        paths = " and ".join(directory.path for directory in self._settings.directories)
+        self._error = (
+            str(error) if isinstance(error, Refused) else f"the disk of {paths}: {_describe_disk_error(error)}"
+        )
+        self._loop.call_later(OPEN_RETRY_SECONDS, self._open_replica)
+
+    def _in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
+        """Run one step of opening the replica in a thread. If it fails, opening the replica is retried."""
+
+        def attempt() -> Callable[[], None]:
+            try:
+                return partial(on_done, job())
+            except (Refused, OSError) as e:
+                return partial(self._retry_open, e)
+
+        self._loop.run_in_thread(attempt, lambda proceed: None if self._exiting else proceed())
+
+    def _show_inspection(self) -> None:
+        if self._receiver is None and not self._error:
+            self._error = "hasys is checking whether files changed while it was not running"
+            self._report_state()
+
+    def _on_inspected(self, opened: OpenReplica, finding: Finding | None) -> None:
+        """Record a finding durably. Only then may the watermark pass it."""
+        resume = partial(self._in_thread, opened.write_tracker.resume, lambda _: self._start_receiving(opened))
+        if finding is None:
+            return resume()
+        self._finding = finding
+        if (
+            not opened.metadata_file.metadata.released
+        ):  # After a group was deleted, its files are meant to be ordinary ones.
+            self._agent.send(control_protocol.Event("ReplicaModified", str(finding)))
+        try:
+            return opened.invalidate(finding, resume)
+        except OSError as e:
+            return self._retry_open(e)
+
+    def _start_receiving(self, opened: OpenReplica) -> None:
+        self._check_views()  # The view may have disappeared during the inspection.
+        if self._exiting:
+            return
+        opened.write_tracker.mark_protected()
+        self._error = ""
+        self._receiver = Receiver(opened.replica, self._on_replica_lost, opened.incoming_spool())
+        self._receiver.on_backup = self._on_backup
+        self._keepalives = KeepaliveSender(opened.settings.loss_timeout, opened.stall_detectors())
+        self._record_lag()
+        self._register_backups()
+        self._report_state()
+
+    def _register_backups(self) -> None:
+        if self._opened is not None:
+            register = partial(quarantine_index.register_backups, self._opened.settings, self._opened.roots)
+            self._loop.run_in_thread(register, self._on_registered)
+
+    def _on_registered(self, error: str) -> None:
+        if error:
+            log(f"files that were set aside are not in the quarantine index yet: {error}")
+            self._loop.call_later(REGISTER_RETRY_SECONDS, self._register_backups)
+
+    def _on_backup(self, backups: Sequence[str]) -> None:
+        """Report and register the backups in which a resync has preserved files that only this replica had."""
+        opened = self._opened
+        paths = {item.name: item.path for item in opened.settings.directories} if opened is not None else {}
+        resolved = [(paths.get(name, name), backup) for name, _, backup in (item.partition("/") for item in backups)]
+        self._agent.send(
+            control_protocol.Event("FilesSetAside", " and ".join(f"{path}/{backup}" for path, backup in resolved))
+        )
+        self._register_backups()
+
+    def _check_views(self) -> None:
+        """Fail a secondary replica whose read-only view is gone, because other programs may have written to it."""
+        if self._primary is not None or self._opened is None or self._exiting:
+            return
+        directories = self._opened.settings.directories
+        if broken := [
+            directory for directory in directories if not standby_view.is_view_intact(directory.path, directory.hidden)
+        ]:
+            self._opened.mark_untrusted()
+            for directory in broken:
+                with suppress(OSError):  # the next worker reports the problem
+                    standby_view.restore_view(directory.path, directory.hidden)
+            paths = " and ".join(directory.path for directory in broken)
+            reason = f"{paths} was unmounted or made writable, and others may have changed it: all files are compared"
+            if self._receiver is not None:
+                self._receiver.on_failed(reason)
+            else:
+                self._on_replica_lost(reason)
+
+    def _on_disk_failed(self, reason: str) -> None:
+        """End the incarnation after a disk failure, which may have lost data that was not written back."""
+        if self._opened is not None:
+            self._opened.incarnation.end()
+        if self._primary is not None:
+            self._primary.on_failed(reason)
+        elif self._receiver is not None:
+            self._receiver.on_failed(reason)
+        else:
+            self._on_replica_lost(reason)
+
+    def _on_replica_lost(self, reason: str) -> None:
+        """Exit because the incarnation has ended. The next worker starts a new one."""
+        if self._primary is None:
+            self._exit(1, f"the copy on this node has failed: {reason}")
+
+    # ------------------------------------------------------------ connections from a primary
+    def _on_handoff(self) -> None:
+        _, descriptors, _, _ = socket.recv_fds(self._handoff_socket, 16, 1)
+        for descriptor in descriptors:
+            sock = socket.socket(fileno=descriptor)
+            settings = self._settings
+            if settings is None or self._receiver is None or self._receiver.stop_reason:
+                sock.close()
+            else:
+                self._loop.run_in_thread(partial(_handshake, sock, settings), self._on_handshake_done)
+
+    def _on_handshake_done(self, result: TlsSocket | str) -> None:
+        receiver = self._receiver
+        if isinstance(result, str):
+            log(f"a connection was refused: {result}")
+        elif receiver is None or receiver.stop_reason:
+            result.close()
+        else:
+            assert self._opened is not None
+            files = tuple((disk.tree.ids, disk.written) for disk in self._opened.disks.values())
+            hooks = FastPathHooks(files, receiver.fast_path_session)
+            link = TlsLink(
+                self._loop, result, receiver.on_message, receiver.on_idle, self._on_disconnected, hooks=hooks
+            )
+            if self._keepalives is not None:
+                self._keepalives.links = (*(existing for existing in self._keepalives.links if existing.open), link)
+            receiver.on_connected(link)
+
+    def _on_disconnected(self, link: TlsLink, reason: str) -> None:
+        if self._receiver is not None:
+            self._receiver.on_disconnected(link)
+
+    # ------------------------------------------------------------ primary role
+    def _become_primary(self, request: control_protocol.Write) -> None:
+        opened, receiver = self._opened, self._receiver
+        if opened is None or receiver is None or self._primary is not None:
+            return  # the status says why
+        if not opened.metadata_file.initialized and request.copies.members.get(opened.replica.node):
+            self._error = "there is no copy here, though the cluster knows of one: mount its disk"
+            return
+        if request.is_refused(opened.replica.node, opened.metadata_file.metadata):
+            return  # the status says why
+        if receiver.async_receiver is not None and receiver.async_receiver.is_applying:
+            self._deferred_start = request
+            return
+        receiver.stop(f"{opened.replica.node} writes from now on")
+        receiver.back_up_staged()
+        assert self._settings is not None
+        self._primary = PrimaryRole(self._settings, opened, self._loop, self._agent, self._exit, self._report_state)
+        self._primary.begin(request)
+
+    def _shut_down(self, handover_node: str = "") -> None:
+        if self._primary is not None:
+            self._primary.shut_down(handover_node)
+        else:
+            if self._receiver is not None:
+                self._receiver.stop("the worker ends")
+            self._exit(0, "")
+
+    def _exit(self, status: int, reason: str) -> None:
+        """Make the process exit after this event loop iteration."""
+        if self._exiting:
+            return
+        self._exiting, self._exit_status = True, status
+        if reason:
+            log(reason)
+            self._agent.send(
+                control_protocol.Event("DirectoriesEnded", reason, self._settings.node if self._settings else "")
+            )
+        self._loop.stop()
+
+
+def _handshake(sock: socket.socket, settings: Settings) -> TlsSocket | str:
+    """Accept a connection from a permitted node, or return the error message. This runs in a thread."""
+    try:
+        return accept(sock, settings, [node for node, peer in settings.peers.items() if peer.may_write])
+    except ConnectError as e:
+        return str(e)
+
+
+def _describe_modified(settings: Settings, finding: Finding | None) -> str:
+    """Explain why a modified replica does not serve."""
+    return (
+        f"{finding or 'files changed while hasys did not protect them'}; it is resynced when the group runs on another "
+        f"node, or use these files with 'hasys failover {settings.group} --force --accept-loss --to {settings.node}'"
+    )
+
+
+def _describe_disk_error(error: OSError) -> str:
+    """Describe a disk error, with the remedy if the disk has failed."""
+    remedy = ": unmount it, check it with fsck, and mount it again" if error.errno in DISK_FAILURE_ERRNOS else ""
+    return f"{error.strerror}{remedy}"
+
+
+def log(text: str) -> None:
+    """Write a line to the worker's log."""
+    sys.stderr.write(f"{time.strftime('%H:%M:%S')} {text}\n")
+    sys.stderr.flush()

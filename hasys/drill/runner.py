@@ -1,0 +1,259 @@
+"""Run the steps of a drill inside the sandbox: start the resources in order, and then run the monitors."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+
+import anyio
+from anyio.abc import TaskGroup
+
+from hasys.api.schema import kinds
+from hasys.api.schema.addresses import applies_to_node
+from hasys.api.schema.convert import seconds
+from hasys.api.schema.kinds import Resource, kind_name
+from hasys.drill.report import DrillMessage, Outcome, Step
+from hasys.drill.systemd import SandboxSystemctl
+from hasys.linux import netlink
+from hasys.model.error_output import best_error_line
+from hasys.model.errors import HasysError
+from hasys.monitors.agent_state import AgentState
+from hasys.monitors.base import CheckContext, CheckResult
+from hasys.monitors.commands import MonitorCommandRunner
+from hasys.monitors.registry import CheckFactory, with_defaults
+from hasys.monitors.single_check import InterfaceSnapshot
+from hasys.monitors.task import run_check
+from hasys.placement import start_order
+from hasys.placement.start_order import Progress
+from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, node_cgroup_path
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.application.service import ServicePaths
+from hasys.resources.drill_behavior import create_drill_driver
+from hasys.resources.driver import DriverContext, ResourceCondition, ResourceInstance, State
+from hasys.resources.runtime_records import RuntimeRecords
+from hasys.resources.spec_defaults import address_of
+from hasys.resources.systemd_unit.systemctl import Systemctl
+from hasys.util import dataclass_json
+from hasys.v1 import monitors_pb2 as mpb
+from hasys.v1 import objects_pb2 as pb
+
+RUN_DIR = Path("/run/hasys-drill")
+MIN_UPTIME_SECONDS = 3.0
+"""The time for which all resources must stay up, which is long enough to notice a program that exits at once."""
+_LOOPBACK_INDEX = 1
+"""The index of the only interface in the sandbox."""
+_DRILLED_CHECKS = ("process", "process_count", "tcp", "http", "script")
+"""The kinds of check that test the group itself. The others watch the machine, its networks or other groups."""
+_PROGRESS_BY_STATE = {State.RUNNING: Progress.UP, State.FAILED: Progress.FAILED}
+
+
+class _DrillRunner:
+    """Runs one resource in the drill."""
+
+    def __init__(self, resource: Resource, paths: ServicePaths, changes: _ChangeSignal, systemctl: Systemctl) -> None:
+        self.resource = resource
+        self.started = False
+        self._paths, self._changes = paths, changes
+        self._started_at = self._duration = 0.0
+        context = DriverContext(
+            paths.instance, _always_permitted, self._on_change, lambda reason, cause, took=None: None
+        )
+        self.driver = create_drill_driver(resource, context, paths, systemctl)
+
+    @property
+    def step(self) -> start_order.Step:
+        """The resource's step in the start order. A resource that drills skip counts as up."""
+        spec, progress = self.resource.spec, Progress.UP
+        if self.driver is not None:
+            progress = (
+                _PROGRESS_BY_STATE.get(self.driver.condition.state, Progress.BUSY) if self.started else Progress.WAITING
+            )
+        return start_order.Step(
+            self.resource.metadata.name, progress, frozenset(spec.after), spec.on_start_failure == pb.Continue
+        )
+
+    def start(self, tasks: TaskGroup) -> None:
+        self.started, self._started_at = True, anyio.current_time()
+        tasks.start_soon(self._run)
+
+    async def _run(self) -> None:
+        assert self.driver is not None
+        try:
+            await self.driver.run()
+        except HasysError as e:
+            self.driver.set_state(State.FAILED, str(e))
+
+    def _on_change(self) -> None:
+        if not self._duration and self.step.progress is not Progress.BUSY:
+            self._duration = anyio.current_time() - self._started_at
+        self._changes.notify()
+
+    def to_report(self, runners: Sequence[_DrillRunner]) -> Step:
+        """Return the resource's entry in the drill report."""
+        outcome, message = Outcome.LEFT_OUT, ""
+        if self.driver is not None:
+            condition = self.driver.condition
+            outcome = Outcome.OK if condition.state is State.RUNNING else Outcome.FAILED
+            message = _describe_failure(condition) if outcome is Outcome.FAILED else condition.message
+            if not self.started:
+                steps = [runner.step for runner in runners]
+                outcome, message = Outcome.NOT_REACHED, start_order.explain_wait(self.resource.metadata.name, steps)
+        return _make_step(self.resource, outcome, self._duration, message)
+
+
+def _describe_failure(condition: ResourceCondition) -> str:
+    """Describe a failure including the program's own output, because its log is discarded with the sandbox."""
+    detail = best_error_line(condition.output)
+    return condition.message if detail in condition.message else f"{condition.message}: {detail}"
+
+
+class _ChangeSignal:
+    """Wakes a waiter if something has changed since the last wait."""
+
+    def __init__(self) -> None:
+        self._event = anyio.Event()
+
+    def notify(self) -> None:
+        self._event.set()
+
+    async def wait(self) -> None:
+        await self._event.wait()
+        self._event = anyio.Event()
+
+
+async def run_drill(node: str, groups: Sequence[str], objects: Iterable[pb.Object], has_systemd: bool) -> float:
+    """Run the drill and return its duration in seconds, excluding the final wait.
+
+    The steps are reported only at the end, because resources that came up must also stay up. ``has_systemd`` says that
+    systemd is PID 1 of the sandbox.
+    """
+    systemctl = SandboxSystemctl()
+    if has_systemd:
+        await systemctl.wait_for_boot()
+    all_objects = tuple(objects)
+    resources: dict[str, dict[str, Resource]] = {group: {} for group in groups}
+    for member in map(kinds.resource_in, all_objects):
+        if member is not None:
+            resources[member.metadata.group][member.metadata.name] = member
+    _add_addresses(resources, node)
+    base, outputs, records, all_up = (
+        node_cgroup_path("drill"),
+        OutputFiles(RUN_DIR / "output"),
+        RuntimeRecords(RUN_DIR / "resources"),
+        True,
+    )
+    reporters: list[Callable[[], Step]] = []
+    began = anyio.current_time()
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(outputs.run)
+        for group in groups:
+            changes, runners = _ChangeSignal(), []
+            for name, resource in resources[group].items():
+                instance, cgroup = ResourceInstance(node, group, name, 1), Cgroup(base / GROUPS_DIR / group / name)
+                helpers = Cgroup(base / AGENT_DIR / f"{group}.{name}")
+                runners.append(
+                    _DrillRunner(
+                        resource,
+                        ServicePaths(instance, cgroup, helpers, records, outputs, in_drill=True),
+                        changes,
+                        systemctl,
+                    )
+                )
+            all_up = all_up and await _start_group(runners, changes, tasks)
+            reporters += [partial(runner.to_report, runners) for runner in runners]
+        up_at = anyio.current_time()
+        monitor_steps = [
+            await _run_monitor(monitor, node, resources, base) if all_up else _make_step(monitor, Outcome.NOT_REACHED)
+            for monitor in (obj.monitor for obj in all_objects if obj.HasField("monitor"))
+        ]
+        duration = anyio.current_time() - began
+        await anyio.sleep(max(0.0, up_at + MIN_UPTIME_SECONDS - anyio.current_time()) if all_up else 0.0)
+        for step in (*(reporter() for reporter in reporters), *monitor_steps):
+            send(step)
+        tasks.cancel_scope.cancel()
+    return duration
+
+
+async def _start_group(runners: Sequence[_DrillRunner], changes: _ChangeSignal, tasks: TaskGroup) -> bool:
+    """Start the resources of one group in order, and return whether the group came up."""
+    while True:
+        steps = [runner.step for runner in runners]
+        ready = set(start_order.startable(steps))
+        for runner in runners:
+            if runner.resource.metadata.name in ready:
+                runner.start(tasks)
+        if not ready and not any(step.progress is Progress.BUSY for step in steps):
+            return all(step.progress is Progress.UP or step.tolerated for step in steps)
+        await changes.wait()
+
+
+async def _run_monitor(
+    monitor: pb.Monitor, node: str, resources: Mapping[str, Mapping[str, Resource]], base: Path
+) -> Step:
+    """Run a monitor until one check succeeds, for at most as many checks as its failure threshold."""
+    spec, group, name = with_defaults(monitor.spec), monitor.metadata.group, monitor.metadata.name
+    # Each kind is a field of the spec.
+    is_drilled = any(spec.HasField(kind) for kind in _DRILLED_CHECKS)  # type: ignore[arg-type]
+    if not is_drilled or spec.on == mpb.MonitorSpec.Standby:
+        return _make_step(monitor, Outcome.LEFT_OUT)
+    environment = {"HASYS_NODE": node, "HASYS_GROUP": group, "HASYS_MONITOR": name, "HASYS_DRILL": "1"}
+    agent_state = AgentState(
+        {},
+        lambda group: resources.get(group, {}),
+        InterfaceSnapshot(),
+        lambda: False,
+        ("", 0),
+        lambda group, name: None,
+    )
+    commands = MonitorCommandRunner(Cgroup(base / AGENT_DIR / f"{group}.{name}"))
+    began, result = anyio.current_time(), CheckResult()
+    try:
+        check = CheckFactory().create(spec, CheckContext(group, name, commands, agent_state, node, environment))
+    except (HasysError, ValueError, OSError) as e:
+        return _make_step(monitor, Outcome.FAILED, 0, str(e))
+    await anyio.sleep(seconds(spec.start_delay))
+    for attempt in range(spec.failures):
+        await anyio.sleep(seconds(spec.interval) if attempt else 0)
+        result = await run_check(check, seconds(spec.timeout))
+        if result.ok:
+            break
+    outcome = Outcome.OK if result.ok else Outcome.FAILED
+    return _make_step(monitor, outcome, anyio.current_time() - began, result.error)
+
+
+def _make_step(member: Resource | pb.Monitor, outcome: Outcome, duration: float = 0.0, message: str = "") -> Step:
+    kind = "Monitor" if isinstance(member, pb.Monitor) else kind_name(member)
+    return Step(member.metadata.group, kind, member.metadata.name, outcome, round(duration, 3), message)
+
+
+def _add_addresses(resources: Mapping[str, Mapping[str, Resource]], node: str) -> None:
+    """Add the addresses that the groups would have on this node to the sandbox's isolated loopback interface."""
+    kernel, addresses = netlink.Netlink(), _virtual_ips(resources, node)
+    try:
+        kernel.change([netlink.link_up_request(_LOOPBACK_INDEX)])
+        kernel.change(
+            [
+                netlink.add_address_request(_LOOPBACK_INDEX, address, 128 if ":" in address else 32)
+                for address in addresses
+            ]
+        )
+    finally:
+        kernel.close()
+
+
+def _virtual_ips(resources: Mapping[str, Mapping[str, Resource]], node: str) -> Iterator[str]:
+    for group in resources.values():
+        specs = (resource.spec for resource in group.values() if isinstance(resource, pb.VirtualIP))
+        yield from (address_of(spec) for spec in specs if applies_to_node(spec, node))
+
+
+async def _always_permitted() -> None:
+    """Permit every action immediately, because nothing in the sandbox is visible outside it."""
+
+
+def send(message: DrillMessage) -> None:
+    """Send a message to the agent."""
+    sys.stdout.buffer.write(dataclass_json.encode(message) + b"\n")
+    sys.stdout.buffer.flush()

@@ -1,0 +1,181 @@
+"""Build the sandbox of a drill, in which all changes are discarded and nothing reaches the outside.
+
+The machine's files are visible through an in-memory overlay (overlayfs), which receives all writes and through which
+the machine's sockets cannot be reached. /run, /tmp, /var/spool, /dev and /proc are new, and the group's directories are
+clones. The drill then enters a user namespace, whose root cannot change these mounts, mount a disk, or set the
+machine's clock.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+import hasys
+from hasys.directories.storage import standby_view
+from hasys.drill import namespaces
+from hasys.drill.clone import CLONE_SUBDIR
+from hasys.drill.namespaces import NODEV, NOEXEC, NOSUID, READONLY
+from hasys.model import mounts
+from hasys.model.errors import Refused
+
+FRESH_DIRECTORIES = {"/run": 3, "/tmp": 0, "/var/spool": 3}  # noqa: S108  # New in each drill.
+"""The directories that start without files, each with the depth to which the machine's subdirectories are recreated."""
+_PRIVATE_PATHS = ("/dev", "/proc", "/sys", *FRESH_DIRECTORIES)
+_DEVICE_NUMBERS = {"null": (1, 3), "zero": (1, 5), "full": (1, 7), "random": (1, 8), "urandom": (1, 9), "tty": (5, 0)}
+"""Major and minor numbers from linux/Documentation/admin-guide/devices.txt."""
+_DEVICE_LINKS = {"fd": "/proc/self/fd", "stdin": "fd/0", "stdout": "fd/1", "stderr": "fd/2", "ptmx": "pts/ptmx"}
+_TMPFS_SIZE = "20%"
+"""The share of the machine's memory that is available for files written outside the clones."""
+
+
+def restrict_view(directories: Iterable[str], staging: str) -> None:
+    """Restrict this process to the given directories as they are on disk, so that it keeps no other disk busy.
+
+    Raises ``OSError``.
+    """
+    namespaces.unshare_mounts()
+    namespaces.mount("drill", staging, "tmpfs", NOSUID | NODEV, "size=1m,mode=755")
+    for path in directories:
+        standby_view.unmount_in_namespace(path)
+        if os.path.isdir(path):
+            os.makedirs(staging + path)
+            namespaces.bind(path, staging + path)
+    namespaces.pivot_root(staging)
+
+
+def build(staging: str, directories: Iterable[str]) -> None:
+    """Build the sandbox's file system below ``staging`` and make it the root. ``directories`` must have clones.
+
+    The calling process must be PID 1 of a PID namespace and have its own mount table. Raises :class:`Refused` or
+    ``OSError``.
+    """
+    namespaces.mount("drill", staging, "tmpfs", NOSUID, f"size={_TMPFS_SIZE},mode=755")
+    root = f"{staging}/root"
+    os.mkdir(root)
+    for number, point in enumerate(_system_mount_points()):
+        upper, work = f"{staging}/{number}", f"{staging}/{number}.work"
+        os.mkdir(upper)
+        os.mkdir(work)
+        info = os.stat(point)
+        os.chown(upper, info.st_uid, info.st_gid)
+        os.chmod(upper, stat.S_IMODE(info.st_mode))
+        options = f"lowerdir={_escape(point)},upperdir={_escape(upper)},workdir={_escape(work)}"
+        try:
+            namespaces.mount("drill", root + point, "overlay", NODEV, options)
+        except OSError as e:
+            raise Refused(f"drills need overlayfs, which this machine does not offer for {point}: {e.strerror}") from e
+    for point, depth in FRESH_DIRECTORIES.items():
+        _mount_fresh(point, depth, f"{staging}/{point[1:].replace('/', '.')}", root)
+    for path in _hidden_install_paths():
+        os.makedirs(root + path, exist_ok=True)
+        namespaces.mount("drill", root + path, "overlay", NODEV | NOSUID, _read_only_options(path, staging))
+    for path in directories:
+        standby_view.unmount_in_namespace(path)
+        os.makedirs(root + path, exist_ok=True)
+        namespaces.bind(f"{path}/{CLONE_SUBDIR}", root + path, NODEV | NOSUID)
+    _mount_dev(f"{root}/dev")
+    _mount_proc_and_sys(root)
+    namespaces.pivot_root(root)
+
+
+def _system_mount_points() -> Iterator[str]:
+    """Yield the mount points of the root file system and of the disks in /etc/fstab.
+
+    Other file systems may be unmounted at any time, and a drill must not keep them busy.
+    """
+    table = mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape"))
+    root_mount = mounts.mount_at(table, "/")
+    yield "/"
+    for point in sorted({entry.point for entry in table} - {"/"}):
+        visible = mounts.mount_at(table, point)
+        if (
+            visible is None
+            or f"{point}/".startswith(tuple(f"{private}/" for private in _PRIVATE_PATHS))
+            or not os.path.isdir(point)
+        ):
+            continue
+        if (root_mount is not None and visible.device == root_mount.device) or (
+            point in _read_fstab() and visible.source.startswith("/dev/")
+        ):
+            yield point
+
+
+def _hidden_install_paths() -> list[str]:
+    """Return the paths of hasys and its Python that a fresh directory would hide, such as a checkout in /tmp."""
+    paths = {os.path.realpath(path) for path in (sys.prefix, sys.base_prefix, os.path.dirname(hasys.__file__))}
+    return sorted(path for path in paths if path.startswith(tuple(f"{point}/" for point in FRESH_DIRECTORIES)))
+
+
+def _read_only_options(path: str, staging: str) -> str:
+    """Return the mount options for a read-only overlay, which needs two lower layers."""
+    os.makedirs(empty := f"{staging}/empty", exist_ok=True)
+    return f"lowerdir={_escape(path)}:{_escape(empty)}"
+
+
+def _read_fstab() -> Mapping[str, str]:
+    """Return the source of each mount point that is mounted at boot."""
+    try:
+        lines = [line.split() for line in Path("/etc/fstab").read_text().splitlines()]
+    except OSError:
+        return {}
+    return {row[1]: row[0] for row in lines if len(row) > 3 and row[0][0] != "#" and "noauto" not in row[3].split(",")}
+
+
+def _mount_fresh(point: str, depth: int, backing: str, root: str) -> None:
+    """Mount a fresh directory that has the subdirectories that programs expect, such as /run/postgresql."""
+    os.mkdir(backing)
+    if not os.path.isdir(point):
+        return
+    _copy_skeleton(point, backing, depth)
+    namespaces.bind(backing, os.path.realpath(root + point), NODEV | NOSUID)
+
+
+def _copy_skeleton(source: str, target: str, depth: int) -> None:
+    """Recreate the directories below ``source`` down to ``depth``, with their owners and modes but no files."""
+    info = os.stat(source)
+    os.chown(target, info.st_uid, info.st_gid)
+    os.chmod(target, stat.S_IMODE(info.st_mode))
+    with os.scandir(source) as entries:
+        for entry in entries if depth else ():
+            with suppress(OSError):  # A mount whose server is gone, or a directory that was just removed.
+                if entry.is_dir(follow_symlinks=False) and entry.name not in ("systemd", "user"):
+                    os.mkdir(f"{target}/{entry.name}")
+                    _copy_skeleton(entry.path, f"{target}/{entry.name}", depth - 1)
+
+
+def _mount_dev(directory: str) -> None:
+    namespaces.mount("drill", directory, "tmpfs", NOSUID | NOEXEC, "size=64k,mode=755")
+    old_umask = os.umask(0)
+    for name, (major, minor) in _DEVICE_NUMBERS.items():
+        os.mknod(f"{directory}/{name}", stat.S_IFCHR | 0o666, os.makedev(major, minor))
+    os.umask(old_umask)
+    for name, target in _DEVICE_LINKS.items():
+        os.symlink(target, f"{directory}/{name}")
+    for name in ("pts", "shm"):
+        os.mkdir(f"{directory}/{name}")
+    namespaces.mount("drill", f"{directory}/pts", "devpts", NOSUID | NOEXEC, "newinstance,ptmxmode=0666,mode=620")
+    namespaces.mount("drill", f"{directory}/shm", "tmpfs", NOSUID | NODEV, f"size={_TMPFS_SIZE},mode=1777")
+
+
+def _mount_proc_and_sys(root: str) -> None:
+    """Mount /proc and /sys. Only the process directories and the drill's own cgroups are writable."""
+    safe = NOSUID | NODEV | NOEXEC
+    proc = f"{root}/proc"
+    namespaces.mount("drill", proc, "proc", safe)
+    for entry in os.scandir(proc):
+        if entry.name.isdecimal() or entry.is_symlink():
+            continue
+        if entry.is_dir() or entry.stat().st_mode & 0o222:
+            namespaces.bind(entry.path, entry.path, safe | READONLY)
+    namespaces.mount("drill", f"{root}/sys", "sysfs", safe | READONLY)
+    namespaces.mount("drill", f"{root}/sys/fs/cgroup", "cgroup2", safe)
+
+
+def _escape(path: str) -> str:
+    """Escape a path for use in the mount options of an overlay."""
+    return path.replace("\\", "\\\\").replace(":", "\\:").replace(",", "\\,")

@@ -1,0 +1,430 @@
+"""The address filter, in which the kernel enforces the lease: an address passes traffic only until its timer expires.
+
+If the guard does not refresh an address in time, the kernel blocks it, even if every process on the node is frozen or
+dead. After a freeze, no unblock and no refresh can take effect, wherever and however often the process is stopped. Each
+of them is one transaction, which the kernel rejects as a whole in two cases:
+
+- The *fuse* has expired. The fuse is a set element with a timeout of :data:`FUSE_SECONDS` that is added just before the
+  clock is read. A transaction therefore either completes within that time of the clock reading from which its timeouts
+  were computed, or does not happen.
+- An element that the transaction extends has expired, because the transaction deletes the element first.
+"""
+
+from __future__ import annotations
+
+import functools
+import struct
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass
+
+from hasys.guard import ruleset, table_marker
+from hasys.guard.nft import HANDLES, STATELESS, TERSE, Nft, NftError
+from hasys.guard.nft_elements import ElementOperation, NftElements
+from hasys.guard.ruleset import Permission, permitted_set
+from hasys.model.farms import is_instance
+
+FUSE_SECONDS = 0.02
+"""The maximum time from reading the clock to the end of the transaction that was computed from the reading.
+
+It is a multiple of every kernel's tick (at most 10 ms), which is the resolution of the kernel's timeouts.
+"""
+MARGIN_SECONDS = FUSE_SECONDS
+"""The amount by which a timeout is shorter than the grant, so that any delay that the fuse allows is still safe."""
+MIN_GAIN_SECONDS = 0.01
+"""A refresh that gains less than this is skipped, because every grant arrives once per network."""
+MAX_ATTEMPTS = 5
+"""The number of consecutive expired fuses after which the lease counts as expired."""
+MIN_TIMEOUT_SECONDS = 0.01
+"""A lease with less time left than this is not refreshed and counts as expired."""
+
+
+TransactionBuilder = Callable[[Mapping[str, int]], list[ElementOperation]]
+"""Builds the operations of one transaction from the milliseconds that each group has left."""
+
+
+class FilterError(Exception):
+    """The kernel did not apply what the guard requested. The addresses are either blocked or must be fenced."""
+
+
+class LeaseExpired(FilterError):
+    """The lease expired, by the kernel's clock or by the guard's, before it could be extended."""
+
+
+class FilterModified(FilterError):
+    """Part of the table was missing before its expiry, so another process removed it. The table needs a repair."""
+
+
+@dataclass
+class FilterStats:
+    """Counters of abnormal events, for the status."""
+
+    expired_fuses: int = 0
+    """The number of transactions that the kernel rejected because the fuse had expired."""
+    reinstalled: int = 0
+    """The number of times that another process changed or removed the table."""
+    last_exposure: float = 0.0
+    """The seconds from detecting the last such change until the filter was back in place."""
+    longest_exposure: float = 0.0
+
+
+def probe_rules(nft: Nft, table: str) -> None:
+    """Create the rules in a table of this name and delete it again.
+
+    Raise ``NftError`` if the kernel lacks a feature.
+    """
+    script = ruleset.interface_chains(table, "lo", carries_addresses=False)
+    nft.run(f"{ruleset.base_commands(table)}\n{script}\ndelete table netdev {table}")
+
+
+class AddressFilter:
+    """The address filter of one node.
+
+    Times are in seconds of ``clock``, which must be CLOCK_MONOTONIC like the kernel's timers.
+    """
+
+    found_restored = False
+    """Whether :meth:`adopt` found a table from a saved ruleset. The first :meth:`install` replaces such a table."""
+
+    def __init__(self, nft: Nft, elements: NftElements, table: str, clock: Callable[[], float]) -> None:
+        self.table = table
+        self.stats = FilterStats()
+        self.filtered: frozenset[str] = frozenset()
+        self.held: dict[str, frozenset[str]] = {}
+        """The live addresses of each group, as last sent to the kernel.
+
+        Any that were not extended in time have expired.
+        """
+        self._relays: set[str] = set()
+        """The groups that may only announce their addresses."""
+        self._nft = nft
+        self._elements = elements
+        self._clock = clock
+        self.address_interfaces: frozenset[str] = frozenset()
+        self.other_interfaces: frozenset[str] = frozenset()
+        self._installed_listing = ""
+        self._expiries: dict[str, float] = {}
+        """The latest time at which each group's elements expire."""
+        self._installed_at = 0.0
+        """When the kernel last accepted the rules."""
+
+    # ---- Table structure
+    def adopt(self, groups: Mapping[str, Collection[str]]) -> dict[str, float]:
+        """Read the state that the previous guard left, given its groups and their addresses.
+
+        Call this before :meth:`install`. Return the time until which the kernel still carries the lease of each group;
+        a group that is missing from the result has no lease. A table that was restored from a saved ruleset counts as
+        missing.
+        """
+        try:
+            self.found_restored = table_marker.is_restored(self._list_structure())
+            if self.found_restored:
+                return {}
+            held_marks = ruleset.parse_elements(self._list_set("held"))
+            self.filtered = frozenset((*self._read_set("gated4"), *self._read_set("gated6")))
+            live = {
+                permission: {**self._read_set(f"{permission}4"), **self._read_set(f"{permission}6")}
+                for permission in Permission
+            }
+        except NftError as e:
+            if e.missing:
+                return {}
+            raise FilterError(f"gate: {e}") from None
+        now = self._clock()
+        for group, addresses in groups.items():
+            remaining_ms = held_marks.get(f"0x{ruleset.group_mark(group):08x}")
+            if remaining_ms:
+                if not is_instance(group) and any(live[Permission.ANNOUNCE].get(a) for a in addresses):
+                    self._relays.add(group)
+                permitted = live[self._permission(group)]
+                self.held[group] = frozenset(a for a in addresses if permitted.get(a))
+                self._expiries[group] = now + remaining_ms / 1000
+        return dict(self._expiries)
+
+    def _read_set(self, set_name: str) -> dict[str, int | None]:
+        """Return the elements of a set, or nothing if an earlier version created the table without that set."""
+        try:
+            return ruleset.parse_elements(self._list_set(set_name))
+        except NftError as e:
+            if e.missing:
+                return {}
+            raise
+
+    def probe(self) -> None:
+        """Check that the kernel supports the filter by trying the rules in a separate table. May raise ``NftError``."""
+        probe_rules(self._nft, f"{self.table}_probe")
+
+    def install(
+        self,
+        address_interfaces: Collection[str],
+        other_interfaces: Collection[str],
+        addresses: Collection[str],
+        *,
+        recreate: bool = False,
+    ) -> None:
+        """Filter ``addresses`` on the interfaces in one transaction, so that there is never a gap.
+
+        Live addresses stay live. ``address_interfaces`` carry the addresses, and ``other_interfaces`` get the rules for
+        this host's own traffic. All of the interfaces must exist. ``recreate`` discards the existing table, including
+        its live addresses. Raise :class:`FilterError` on failure.
+        """
+        address_interfaces, other_interfaces, desired = (
+            frozenset(address_interfaces),
+            frozenset(other_interfaces) - frozenset(address_interfaces) - {"lo"},
+            frozenset(addresses),
+        )
+        recreate = recreate or (self.found_restored and not self.is_installed)
+        script = [f"add table netdev {self.table}\ndelete table netdev {self.table}"] if recreate else []
+        script.append(ruleset.base_commands(self.table))
+        script += [ruleset.interface_chains(self.table, i, carries_addresses=True) for i in sorted(address_interfaces)]
+        script += [ruleset.interface_chains(self.table, i, carries_addresses=False) for i in sorted(other_interfaces)]
+        script += ruleset.filter_commands(self.table, sorted(desired))
+        self._run("\n".join(script))
+        self._installed_at = self._clock()
+        dropped = frozenset[str]() if recreate else self.filtered - desired
+        obsolete = [
+            (a, s) for a in dropped for s in (*(permitted_set(p, a) for p in Permission), ruleset.filtered_set(a))
+        ]
+        self._apply(
+            [
+                operation
+                for address, name in obsolete
+                for operation in _ensure_absent(name, ruleset.address_key(address))
+            ]
+        )
+        self.address_interfaces, self.other_interfaces = address_interfaces, other_interfaces
+        self.filtered = desired
+        self.held = {group: live & desired for group, live in self.held.items()}
+        self._complete_structure()
+
+    @property
+    def is_installed(self) -> bool:
+        return bool(self._installed_listing)
+
+    def is_intact(self) -> bool:
+        """Return whether the table, rules and filtered addresses are as installed, and no other address is live."""
+        try:
+            if self._list_structure() != self._installed_listing or table_marker.is_restored(self._installed_listing):
+                return False
+            filtered = {
+                *ruleset.parse_elements(self._list_set("gated4")),
+                *ruleset.parse_elements(self._list_set("gated6")),
+            }
+            return filtered == self.filtered and not self._has_foreign_permissions()
+        except (NftError, OSError):
+            return False
+
+    def _has_foreign_permissions(self) -> bool:
+        """Return whether the kernel permits an address that no held group has."""
+        own = {
+            (permitted_set(self._permission(g), a), ruleset.address_key(a))
+            for g, live in self.held.items()
+            for a in live
+        }
+        sets = (f"{permission}{version}" for permission in Permission for version in (4, 6))
+        return any((name, key) not in own for name in sets for key in self._elements.members(name))
+
+    def repair(
+        self, address_interfaces: Collection[str], other_interfaces: Collection[str], detected_at: float
+    ) -> None:
+        """Reinstall the table after another process changed it, and unblock the groups whose lease is still valid.
+
+        ``detected_at`` is when the change was first seen. The exposure counts from then until the kernel has accepted
+        the rules. It does not include the reading and comparing that follow.
+        """
+        held, expiries = self.held, self._expiries
+        self.held, self._expiries = {}, {}
+        self.install(address_interfaces, other_interfaces, self.filtered, recreate=True)
+        self.stats.reinstalled += 1
+        self.stats.last_exposure = self._installed_at - detected_at
+        self.stats.longest_exposure = max(self.stats.longest_exposure, self.stats.last_exposure)
+        for group, addresses in held.items():
+            if expiries[group] - self._clock() >= MIN_TIMEOUT_SECONDS + MARGIN_SECONDS:
+                self.hold(group, addresses, expiries[group], relays=group in self._relays)
+
+    # ---- Leases
+    def hold(self, group: str, addresses: Collection[str], until: float, *, relays: bool = False) -> None:
+        """Hold a group until ``until``, unblock these addresses of the group, and block its other addresses.
+
+        This is the only way to unblock an address. A farm instance may serve its addresses but not announce them. For
+        the farm itself, which ``relays``, the reverse applies. May raise :class:`LeaseExpired` or
+        :class:`FilterModified`.
+        """
+        if relays != (group in self._relays):
+            self.drop([group])
+            (self._relays.add if relays else self._relays.discard)(group)
+        set_name_of = functools.partial(permitted_set, self._permission(group))
+        desired = frozenset(addresses)
+        if not desired <= self.filtered:
+            raise FilterError(f"gate: not gated: {', '.join(sorted(desired - self.filtered))}")
+        mark, to_block = _group_key(group), self.held.get(group, frozenset()) - desired
+        self._run_with_fuse(
+            {group: until},
+            lambda ms: [
+                *_ensure_absent("held", mark),
+                ElementOperation(True, "held", mark, ms[group]),
+                *(o for a in desired | to_block for o in _ensure_absent(set_name_of(a), ruleset.address_key(a))),
+                *(ElementOperation(True, set_name_of(a), ruleset.address_key(a), ms[group]) for a in desired),
+            ],
+        )
+        self.held[group] = desired
+
+    def extend(self, until: Mapping[str, float]) -> dict[str, FilterError]:
+        """Extend each held group to its own time, which may be earlier than its current one.
+
+        Never create an element.
+
+        Return the error of each group that failed: :class:`LeaseExpired` if its time had run out, or
+        :class:`FilterModified` if another process removed its elements. A group that is about to expire is left to
+        expire, and a group that would gain almost nothing is skipped.
+        """
+        soonest = self._clock() + MARGIN_SECONDS + MIN_TIMEOUT_SECONDS
+        due = {
+            group: t
+            for group, t in until.items()
+            if group in self.held
+            and t > soonest
+            and t - MARGIN_SECONDS - self._expiries.get(group, 0.0) > MIN_GAIN_SECONDS
+        }
+        if not due:
+            return {}
+        try:
+            self._run_with_fuse(due, lambda ms: [o for g, t in ms.items() for o in self._renewal_operations(g, t)])
+            return {}
+        except FilterError as e:
+            if len(due) == 1:
+                return dict.fromkeys(due, e)
+        failed = {}
+        for group, t in due.items():  # the whole transaction failed, so find the groups that caused it
+            failed.update(self.extend({group: t}))
+        return failed
+
+    def drop(self, groups: Collection[str]) -> None:
+        """Stop holding these groups and block their addresses now. Raise :class:`FilterError` on failure."""
+        operations: list[ElementOperation] = []
+        for group in groups:
+            permission = self._permission(group)
+            operations += _ensure_absent("held", _group_key(group))
+            for address in self.held.pop(group, ()):
+                operations += _ensure_absent(permitted_set(permission, address), ruleset.address_key(address))
+            self._expiries.pop(group, None)
+        self._apply(operations)
+
+    def block(self, group: str, addresses: Iterable[str]) -> None:
+        """Block these addresses of a group now, whatever their state. Raise :class:`FilterError` on failure."""
+        blocked, permission = frozenset(addresses), self._permission(group)
+        self._apply([o for a in blocked for o in _ensure_absent(permitted_set(permission, a), ruleset.address_key(a))])
+        self.held = {g: live - blocked if self._permission(g) is permission else live for g, live in self.held.items()}
+
+    # ---- Internals
+    def _run_with_fuse(self, until: Mapping[str, float], build: TransactionBuilder) -> None:
+        """Run a transaction whose timeouts expire by ``until``, and retry if the kernel rejects it as too late."""
+        for _ in range(MAX_ATTEMPTS):
+            self._apply(
+                [
+                    *_ensure_absent("held", _FUSE_KEY),
+                    ElementOperation(True, "held", _FUSE_KEY, int(FUSE_SECONDS * 1000)),
+                ]
+            )
+            started = self._clock()
+            remaining = {group: t - started - MARGIN_SECONDS for group, t in until.items()}
+            if min(remaining.values()) < MIN_TIMEOUT_SECONDS:
+                break
+            ms = {group: int(t * 1000) for group, t in remaining.items()}
+            try:
+                self._elements.run([ElementOperation(False, "held", _FUSE_KEY), *build(ms)])
+            except NftError as e:
+                if e.missing and self._clock() - started >= FUSE_SECONDS / 2:
+                    self.stats.expired_fuses += 1
+                    continue
+                raise self._classify_error(e, until) from None
+            self._expiries.update((group, started + t) for group, t in remaining.items())
+            return
+        self._mark_expired(until)
+        raise LeaseExpired("gate: the lease could not be extended in time")
+
+    def _mark_expired(self, groups: Iterable[str]) -> None:
+        for group in groups:
+            if group in self.held:
+                self.drop([group])
+                self.held[group] = frozenset()
+            self._expiries[group] = 0.0
+
+    def _permission(self, group: str) -> Permission:
+        if is_instance(group):
+            return Permission.SERVE
+        return Permission.ANNOUNCE if group in self._relays else Permission.ALL
+
+    def _renewal_operations(self, group: str, ms: int) -> list[ElementOperation]:
+        """Return operations that delete and re-add the group's elements. They fail if any element has expired."""
+        permission = self._permission(group)
+        elements = [
+            ("held", _group_key(group)),
+            *((permitted_set(permission, a), ruleset.address_key(a)) for a in self.held[group]),
+        ]
+        return [
+            o
+            for name, key in elements
+            for o in (ElementOperation(False, name, key), ElementOperation(True, name, key, ms))
+        ]
+
+    def _classify_error(self, error: NftError, groups: Iterable[str]) -> FilterError:
+        if not error.missing:
+            return FilterError(f"gate: {error}")
+        if self._clock() < min(self._expiries.get(group, float("inf")) for group in groups):
+            return FilterModified("gate: an element, a set or the table is gone before its time")
+        return LeaseExpired("gate: the lease had ended in the kernel")
+
+    def _list_structure(self) -> str:
+        return self._nft.run(f"list table netdev {self.table}", flags=STATELESS | HANDLES | TERSE)
+
+    def _list_set(self, set_name: str) -> str:
+        return self._nft.run(f"list set netdev {self.table} {set_name}")
+
+    def _complete_structure(self) -> None:
+        """Record the table's origin, delete the chains of former interfaces, and remember the result."""
+        try:
+            listing = self._list_structure()
+            if record := table_marker.record_commands(self.table, listing):
+                self._run(record)
+            desired = {ruleset.chain_suffix(i) for i in self.address_interfaces | self.other_interfaces}
+            for suffix in sorted(ruleset.chain_suffixes(listing) - desired):
+                for command in ruleset.remove_chains(self.table, suffix):
+                    self._run(command, missing_ok=True)
+            self._installed_listing = self._list_structure()
+        except NftError as e:  # the ruleset was flushed again in the meantime
+            raise FilterError(f"gate: {e}") from None
+
+    def _run(self, commands: str, *, missing_ok: bool = False) -> None:
+        """Run nft commands. With ``missing_ok``, an object that does not exist is not an error."""
+        try:
+            self._nft.run(commands)
+        except NftError as e:
+            if not (missing_ok and e.missing):
+                raise FilterError(f"gate: {e}") from None
+
+    def _apply(self, operations: list[ElementOperation]) -> None:
+        if not operations:
+            return
+        try:
+            self._elements.run(operations)
+        except NftError as e:
+            raise (FilterModified if e.missing else FilterError)(f"gate: {e}") from None
+
+
+def _group_key(group: str) -> bytes:
+    return _host_order(ruleset.group_mark(group))
+
+
+def _host_order(mark: int) -> bytes:
+    return struct.pack("=I", mark)
+
+
+_FUSE_KEY = _host_order(ruleset.FUSE_MARK)
+
+
+def _ensure_absent(set_name: str, key: bytes) -> list[ElementOperation]:
+    """Return operations that remove an element whether or not it exists.
+
+    The element is added and deleted in the same transaction, so it never becomes visible.
+    """
+    return [ElementOperation(True, set_name, key), ElementOperation(False, set_name, key)]

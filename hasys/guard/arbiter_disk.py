@@ -1,0 +1,265 @@
+"""The arbiter disk of a two-node cluster: its layout, and the loop that writes and reads it.
+
+The disk has two areas for the node whose name sorts first, followed by two for the other node. Writes alternate between
+a node's areas, so a write that a power failure interrupts leaves the previous block intact. An area holds a header
+(magic, length, checksum) and then the cluster ID and the block as JSON. An area of zeros is unused. Any other content
+belongs to something else and is refused.
+
+All I/O bypasses the page cache (O_DIRECT, O_DSYNC), because the other machine must see it. If the disk hangs, the guard
+continues without it.
+"""
+
+from __future__ import annotations
+
+import errno
+import json
+import math
+import mmap
+import os
+import struct
+import zlib
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, TypeAlias
+
+from hasys.config import NodeConfig
+from hasys.guard.event_loop import EventLoop
+from hasys.guard.worker_thread import WorkerThread
+from hasys.lease.arbiter_locks import ROUNDS_PER_LIFETIME, ArbiterLocks
+from hasys.lease.disk_lock import ClaimBlock, DiskRound, LockClaim
+from hasys.lease.effects import Effect
+from hasys.model.errors import Refused
+
+AREA_BYTES = 32 * 1024
+"""The size of one area, which is a multiple of every block size."""
+AREA_COUNT = 4
+MIN_DISK_BYTES = AREA_BYTES * AREA_COUNT
+"""The minimum size of the disk."""
+_HEADER = struct.Struct(">8sII")
+_MAGIC = b"hasysarb"
+
+
+@dataclass(frozen=True, slots=True)
+class ArbiterSlot:
+    """Identifies the disk and assigns its areas to the two nodes. Both nodes must agree on these values."""
+
+    path: Path
+    cluster: str
+    """The cluster ID. A disk that belongs to another cluster is refused."""
+    node: str
+    peer: str
+
+    def area_offsets(self, node: str) -> tuple[int, int]:
+        """Return the byte offsets of the node's two areas."""
+        first = 2 * sorted((self.node, self.peer)).index(node)
+        return first * AREA_BYTES, (first + 1) * AREA_BYTES
+
+
+def slot_from_config(config: NodeConfig) -> ArbiterSlot | None:
+    """Return this node's arbiter slot, or None if the cluster has no arbiter disk."""
+    if config.arbiter is None:
+        return None
+    peer = next(m.name for m in config.members if m.name != config.name)
+    return ArbiterSlot(config.arbiter, config.cluster_id, config.name, peer)
+
+
+class ArbiterDevice:
+    """The open arbiter disk.
+
+    The constructor and every method can block for as long as the disk does, and raise ``OSError`` or ``Refused``.
+    """
+
+    def __init__(self, slot: ArbiterSlot) -> None:
+        self._slot = slot
+        self._buffer = mmap.mmap(-1, AREA_BYTES)  # page-aligned, as O_DIRECT requires
+        try:
+            self._fd = os.open(slot.path, os.O_RDWR | os.O_DIRECT | os.O_DSYNC | os.O_CLOEXEC)
+        except OSError as e:
+            reason = "takes no direct I/O: use a block device" if e.errno == errno.EINVAL else e.strerror
+            raise Refused(f"{slot.path}: {reason}") from None
+
+    def close(self) -> None:
+        os.close(self._fd)
+
+    def write(self, block: ClaimBlock) -> None:
+        """Write the block. On return, it is durable and visible to every later read from any machine."""
+        data = encode(self._slot.cluster, block)
+        self._buffer[:] = data.ljust(AREA_BYTES, b"\0")
+        offset = self._slot.area_offsets(block.node)[block.seq % 2]
+        if os.pwritev(self._fd, [self._buffer], offset) != AREA_BYTES:
+            raise OSError(5, "the disk took less than a whole block")
+
+    def read(self, node: str) -> ClaimBlock | None:
+        """Return the node's newest intact block, or None if the node has never written one."""
+        blocks: list[ClaimBlock] = []
+        torn = 0
+        for offset in self._slot.area_offsets(node):
+            if os.preadv(self._fd, [self._buffer], offset) != AREA_BYTES:
+                raise Refused(f"{self._slot.path}: smaller than {MIN_DISK_BYTES} bytes")
+            try:
+                block = decode(self._slot, bytes(self._buffer))
+            except TornWrite:
+                torn += 1
+                continue
+            if block is None:
+                continue
+            if block.node != node:
+                raise Refused(f"{self._slot.path}: not understood: {block.node} where {node} writes")
+            blocks.append(block)
+        if torn == len(self._slot.area_offsets(node)):
+            raise Refused(f"{self._slot.path}: both areas of {node} are damaged: {wipe_instructions(self._slot.path)}")
+        return max(blocks, key=lambda b: b.seq, default=None)
+
+
+class TornWrite(Exception):
+    """A power failure interrupted the write of an area."""
+
+
+def wipe_instructions(path: Path) -> str:
+    """Return the instructions for erasing the disk, which is safe only while both nodes are stopped."""
+    return f"stop both nodes, then: dd if=/dev/zero of={path} bs={AREA_BYTES} count={AREA_COUNT} conv=fsync,notrunc"
+
+
+def encode(cluster: str, block: ClaimBlock) -> bytes:
+    """Encode a block as the content of one area. Raise ``Refused`` if it does not fit."""
+    claims = {g: [c.ballot, c.owned, *([True] if c.standalone else [])] for g, c in block.claims.items()}
+    content = json.dumps([cluster, block.node, block.seq, block.max_ballot, block.lifetime, claims]).encode()
+    if _HEADER.size + len(content) > AREA_BYTES:
+        raise Refused(f"{len(claims)} groups do not fit on the arbiter's disk")
+    return _HEADER.pack(_MAGIC, len(content), zlib.crc32(content)) + content
+
+
+def decode(slot: ArbiterSlot, area: bytes) -> ClaimBlock | None:
+    """Return the block in an area, or None if the area has never been written.
+
+    Raise :class:`TornWrite` for a bad checksum, and ``Refused`` for content that is not this cluster's.
+    """
+    magic, length, checksum = _HEADER.unpack_from(area)
+    if magic != _MAGIC:
+        if not any(area):
+            return None
+        raise Refused(f"{slot.path}: holds something else: if it may be lost, {wipe_instructions(slot.path)}")
+    content = area[_HEADER.size : _HEADER.size + length]
+    if zlib.crc32(content) != checksum:
+        raise TornWrite
+    try:
+        cluster, node, seq, max_ballot, lifetime, claims = json.loads(content)
+        parsed = {
+            str(g): LockClaim(_parse_counter(b), bool(owned), bool(standalone))
+            for g, (b, owned, *standalone) in claims.items()
+        }
+        block = ClaimBlock(str(node), _parse_counter(seq), _parse_counter(max_ballot), float(lifetime), parsed)
+        if not 0 <= block.lifetime < math.inf or not all(text.isprintable() for text in (block.node, *parsed)):
+            raise ValueError("a time or a name that nobody has")
+    except (ValueError, TypeError, AttributeError, OverflowError, RecursionError) as e:
+        raise Refused(f"{slot.path}: not understood: {e}") from None
+    if cluster != slot.cluster:
+        raise Refused(f"{slot.path}: is of another cluster: if it may be lost, {wipe_instructions(slot.path)}")
+    return block
+
+
+def _parse_counter(value: Any) -> int:
+    """Return a counter that still has room to grow. Raise ``ValueError`` or ``TypeError`` for any other value."""
+    if not 0 <= value < 1 << 63:
+        raise ValueError("a number that nobody counts to")
+    return int(value)
+
+
+class RoundRunner:
+    """Runs one disk round per call, which may hang. It opens the disk on first use and again after an error."""
+
+    def __init__(self, slot: ArbiterSlot, clock: Callable[[], float]) -> None:
+        self._slot, self._clock = slot, clock
+        self._device: ArbiterDevice | None = None
+
+    def __call__(self, block: ClaimBlock | None) -> DiskRound | Refused:
+        """Write the block, if there is one, and read both blocks. Return an error instead of raising it."""
+        try:
+            return self._run_round(block)
+        except (OSError, Refused) as e:
+            if self._device is not None:
+                self._device.close()
+                self._device = None
+            return e if isinstance(e, Refused) else Refused(f"{self._slot.path}: {e.strerror}")
+
+    def _run_round(self, block: ClaimBlock | None) -> DiskRound:
+        if self._device is None:
+            self._device = ArbiterDevice(self._slot)
+        if block is not None:
+            self._device.write(block)
+        read_started = self._clock()
+        return DiskRound(block, read_started, self._device.read(self._slot.node), self._device.read(self._slot.peer))
+
+
+ArbiterWorker: TypeAlias = WorkerThread[ClaimBlock | None, DiskRound | Refused]
+"""A worker that writes the block, if there is one, reads both blocks, and then calls back.
+
+A fence device could implement the same interface.
+"""
+
+
+def start_worker(slot: ArbiterSlot, loop: EventLoop, clock: Callable[[], float]) -> ArbiterWorker:
+    return WorkerThread("arbiter", loop, RoundRunner(slot, clock))
+
+
+class Arbiter:
+    """Runs disk rounds for as long as the guard runs.
+
+    It runs in the guard's thread and passes the effects of each round to ``on_effects``.
+    """
+
+    def __init__(
+        self, locks: ArbiterLocks, worker: ArbiterWorker, loop: EventLoop, on_effects: Callable[[list[Effect]], None]
+    ) -> None:
+        self.locks, self._worker, self._loop, self._on_effects = locks, worker, loop, on_effects
+        self.error = ""
+        """Why the arbiter is unusable, or "" if it works."""
+        self._round_started = 0.0
+
+    def start(self) -> None:
+        self._start_round()
+        self._loop.call_at(self._round_started + self._interval, self._check_overdue)
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the status: this node's claims, and whether it is up to date enough to take anything over."""
+        table = self.locks.claim_table
+        return {
+            "trouble": self.error,
+            "met": self.locks.up_to_date,
+            "locks": {group: "owned" if claim.owned else "claimed" for group, claim in table.claims.items()},
+            "others": sorted(table.peer.claims) if table.peer is not None else [],
+        }
+
+    def set_standalone(self, group: str, standalone: bool) -> bool:
+        """Call :meth:`hasys.lease.disk_lock.ClaimTable.set_standalone` and return its result.
+
+        Raise ``Refused`` if the flag is not on the disk yet and the arbiter is unusable.
+        """
+        published = self.locks.claim_table.set_standalone(group, standalone)
+        if self.error and not published:
+            raise Refused(self.error)
+        return published
+
+    @property
+    def _interval(self) -> float:
+        return self.locks.claim_table.lifetime / ROUNDS_PER_LIFETIME
+
+    def _check_overdue(self) -> None:
+        """Report a round that does not finish. The next round starts only after that one has finished."""
+        now = self._loop.now()
+        if now - self._round_started > self.locks.claim_table.lifetime:
+            self.error = "arbiter: the disk does not answer"
+        self._loop.call_at(now + self._interval, self._check_overdue)
+
+    def _on_round_done(self, result: DiskRound | Refused) -> None:
+        if isinstance(result, Refused):
+            self.error = f"arbiter: {result}"
+        else:
+            self.error = ""
+            self._on_effects(self.locks.on_round(result, self._loop.now()))
+        self._loop.call_at(max(self._loop.now(), self._round_started + self._interval), self._start_round)
+
+    def _start_round(self) -> None:
+        self._round_started = self._loop.now()
+        self._worker.submit(self.locks.next_block(self._round_started), self._on_round_done)

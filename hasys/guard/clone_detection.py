@@ -1,0 +1,136 @@
+"""Prevent a cloned machine from starting the groups of its original (two nodes without a witness).
+
+An ownership token on the disk lets a node start a group without its peer. A clone or an old disk image has the same
+token, and no protocol state distinguishes it from the original. The network does: another machine answers for this
+node's own address, or for the group's. While a group with a token waits to start, the guard therefore probes those
+addresses.
+
+A clone must not report on behalf of its original either: the leader would accept its report that the group is stopped,
+and start the group on the peer. So a guard that boots with a token ignores all grants until its own address has proved
+unique. Its keep-alives then confirm no grant and have no effect, but still let the leader report two machines with the
+same name.
+
+The check only ever withholds a start. It never applies to the target of a failover, which has no token yet.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import NamedTuple, Protocol
+
+from hasys.guard.plan_entries import Address, AddressEntry, RelayEntry
+from hasys.guard.state import GuardState
+from hasys.lease.holder import LeaseHolder
+
+PROBE_INTERVAL_SECONDS = 0.25
+"""The interval between two probes."""
+
+
+class AddressClaim(NamedTuple):
+    """Another machine's answer for an address."""
+
+    address: str
+    mac: str
+
+
+class AddressProber(Protocol):
+    """The network operations that clone detection needs."""
+
+    def interfaces_of(self, addresses: Collection[str]) -> Mapping[str, str]:
+        """Return the interface of each of these addresses that is configured on this machine."""
+
+    def exchange(self, targets: Collection[Address]) -> list[AddressClaim]:
+        """Probe the addresses, and return other machines' answers to earlier probes. Never blocks or raises."""
+
+
+class CloneDetector:
+    """Maintains ``LeaseHolder.contested``.
+
+    ``peers`` maps each address of this node to the peer's address in the same network.
+    """
+
+    def __init__(self, state: GuardState, holder: LeaseHolder, prober: AddressProber, peers: Mapping[str, str]) -> None:
+        self._state, self._holder, self._prober, self._peers = state, holder, prober, peers
+        self._last_seen: dict[AddressClaim, float] = {}
+        self._probing = False
+        self._planned: set[str] = set()
+        """The groups whose addresses were known at the last probe.
+
+        After a boot, the agent has yet to send their plans.
+        """
+        self._own_address_probed = False
+        self._leader_answered = False
+        self._may_be_clone = True
+        """Once false, this stays false, because a guard that serves groups must always accept its leader's grants."""
+
+    def admit_grant(self, now: float) -> bool:
+        """Note that a grant has arrived, and return whether the guard may accept it."""
+        self._leader_answered = True
+        if self._may_be_clone:
+            self._holder.on_grant_ignored(now)
+        return not self._may_be_clone
+
+    def check(self, now: float) -> None:
+        """Probe once, and withhold the groups that another machine may be running."""
+        waiting = {group: self._exclusive_addresses(group) for group in self._holder.waiting_tokens()}
+        answers_are_due = self._own_address_probed
+        if waiting:
+            self._probe({address for addresses in waiting.values() for address in addresses}, now)
+        else:
+            self._last_seen.clear()
+        self._probing = bool(waiting)
+        self._holder.unprobed = frozenset(waiting.keys() - self._planned)
+        self._planned = waiting.keys() & self._state.persistent.plans.keys()
+        unique = answers_are_due and not any(claim.address in self._peers for claim in self._claims())
+        if unique or not waiting or self._holder.holdings():
+            self._may_be_clone = False
+        # With a lease the leader knows what the peer runs, so only a second instance of this node is a reason to wait.
+        leased = self._holder.lease_status(now)[0]
+        contested = {
+            group: claim
+            for group, addresses in waiting.items()
+            for claim in self._claims()
+            if claim.address in self._peers or (not leased and any(claim.address == a.address for a in addresses))
+        }
+        self._holder.contested = frozenset(contested)
+        self._state.problems["duplicate"] = _describe(contested)
+
+    def _exclusive_addresses(self, group: str) -> list[Address]:
+        stored = self._state.persistent.plans.get(group)
+        return [e.key for e in stored.plan.entries if isinstance(e, AddressEntry | RelayEntry)] if stored else []
+
+    def _probe(self, virtual: set[Address], now: float) -> None:
+        # This node's addresses are probed only on their own links, because other clusters may use the same private
+        # heartbeat addresses.
+        interfaces = self._prober.interfaces_of(self._peers.keys())
+        members = {Address(name, a) for own, name in interfaces.items() for a in (own, self._peers[own])}
+        targets = virtual | members
+        # An unanswered probe proves nothing until a grant has shown that the network carries packets.
+        self._own_address_probed = self._leader_answered
+        answers = self._prober.exchange(targets)
+        if self._probing:  # otherwise the answers were queued at some unknown time
+            probed = {target.address for target in targets}
+            self._last_seen |= {claim: now for claim in answers if claim.address in probed}
+        self._last_seen = {
+            claim: at for claim, at in self._last_seen.items() if now - at < self._holder.isolation_timeout
+        }
+
+    def _claims(self) -> Iterator[AddressClaim]:
+        """Yield the recent claims, except those of a router with proxy ARP, which answers for both nodes."""
+        seen = self._last_seen
+        for claim in sorted(seen):
+            if not any(
+                AddressClaim(a, claim.mac) in seen and AddressClaim(b, claim.mac) in seen
+                for a, b in self._peers.items()
+            ):
+                yield claim
+
+
+def _describe(contested: Mapping[str, AddressClaim]) -> str:
+    if not contested:
+        return ""
+    claim = contested[min(contested)]
+    return (
+        f"{min(contested)} is not started because the machine {claim.mac} answers for {claim.address}; if one of the"
+        " two machines is a clone, switch the clone off"
+    )

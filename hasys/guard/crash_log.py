@@ -1,0 +1,168 @@
+"""The crash log, which records what the guard held and what it was fencing, for use after a reset.
+
+A reset erases /run, and a frozen guard cannot write anything. The log is therefore synced to disk as soon as a group is
+held, and is updated with every change. The guard of the next boot reads it and reports the reset. Undelivered reports
+are stored there too. A separate thread writes the file, so a hung disk never delays a fence.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from hasys.guard import report_journal
+from hasys.guard.dependencies import CrashLogFile
+from hasys.guard.event_loop import EventLoop
+from hasys.guard.fence import FenceJob
+from hasys.guard.json_fields import is_number
+from hasys.guard.report_journal import FenceReport, OverrideReport
+from hasys.guard.state_file import PersistentState
+from hasys.guard.watchdog import WatchdogManager, read_sysfs_value
+
+RETRY_SECONDS = 1.0
+"""The delay before a failed write of the crash log is retried."""
+_MAX_FILE_BYTES = 4 << 20
+_WDIOF_CARDRESET = 0x0020  # from linux/watchdog.h
+
+
+def read(path: Path) -> Mapping[str, Any]:
+    """Return the crash log of an earlier guard, or nothing if it is unreadable. The log is only informational."""
+    try:
+        with path.open("rb") as file:
+            content = json.loads(file.read(_MAX_FILE_BYTES))
+    except (OSError, ValueError, RecursionError):
+        return {}
+    return content if isinstance(content, dict) else {}
+
+
+def was_reset_by_watchdog(device: Path) -> bool:
+    """Return whether the driver reports that the watchdog caused this boot. Many drivers, such as softdog, cannot."""
+    return bool(read_sysfs_value(device, "bootstatus") & _WDIOF_CARDRESET)
+
+
+class CrashLog:
+    """Maintains the crash log in the guard's thread. ``fence_jobs`` is the live list of running fences."""
+
+    def __init__(
+        self,
+        file: CrashLogFile | None,
+        loop: EventLoop,
+        watchdog: WatchdogManager,
+        fence_jobs: Sequence[FenceJob],
+        counts: Counter[str],
+        wall_clock: Callable[[], float] = time.time,
+    ) -> None:
+        self._file, self._loop, self._watchdog, self._wall_clock = file, loop, watchdog, wall_clock
+        self._fence_jobs, self._counts = fence_jobs, counts
+        self._persistent = PersistentState()
+        self._written: Mapping[str, Any] = {}
+
+    def recover(self, persistent: PersistentState) -> PersistentState:
+        """Return the state with the undelivered reports of the previous guard added.
+
+        If that guard ran in an earlier boot and held a group, it was interrupted, so a report of the reset is added
+        too.
+        """
+        if self._file is None:
+            return persistent
+        previous = self._file.previous
+        fence_reports, override_reports = (
+            report_journal.from_json(previous.get("reports"), FenceReport),
+            report_journal.from_json(previous.get("oaths"), OverrideReport),
+        )
+        reports = report_journal.merge([*persistent.reports, *fence_reports, *override_reports])
+        if previous.get("boot") != self._file.boot:
+            for report in self._reset_reports(previous, reset_by_watchdog=self._file.reset_by_watchdog):
+                reports = report_journal.append(reports, report)
+        return persistent.with_reports(reports)
+
+    def update(self, persistent: PersistentState) -> None:
+        """Write the current state to the crash log if it has changed."""
+        self._persistent = persistent
+        if self._file is None:
+            return
+        content = {
+            "boot": self._file.boot,
+            "held": {group: persistent.plans[group].plan.epoch for group in sorted(persistent.held)},
+            "watchdog": self._watchdog.name,
+            "fencing": [
+                {
+                    "groups": _group_epochs(job),
+                    "reason": job.reason,
+                    "blockers": list(job.blockers) if job.attempts > 3 else [],
+                }
+                for job in self._fence_jobs
+            ],
+            "reports": report_journal.to_json(persistent.reports, FenceReport),
+            "oaths": report_journal.to_json(persistent.reports, OverrideReport),
+        }
+        if content != self._written:
+            self._written = content
+            self._file.writer.submit({"time": self._wall_clock(), **content}, self._on_written)
+
+    def fence_reports(self, job: FenceJob) -> list[FenceReport]:
+        """Return the reports for a completed fence, which say what it stopped and how long each step took."""
+        if not any(g.permitted and g.entries for g in job.groups):
+            return []
+        steps = ", ".join(f"{name} {seconds * 1000:.1f} ms" for name, seconds in job.steps.items())
+        hung = f"; left hanging in the kernel: {', '.join(job.hanging)}" if job.hanging else ""
+        stopped = [self._make_report("FileSystemStopped", _group_epochs(job), text) for text in job.shutdown_messages]
+        return [self._make_report("GuardFenced", _group_epochs(job), f"{job.reason} ({steps}){hung}"), *stopped]
+
+    def _reset_reports(self, previous: Mapping[str, Any], *, reset_by_watchdog: bool) -> Iterable[FenceReport]:
+        """Yield a report of the reset if the previous boot ended while the guard held or fenced a group."""
+        held, fencing, watchdog = previous.get("held"), previous.get("fencing"), previous.get("watchdog", "none")
+        armed = "" if watchdog == "none" else f"; its watchdog ({watchdog}) was armed"
+        if isinstance(fencing, list) and fencing and isinstance(fencing[0], dict):
+            jobs = [job for job in fencing if isinstance(job, dict)]
+            groups = {g: e for job in jobs for g, e in _parse_epochs(job.get("groups")).items()}
+            reasons = "; ".join(str(job.get("reason", "")) for job in jobs)
+            blockers = "; ".join(str(b) for job in jobs for b in _as_list(job.get("blockers")))
+            stuck = f"; not done: {blockers}" if blockers else ""
+            cause = f"it went down while it gave up {_format_groups(groups)}: {reasons}{stuck}{armed}"
+            yield self._make_report("NodeFencedItself", groups, cause)
+            return
+        groups = _parse_epochs(held)
+        if groups and reset_by_watchdog:
+            cause = f"its watchdog ({watchdog}) reset it while it held {_format_groups(groups)}"
+            yield self._make_report("NodeFencedItself", groups, cause)
+        elif groups:
+            cause = "it was reset, by its watchdog or by hand, or lost power" if armed else "it lost power or was reset"
+            yield self._make_report("NodeWentDown", groups, f"{cause} while it held {_format_groups(groups)}{armed}")
+
+    def _make_report(self, reason: str, groups: Mapping[str, int], cause: str) -> FenceReport:
+        epoch = max(groups.values(), default=0)
+        return FenceReport(
+            0,
+            self._wall_clock(),
+            reason,
+            report_journal.normalize_text(_format_groups(groups)),
+            epoch,
+            report_journal.normalize_text(cause),
+        )
+
+    def _on_written(self, error: OSError | None) -> None:
+        if error is not None:
+            self._counts["note not written"] += 1
+            self._written = {}
+            self._loop.call_at(self._loop.now() + RETRY_SECONDS, lambda: self.update(self._persistent))
+
+
+def _group_epochs(job: FenceJob) -> dict[str, int]:
+    return {g.plan.group: g.plan.epoch for g in job.groups}
+
+
+def _format_groups(groups: Mapping[str, int]) -> str:
+    return ", ".join(f"{group} (epoch {epoch})" for group, epoch in sorted(groups.items()))
+
+
+def _parse_epochs(value: object) -> dict[str, int]:
+    return {str(g): e for g, e in value.items() if is_number(e)} if isinstance(value, dict) else {}
+
+
+def _as_list(value: object) -> list[object]:
+    return value if isinstance(value, list) else []

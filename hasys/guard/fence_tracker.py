@@ -1,0 +1,116 @@
+"""Track running fence jobs. Each job runs until nothing of its groups is left and that fact is persisted."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import replace
+from typing import Any
+
+from hasys.guard import report_journal
+from hasys.guard.crash_log import CrashLog
+from hasys.guard.dependencies import GuardDependencies
+from hasys.guard.emergency_reset import EmergencyReset
+from hasys.guard.fence import FenceJob
+from hasys.guard.protocol import Plan
+from hasys.guard.quorum_override import OverrideManager
+from hasys.guard.state import GuardState
+from hasys.guard.state_file import StoredPlan
+
+RESET_RETRY_SECONDS = 1.0
+"""The delay after which an emergency reset is attempted again if the machine is still running."""
+MAX_RECENT_FENCES = 16
+
+
+class FenceTracker:
+    """Runs fence jobs in the guard's thread.
+
+    ``block`` blocks the addresses of groups in the kernel, and ``on_done`` is called with each completed job.
+    """
+
+    def __init__(
+        self,
+        deps: GuardDependencies,
+        state: GuardState,
+        jobs: list[FenceJob],
+        crash_log: CrashLog,
+        overrides: OverrideManager,
+        block: Callable[[Iterable[str]], None],
+        on_done: Callable[[FenceJob], None],
+    ) -> None:
+        self.jobs = jobs
+        self.recent: deque[dict[str, Any]] = deque(maxlen=MAX_RECENT_FENCES)
+        """The most recently completed fences, for the status."""
+        self.emergency_reset = EmergencyReset(deps)
+        self._deps, self._state, self._crash_log, self._overrides = deps, state, crash_log, overrides
+        self._block, self._on_done = block, on_done
+
+    def is_fencing(self, group: str) -> bool:
+        """Return whether the group is being fenced."""
+        return any(group == stored.plan.group for job in self.jobs for stored in job.groups)
+
+    def blockers(self, group: str) -> list[str]:
+        return [
+            blocker
+            for job in self.jobs
+            if any(stored.plan.group == group for stored in job.groups)
+            for blocker in job.blockers
+        ]
+
+    def begin(self, groups: Collection[tuple[str, int]], reason: str) -> None:
+        """Start to fence these groups at these epochs."""
+        persistent, targets = self._state.persistent, []
+        for group, epoch in groups:
+            if self.is_fencing(group):
+                continue
+            stored = persistent.plans.get(group)
+            given_up = (
+                replace(stored.plan, epoch=epoch, entries=stored.entries) if stored else Plan(group, epoch, 0, ())
+            )
+            targets.append(StoredPlan(given_up, permitted=bool(stored and stored.permitted)))
+        if not targets:
+            return
+        agent = persistent.agent if any(target.permitted and target.entries for target in targets) else None
+        job = FenceJob(tuple(targets), agent, reason, self._deps.clock(), self._block, self._deps.machine)
+        self.jobs.append(job)
+        self._crash_log.update(persistent)
+        self._step(job)
+        for target in targets:
+            self._deps.push(
+                {"event": "revoked", "group": target.plan.group, "epoch": target.plan.epoch, "reason": reason}
+            )
+
+    def _step(self, job: FenceJob) -> None:
+        if self.emergency_reset.reset_if_overdue(job):
+            self._retry(job, RESET_RETRY_SECONDS)
+        elif not job.step(self._deps.clock):
+            self._crash_log.update(self._state.persistent)
+            self._retry(job, job.retry_delay)
+        elif not self._save(job):
+            self._retry(job, job.retry_delay)
+        else:
+            steps = {name: round(t * 1000, 3) for name, t in job.steps.items()}
+            self.recent.append({"groups": [s.plan.group for s in job.groups], "reason": job.reason, "ms": steps})
+            self._on_done(job)
+
+    def _retry(self, job: FenceJob, delay: float) -> None:
+        self._deps.loop.call_at(self._deps.clock() + delay, lambda: self._step(job))
+
+    def _save(self, job: FenceJob) -> bool:
+        """Persist the release of the groups and the report about it in a single write.
+
+        Return whether that succeeded.
+        """
+        persistent = self._state.persistent
+        for stored in job.groups:
+            persistent = self._overrides.mark_released(persistent, stored.plan.group, stored.plan.epoch, job.reason)
+        reports = self._crash_log.fence_reports(job)
+        for report in reports:
+            persistent = persistent.with_reports(report_journal.append(persistent.reports, report))
+        self.jobs.remove(job)
+        if not self._state.save(persistent):
+            self.jobs.append(job)
+            return False
+        if reports:
+            self._deps.push({"event": "note"})
+        return True

@@ -1,0 +1,129 @@
+"""Keep the address filter in line with plans, interfaces and leases, and repair it after external changes.
+
+If a group's addresses can no longer be unblocked although its lease is valid, a ``Revoke`` is returned so that the
+group is fenced.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+
+from hasys.guard.address_filter import FilterError, FilterModified
+from hasys.guard.dependencies import GuardDependencies
+from hasys.guard.farm.bucket_controller import BucketController
+from hasys.guard.state import GuardState
+from hasys.lease.effects import Permit, Revoke
+from hasys.model.errors import Refused
+
+
+class FilterController:
+    """Controls the address filter in the guard's thread. It does nothing on a machine without an address filter."""
+
+    def __init__(self, deps: GuardDependencies, state: GuardState) -> None:
+        self._filter, self._deps, self._state = deps.address_filter, deps, state
+        state.problems["gate"] = deps.filter_error
+        self.buckets = BucketController(deps, state)
+
+    def sync(self) -> None:
+        """Update the table and its chains to match the current plans and interfaces. May raise ``Refused``."""
+        address_filter = self._filter
+        if address_filter is None:
+            return
+        desired = frozenset(a.address for a in self._state.persistent.filtered_addresses)
+        dropped = address_filter.filtered - desired
+        try:
+            # filtered until it is off its interface
+            desired |= frozenset(self._deps.machine.present_addresses(dropped))
+            address_interfaces, other_interfaces = self._interfaces()
+            if (desired, address_interfaces, other_interfaces) != (
+                address_filter.filtered,
+                address_filter.address_interfaces,
+                address_filter.other_interfaces,
+            ) or not address_filter.is_installed:
+                address_filter.install(address_interfaces, other_interfaces, desired)
+            self._state.problems["gate"] = ""
+        except (FilterError, OSError) as e:
+            self._state.problems["gate"] = str(e)
+            raise Refused(str(e)) from None
+        self.buckets.install()
+
+    def check(self) -> list[Revoke]:
+        """Check the tables for external changes and repair them. Buckets are closed before addresses are unblocked."""
+        detected_at = self._deps.clock()
+        lost = self.buckets.check()
+        return lost + (
+            self._repair(detected_at)
+            if self._filter and self._filter.is_installed and not self._filter.is_intact()
+            else []
+        )
+
+    def hold(self, permit: Permit, addresses: Collection[str], *, relays: bool = False) -> list[Revoke]:
+        """Unblock the addresses of a group.
+
+        ``relays`` says that it answers for a farm whose instances serve the clients.
+        """
+        address_filter, lost = self._filter, self.buckets.prepare(permit.group)
+        if address_filter is None or lost:
+            return lost
+        try:
+            try:
+                address_filter.hold(permit.group, addresses, permit.until, relays=relays)
+            except FilterModified:
+                lost = self._repair(self._deps.clock())
+                if all(revoke.group != permit.group for revoke in lost):
+                    address_filter.hold(permit.group, addresses, permit.until, relays=relays)
+        except FilterError as e:
+            lost.append(Revoke(permit.group, permit.epoch, str(e)))
+        return lost
+
+    def extend(self, until: Mapping[str, float]) -> list[Revoke]:
+        """Extend the lease of each unblocked group to its own time."""
+        if self._filter is None:
+            return []
+        failed, lost = self._filter.extend(until), list[Revoke]()
+        if any(isinstance(e, FilterModified) for e in failed.values()):
+            lost = self._repair(self._deps.clock())
+            failed = self._filter.extend(until)
+        return [*lost, *self._revocations(failed, "; ".join({str(e) for e in failed.values()}))]
+
+    def drop(self, groups: Iterable[str]) -> list[Revoke]:
+        """Block the addresses of these groups now."""
+        dropped = tuple(groups)
+        try:
+            if self._filter is not None:
+                self._filter.drop(dropped)
+            self.buckets.on_blocked(dropped)
+        except FilterError:
+            return self._repair(self._deps.clock())  # a recreated table blocks every group that is not held
+        return []
+
+    def block(self, group: str, addresses: Collection[str]) -> None:
+        """Block addresses that the group no longer has. Raise :class:`FilterError` on failure."""
+        if self._filter is not None:
+            self._filter.block(group, addresses)
+
+    def _repair(self, detected_at: float) -> list[Revoke]:
+        """Reinstall the filter, and revoke the groups that cannot be unblocked again before their lease expires."""
+        address_filter, problems = self._filter, self._state.problems
+        assert address_filter is not None
+        before = dict(address_filter.held)
+        try:
+            address_filter.repair(*self._interfaces(), detected_at)
+            problems["gate"] = ""
+        except (FilterError, OSError) as e:
+            problems["gate"] = str(e)
+        reason = problems["gate"] or "the gate was removed and its time had come"
+        return self._revocations([group for group in before if group not in address_filter.held], reason)
+
+    def _revocations(self, groups: Iterable[str], reason: str) -> list[Revoke]:
+        held = self._deps.holder.holdings()
+        return [Revoke(group, held[group].epoch, reason) for group in groups if group in held]
+
+    def _interfaces(self) -> tuple[frozenset[str], frozenset[str]]:
+        """Return the interfaces that carry filtered addresses, and the other interfaces that need rules."""
+        links = {link.name: link for link in self._deps.links.links()}
+        address_interfaces = frozenset(
+            a.interface for a in self._state.persistent.filtered_addresses if a.interface in links
+        )
+        other_interfaces = frozenset(name for name, link in links.items() if not link.enslaved and name != "lo")
+        return address_interfaces, other_interfaces - address_interfaces

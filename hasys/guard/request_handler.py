@@ -1,0 +1,252 @@
+"""Handle requests on the guard socket: authorize the caller, call the guard, and turn errors into replies."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from hasys.guard import protocol, report_journal
+from hasys.guard.core import Guard
+from hasys.guard.ipc import Connection, RequestError
+from hasys.guard.plan_entries import CgroupEntry
+from hasys.guard.report_journal import FenceReport, OverrideReport
+from hasys.guard.state_file import AgentProcess
+from hasys.lease.effects import StaleEpoch
+from hasys.linux import cgroup
+from hasys.linux.procfs import started_at
+from hasys.model import cgroups
+from hasys.model.buckets import to_hex
+from hasys.model.errors import Refused
+
+
+class AgentChannel:
+    """Pushes events to the agent while it is connected."""
+
+    agent: Connection | None = None
+
+    def push(self, event: Mapping[str, Any]) -> None:
+        if self.agent is not None:
+            self.agent.push(event)
+
+
+class RequestHandler:
+    """Serves one agent at a time.
+
+    Any process of the same user may request the status, and root may start or end a quorum override.
+    """
+
+    def __init__(
+        self,
+        guard: Guard,
+        channel: AgentChannel,
+        instance: str,
+        node_cgroup: Path | None,
+        hardening: list[str],
+        config_path: str = "",
+    ) -> None:
+        self._guard, self._channel = guard, channel
+        self._config_path = config_path
+        """The path of node.yaml, for tools that know only the socket."""
+        self._instance = instance
+        self._node_cgroup = node_cgroup
+        """The node's cgroup, outside of which nothing is ever killed. None if the machine has no cgroup v2."""
+        self._hardening = hardening
+
+    def on_closed(self, connection: Connection) -> None:
+        """Handle a closed connection. If it was the agent's, the agent's grace period begins."""
+        if connection is self._channel.agent:
+            self._channel.agent = None
+            self._guard.agent_connected = False
+
+    def on_request(self, connection: Connection, request: protocol.Request) -> Mapping[str, Any] | None:
+        """Authorize and execute a request. Return the fields of the reply, or None if it needs no reply."""
+        if connection is self._channel.agent:
+            self._guard.agent_seen_at = self._guard.now()
+        elif isinstance(request, protocol.Swear | protocol.Forswear):
+            if connection.uid != 0:
+                raise RequestError("only root may swear")
+        elif not isinstance(request, protocol.Hello | protocol.Status):
+            raise RequestError("say hello first")
+        try:
+            return self._dispatch(connection, request)
+        except StaleEpoch as e:
+            raise RequestError(str(e), "stale") from None
+        except Refused as e:
+            raise RequestError(str(e)) from None
+
+    def _dispatch(self, connection: Connection, request: protocol.Request) -> Mapping[str, Any] | None:
+        guard = self._guard
+        match request:
+            case protocol.Hello():
+                return self._hello(connection, request)
+            case protocol.Gate(addresses):
+                guard.set_filtered_addresses(frozenset(addresses))
+            case protocol.Stores(stores, level):
+                guard.set_stores(stores, level)
+            case protocol.Plan():
+                self._check_cgroups(request)
+                return {"state": guard.plan(request)}
+            case protocol.Permit(group, epoch):
+                return {"state": guard.permit_state(group, epoch)}
+            case protocol.Release(group, epoch):
+                blockers = guard.release(group, epoch)
+                if blockers:
+                    raise RequestError("; ".join(blockers), "blocked")
+            case protocol.Networks(faults):
+                guard.set_network_faults(faults)
+            case protocol.Status():
+                return self.status()
+            case protocol.Swear(group, epoch, cause):
+                return {"epoch": guard.start_override(group, epoch, cause)}
+            case protocol.Forswear(group, cause):
+                guard.end_override(group, cause)
+            case protocol.Standby(groups):
+                guard.takeover.standbys = groups
+            case protocol.GoesAlone(group, standalone):
+                return {"said": guard.arbiter is None or guard.arbiter.set_standalone(group, standalone)}
+            case protocol.Serving(group, epoch, ready):
+                guard.set_ready(group, epoch, ready=ready)
+            case protocol.Told(serial):
+                guard.acknowledge_reports(OverrideReport, serial)
+            case protocol.Noted(serial):
+                guard.acknowledge_reports(FenceReport, serial)
+            case protocol.Alive():
+                return None
+        return {}
+
+    def _hello(self, connection: Connection, hello: protocol.Hello) -> Mapping[str, Any]:
+        guard = self._guard
+        if hello.pid != connection.pid:
+            raise RequestError(f"process {connection.pid} cannot speak for process {hello.pid}")
+        if hello.cgroup:
+            self._check_below(hello.cgroup, "agent")
+            if cgroup.contains_self(hello.cgroup):
+                raise RequestError(f"{hello.cgroup}: the guard itself runs there and would kill itself")
+        if self._channel.agent is not None and self._channel.agent is not connection:
+            self._channel.agent.close()
+        self._channel.agent = connection
+        guard.agent_connected, guard.agent_seen_at = True, guard.now()
+        if hello.networks is not None:
+            guard.set_network_faults(hello.networks)
+        guard.state.save_or_raise(
+            replace(guard.persistent, agent=AgentProcess(hello.pid, started_at(hello.pid) or 0, hello.cgroup))
+        )
+        valid, remaining, epoch = guard.deps.holder.lease_status(guard.now())
+        plans = guard.persistent.plans
+        return {
+            "instance": self._instance,
+            "boot": guard.deps.holder.boot,
+            "lease": {"valid": valid, "epoch": epoch, "remaining_ms": int(remaining * 1000)},
+            "plans": [protocol.plan_to_json(s.plan) for s in plans.values()],
+            "permitted": [[g, s.plan.epoch] for g, s in plans.items() if self._is_permitted(g, s.plan.epoch)],
+            "released": [[g, e] for g, e in guard.persistent.min_epochs.items()],
+            "tokens": dict(guard.persistent.tokens),
+            **self._overrides_and_reports(),
+        }
+
+    def _overrides_and_reports(self) -> Mapping[str, Any]:
+        reports = self._guard.persistent.reports
+        return {
+            "oaths": self._guard.overrides.to_json(),
+            "reports": report_journal.to_json(reports, OverrideReport),
+            "notes": report_journal.to_json(reports, FenceReport),
+        }
+
+    def _is_permitted(self, group: str, epoch: int) -> bool:
+        try:
+            return self._guard.permit_state(group, epoch) == "permitted"
+        except StaleEpoch:
+            return False
+
+    def _check_cgroups(self, plan: protocol.Plan) -> None:
+        """Refuse a plan that names a cgroup which the group may not use."""
+        for entry in plan.entries:
+            if isinstance(entry, CgroupEntry) and not self._is_external_cgroup(entry.path):
+                is_replica = self._node_cgroup is not None and entry.path.startswith(f"{self._node_cgroup}/copies/")
+                self._check_below(entry.path, f"{'copies' if is_replica else 'groups'}/{plan.group}/")
+
+    def _is_external_cgroup(self, path: str) -> bool:
+        """Return whether this is the cgroup of a single program that systemd, Docker or libvirt runs for the group."""
+        if self._node_cgroup is None:
+            return False
+        root = f"{self._node_cgroup.parent}/"
+        return path.startswith(root) and not cgroups.path_error(path.removeprefix(root))
+
+    def _check_below(self, path: str, part: str) -> None:
+        if self._node_cgroup is None:
+            raise RequestError("no cgroup v2 hierarchy is mounted here: processes could not be fenced")
+        expected = f"{self._node_cgroup}/{part}"
+        if not (path == expected or (expected.endswith("/") and path.startswith(expected))):
+            raise RequestError(f"{path} is not {'below ' if expected.endswith('/') else ''}{expected}")
+
+    def status(self) -> Mapping[str, Any]:
+        guard = self._guard
+        parts, now = guard.deps, guard.now()
+        valid, remaining, epoch = parts.holder.lease_status(now)
+        health = guard.health()
+        return {
+            "instance": self._instance,
+            "armed": health.armed,
+            "message": health.message,
+            "lease": {"valid": valid, "epoch": epoch, "remaining_ms": int(remaining * 1000)},
+            "leader": parts.holder.schedule.leader,
+            "stores": list(parts.holder.schedule.stores),
+            "groups": self._group_status(now),
+            "released": dict(guard.persistent.min_epochs),
+            "gate": self._filter_status(),
+            "tokens": dict(guard.persistent.tokens),
+            **({"arbiter": guard.arbiter.to_json()} if guard.arbiter is not None else {}),
+            "watchdog": parts.watchdog.name,
+            "watchdog_missing": parts.watchdog.error,
+            "lag_ms": round(parts.loop.lag.worst * 1000, 3),
+            "hardening": self._hardening,
+            "networks": [{"interface": t.interface, "fault": t.fault.name, "text": t.text} for t in health.networks],
+            "agent": {"connected": guard.agent_connected, "silent_ms": int((now - guard.agent_seen_at) * 1000)},
+            "fencing": [
+                {"groups": [s.plan.group for s in f.groups], "reason": f.reason, "blockers": list(f.blockers)}
+                for f in guard.fences.jobs
+            ],
+            "fences": list(guard.fences.recent),
+            "config": self._config_path,
+            **self._overrides_and_reports(),
+            "counts": dict(guard.counts),
+        }
+
+    def _group_status(self, now: float) -> list[dict[str, Any]]:
+        holdings = self._guard.deps.holder.holdings()
+        groups = []
+        for group in sorted({*self._guard.persistent.plans, *holdings}):
+            stored, held = self._guard.persistent.plans.get(group), holdings.get(group)
+            groups.append({
+                "group": group,
+                "planned": [stored.plan.epoch, stored.plan.version] if stored else None,
+                "named": [held.epoch, held.version] if held else None,
+                "remaining_ms": max(0, int((held.until - now) * 1000)) if held and held.until > now else 0,
+                "permitted": stored is not None and self._is_permitted(group, stored.plan.epoch),
+                **self._bucket_status(group),
+            })  # fmt: skip
+        return groups
+
+    def _bucket_status(self, group: str) -> dict[str, Any]:
+        """Return the readiness and the open buckets of a farm instance, or nothing for any other group."""
+        instances = self._guard.deps.holder.instances
+        opened = instances.open_buckets().get(group)
+        return {} if opened is None else {"serving": instances.is_ready(group), "buckets": to_hex(opened)}
+
+    def _filter_status(self) -> dict[str, Any]:
+        address_filter = self._guard.deps.address_filter
+        if address_filter is None:
+            return {"kind": "none", "message": self._guard.deps.filter_error}
+        return {
+            "kind": "netdev",
+            "table": address_filter.table,
+            "gated": sorted(address_filter.filtered),
+            "live": sorted(a for addresses in address_filter.held.values() for a in addresses),
+            "interfaces": sorted(address_filter.address_interfaces),
+            "overslept": address_filter.stats.expired_fuses,
+            "reinstalled": address_filter.stats.reinstalled,
+            "last_open_ms": round(address_filter.stats.last_exposure * 1000, 3),
+            "longest_open_ms": round(address_filter.stats.longest_exposure * 1000, 3),
+        }

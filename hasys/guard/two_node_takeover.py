@@ -1,0 +1,101 @@
+"""Take groups over without a leader when the two-node policy allows it (docs/two-nodes.md).
+
+The agent lists the groups that this node would run in place of their Active. A takeover does not happen if the peer is
+reachable, if a network of this node is unhealthy, or if the agent is not connected. A machine that has not seen its
+peer since it booted may start only the groups that it ran last.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+
+from hasys.config import ALONE_ALLOWED
+from hasys.guard.plan_entries import Address
+from hasys.guard.protocol import StandbyGroup
+from hasys.guard.state import GuardState
+from hasys.lease.arbiter_locks import ArbiterLocks
+from hasys.lease.holder import LeaseHolder
+from hasys.model.networks import FaultLevel, InterfaceFault
+from hasys.model.timing import format_seconds
+
+CHECK_INTERVAL_SECONDS = 0.5
+"""The interval between two checks for groups to take over."""
+_DISTANT_PAST = float("-inf")
+
+
+class TwoNodeTakeover:
+    """Decides which groups to take over. It runs in the guard's thread and does nothing without a takeover policy."""
+
+    def __init__(self, state: GuardState, holder: LeaseHolder, locks: ArbiterLocks | None) -> None:
+        self._state, self._holder, self._locks = state, holder, locks
+        self.standbys: Mapping[str, StandbyGroup] = {}
+        """The groups that this node would take over."""
+        self.suppressed: set[str] = set()
+        """The groups that an operator stopped while this node was isolated.
+
+        They are not retaken until a leader answers.
+        """
+        self._peer_seen_at = _DISTANT_PAST
+
+    def on_peer_contact(self, now: float) -> None:
+        """Record that another node's store sent any answer. A starting guard also calls this to begin the wait."""
+        self._peer_seen_at = now
+
+    def check(self, now: float, *, can_serve: bool) -> list[tuple[str, int, str]]:
+        """Return the group, lowest epoch and reason of each takeover that may start now.
+
+        ``can_serve`` says whether this node would be able to serve.
+        """
+        holder, locks, persistent = self._holder, self._locks, self._state.persistent
+        if holder.lease_status(now)[0]:
+            self.suppressed.clear()
+        candidates = {group: standby for group, standby in self.standbys.items() if group not in self.suppressed}
+        up_to_date = (
+            locks.up_to_date if locks is not None else persistent.up_to_date or holder.answered_at > _DISTANT_PAST
+        )
+        if up_to_date != persistent.up_to_date:
+            self._state.save(replace(persistent, up_to_date=up_to_date))
+        if locks is not None:
+            locks.standbys = {group: standby.outlives for group, standby in candidates.items() if can_serve}
+            groups, reason = locks.won_groups(now), "the other node stands still on the arbiter's disk"
+        else:
+            groups = [group for group in candidates if can_serve and self._can_take_over(group, now)]
+            reason = f"nothing was heard of the other node for {format_seconds(round(holder.isolation_timeout, 1))}"
+        return [(group, self.standbys[group].epoch, f"policy {holder.policy}: {reason}") for group in groups]
+
+    def owns_whole_farm(self, farm: str, now: float) -> bool:
+        """Return whether the policy gives this node every client of a farm that both nodes serve."""
+        if self._locks is not None:
+            return self._locks.owns_whole_farm(farm, now)
+        wait = self._holder.isolation_timeout
+        peer_unreachable = (
+            self._holder.is_isolated(now) and now - max(self._peer_seen_at, self._holder.answered_at) >= wait
+        )
+        return self._holder.policy == ALONE_ALLOWED and peer_unreachable
+
+    def _can_take_over(self, group: str, now: float) -> bool:
+        """Return whether the ``alone-allowed`` policy lets this node take the group over now."""
+        holder, persistent = self._holder, self._state.persistent
+        if group in holder.contested:
+            return False
+        ran_last = group in persistent.tokens  # if so, nothing of the group can linger on the peer
+        wait = holder.isolation_timeout if ran_last else max(holder.isolation_timeout, self.standbys[group].outlives)
+        peer_unreachable = holder.is_isolated(now) and now - max(self._peer_seen_at, holder.answered_at) >= wait
+        return (
+            holder.policy == ALONE_ALLOWED
+            and peer_unreachable
+            and (persistent.up_to_date or ran_last)
+            and not holder.is_busy(group)
+        )
+
+
+def is_cut_off(addresses: Iterable[Address], faults: Iterable[InterfaceFault]) -> bool:
+    """Return whether an interface that carries one of the addresses is unhealthy.
+
+    An unreachable peer alone does not count, because the peer may be powered off.
+    """
+    interfaces = {address.interface for address in addresses}
+    return any(
+        fault.interface in interfaces and (fault.fault is not FaultLevel.SILENT or fault.gateway) for fault in faults
+    )

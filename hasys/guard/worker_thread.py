@@ -1,0 +1,80 @@
+"""Run work that may hang, such as disk I/O, sequentially in its own thread, with results delivered in the loop."""
+
+from __future__ import annotations
+
+import json
+import queue
+import socket
+import threading
+from collections import deque
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, Generic, TypeAlias, TypeVar
+
+from hasys.guard.event_loop import EventLoop
+from hasys.model.errors import Refused
+from hasys.util.files import ensure_private_directory, replace_file
+
+RequestT = TypeVar("RequestT")
+ResultT = TypeVar("ResultT")
+_STACK_BYTES = 256 * 1024
+"""The stack size of the thread. It is small because memory is locked and the thread needs little."""
+
+
+class WorkerThread(Generic[RequestT, ResultT]):
+    """Runs ``work`` for each request. ``work`` must return its errors, because nothing catches an exception from it."""
+
+    def __init__(self, name: str, loop: EventLoop, work: Callable[[RequestT], ResultT]) -> None:
+        self._work = work
+        self._requests: queue.SimpleQueue[RequestT] = queue.SimpleQueue()
+        self._results: queue.SimpleQueue[ResultT] = queue.SimpleQueue()
+        self._callbacks: deque[Callable[[ResultT], None]] = deque()
+        self._write_end, self._read_end = socket.socketpair()
+        loop.add_reader(self._read_end.fileno(), self._deliver_result)
+        size = threading.stack_size(_STACK_BYTES)
+        threading.Thread(target=self._run, name=name, daemon=True).start()
+        threading.stack_size(size)
+
+    def submit(self, request: RequestT, on_done: Callable[[ResultT], None]) -> None:
+        """Queue a request. The event loop calls ``on_done`` with the result."""
+        self._callbacks.append(on_done)
+        self._requests.put(request)
+
+    def _run(self) -> None:
+        while True:
+            self._results.put(self._work(self._requests.get()))
+            self._write_end.send(b"x")
+
+    def _deliver_result(self) -> None:
+        self._read_end.recv(1)
+        self._callbacks.popleft()(self._results.get())
+
+
+def save(path: Path, content: Mapping[str, Any]) -> None:
+    """Replace the file atomically and durably.
+
+    Raise ``OSError``, or ``Refused`` if other users control its directory.
+    """
+    ensure_private_directory(path.parent)
+    replace_file(path, json.dumps(content).encode())
+
+
+FileWriter: TypeAlias = WorkerThread[Mapping[str, Any], OSError | None]
+"""A worker that writes a file on a disk that may hang. Its result is the error, or None on success."""
+
+
+def start_file_writer(
+    path: Path, loop: EventLoop, save: Callable[[Path, Mapping[str, Any]], None] = save
+) -> FileWriter:
+    """Start a worker that replaces one file with each submitted content."""
+
+    def work(content: Mapping[str, Any]) -> OSError | None:
+        try:
+            save(path, content)
+        except OSError as e:
+            return e
+        except Refused as e:  # the directory is no longer private
+            return OSError(0, str(e))
+        return None
+
+    return WorkerThread(path.name, loop, work)

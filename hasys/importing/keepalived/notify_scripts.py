@@ -1,0 +1,59 @@
+"""Translate notify scripts. The master script runs after the group has started, and the backup script is its undo."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from hasys.importing.keepalived import scripts
+from hasys.importing.keepalived.parser import ConfigEntry
+from hasys.importing.keepalived.scripts import Script
+from hasys.importing.keepalived.setting_tracker import SettingTracker
+from hasys.importing.result import ImportResult
+
+NOOP_COMMAND = {"command": ["true"]}
+
+
+class NotifyTranslator:
+    """Translates the notify scripts of a file into ``Command`` resources."""
+
+    def __init__(self, result: ImportResult, settings: SettingTracker, user: str) -> None:
+        self._result, self._settings, self._user = result, settings, user
+
+    def add(self, owner: ConfigEntry, group: str, after: Sequence[str], priority: int) -> list[str]:
+        """Add the commands of an instance or a sync group, ordered after the resources in ``after``, and return their
+        names.
+        """
+        names = []
+        on_master, on_backup = self._read_script(owner, "notify_master"), self._read_script(owner, "notify_backup")
+        if on_master or on_backup:
+            run = on_master.to_spec() if on_master else dict(NOOP_COMMAND)
+            names.append(self._add_command(group, run, on_backup.to_spec() if on_backup else None, after))
+        on_any_state = self._read_script(owner, "notify")
+        if on_any_state:
+            kind = "GROUP" if owner.name == "vrrp_sync_group" else "INSTANCE"
+            run, undo = (
+                on_any_state.to_spec(kind, owner.words[1], state, str(priority)) for state in ("MASTER", "BACKUP")
+            )
+            names.append(self._add_command(group, run, undo, [*after, *names][-64:]))
+        return names
+
+    def _add_command(self, group: str, run: object, undo: object, after: Sequence[str]) -> str:
+        spec = {"run": run, **({"undo": undo} if undo else {}), "onStartFailure": "Continue"}
+        return self._result.add("Command", "notify", {**spec, **({"after": list(after)} if after else {})}, group)
+
+    def _read_script(self, owner: ConfigEntry, name: str) -> Script | None:
+        setting = self._settings.use_first(owner, name)
+        if setting is None:
+            return None
+        script = scripts.parse_script(setting, self._user)
+        if script.error:
+            self._settings.skip(setting, script.error)
+            return None
+        for note in script.notes:
+            self._result.note(note, setting.line)
+        if not script.user:
+            self._result.note(
+                "scripts without a user run as root; keepalived takes the user keepalived_script, where there is one",
+                setting.line,
+            )
+        return script

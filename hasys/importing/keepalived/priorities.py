@@ -1,0 +1,130 @@
+"""Translate VRRP priorities and preemption into node priorities and failback."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from hasys.importing.keepalived import unsupported_settings
+from hasys.importing.keepalived.parser import ConfigEntry
+from hasys.importing.keepalived.setting_tracker import SettingTracker, find_same_instance
+from hasys.importing.keepalived.track_rules import clamped_duration
+from hasys.importing.result import ImportResult, parse_nodes
+
+_PRIORITY_STEP = 50
+"""The difference between the priorities of nodes that the file does not mention, as keepalived's manual recommends."""
+
+
+class PriorityTranslator:
+    """Derives the node priorities and the failback policy of a group.
+
+    ``other_settings`` holds the file as each other node reads it, if it has host-specific lines. ``nodes`` holds the
+    nodes as given on the command line.
+    """
+
+    def __init__(
+        self,
+        result: ImportResult,
+        settings: SettingTracker,
+        other_settings: Mapping[str, SettingTracker],
+        nodes: Sequence[str],
+    ) -> None:
+        self._result, self._settings, self._other_settings, self._nodes = result, settings, other_settings, nodes
+
+    def node_priorities(self, instance: ConfigEntry, first_instances: Sequence[ConfigEntry]) -> list[dict[str, Any]]:
+        """Return the nodes of a group with their priorities.
+
+        The first node gets the priority in the file, and other nodes get theirs from host-specific lines. Without such
+        lines they rank below the first node, or above it if the file belongs to a backup that is meant to hand the
+        group back. ``first_instances`` holds the first instance of each group in the file.
+        """
+        nodes = parse_nodes(self._nodes)
+        own_priority = _read_priority(self._settings, instance)
+        is_backup = self._settings.use_value(instance, "state").upper() == "BACKUP"
+        if own_priority is None or "=" in self._nodes[0]:
+            return nodes
+        explicit = {
+            name: _host_specific_priority(settings, instance, own_priority)
+            for name, settings in self._other_settings.items()
+        }
+        if any(entry.name in ("nopreempt", "preempt_delay") for entry in instance.children):
+            is_backup = False  # both options require state BACKUP on every node
+        highest = self._highest_of_active_active(first_instances)
+        if highest is not None:
+            is_backup = own_priority < highest
+        for index, node in enumerate(nodes):
+            guess = own_priority + index * (_PRIORITY_STEP if is_backup else -_PRIORITY_STEP)
+            if "=" not in self._nodes[index]:
+                node["priority"] = explicit.get(node["name"]) or max(0, guess)
+        guessed = len(nodes) > 1 and not any(explicit.values())
+        if guessed and highest is not None:
+            self._result.note(
+                f"all instances have state BACKUP, so {nodes[0]['name']} is preferred only where its priority is"
+                f" {highest}, the highest in the file; compare the priorities with the other nodes' files",
+                instance.line,
+            )
+        elif guessed and is_backup:
+            self._result.note(
+                f"its state is BACKUP, so the other nodes come before {nodes[0]['name']}; --node NAME=PRIORITY says it"
+                " otherwise",
+                instance.line,
+            )
+        return nodes
+
+    def _highest_of_active_active(self, first_instances: Sequence[ConfigEntry]) -> int | None:
+        """Return the highest priority if all groups start as BACKUP and differ only in their priorities."""
+        if any(self._settings.use_value(instance, "state").upper() == "MASTER" for instance in first_instances):
+            return None
+        priorities = {
+            priority
+            for instance in first_instances
+            if (priority := _read_priority(self._settings, instance)) is not None
+        }
+        return max(priorities) if len(priorities) > 1 else None
+
+    def report_conflicts(self, instances: Sequence[ConfigEntry]) -> None:
+        """Report instances of a sync group whose priority differs from that of the first, which is the one used."""
+        first, *rest = instances
+        priority = _read_priority(self._settings, first)
+        for instance in rest:
+            self._settings.use_value(instance, "state")
+            if _read_priority(self._settings, instance) not in (None, priority):
+                setting = self._settings.use_last(instance, "priority")
+                assert setting is not None, "it has a value"
+                self._settings.skip(setting, f"they move together: the priority of {first.words[1]} counts")
+
+    def failback_delay(self, instances: Sequence[ConfigEntry]) -> str:
+        """Return the quiet time after which the group returns to the preferred node, or "" if it does not return."""
+        quiet, no_preempt = "", False
+        for instance in instances:
+            delay = clamped_duration(self._settings.use_value(instance, "preempt_delay"), 1)
+            immediate = "1s" if self._settings.use_last(instance, "preempt") is not None else ""
+            quiet = quiet or delay or immediate
+            no_preempt = self._settings.use_last(instance, "nopreempt") is not None or no_preempt
+        if not quiet and not no_preempt:
+            self._result.note(
+                "keepalived goes back to the preferred node as soon as it is there; a group stays where it is, unless"
+                " its spec.failover has failback: {quiet: 10m}",
+                instances[0].line,
+            )
+        return "" if no_preempt else quiet
+
+
+def _host_specific_priority(settings: SettingTracker, instance: ConfigEntry, own_priority: int) -> int | None:
+    """Return the priority that another node reads, or None if it does not differ from ``own_priority``."""
+    counterpart = find_same_instance(settings, instance)
+    if counterpart is None:
+        return None
+    settings.use_value(counterpart, "state")
+    priority = _read_priority(settings, counterpart)
+    return None if priority == own_priority else priority
+
+
+def _read_priority(settings: SettingTracker, instance: ConfigEntry) -> int | None:
+    text = settings.use_value(instance, "priority")
+    if text.isascii() and text.isdecimal() and len(text) < 4 and 1 <= int(text) <= 255:
+        return int(text)
+    setting = settings.use_last(instance, "priority")
+    if setting is not None:
+        settings.skip(setting, unsupported_settings.placeholder_reason(setting) or "expected a number from 1 to 255")
+    return None

@@ -1,0 +1,132 @@
+"""Track which settings the importer has used. All others are reported at the end, so no line is silently dropped."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from hasys.importing.keepalived import unsupported_settings
+from hasys.importing.keepalived.parser import ConfigEntry
+
+
+class SettingTracker:
+    """The settings of one file as one host reads it, and the translation status of each."""
+
+    def __init__(self, entries: Sequence[ConfigEntry]) -> None:
+        self.entries = entries
+        self._blocks: dict[str, list[ConfigEntry]] = {}
+        for entry in entries:
+            self._blocks.setdefault(entry.name, []).append(entry)
+        self._parents: dict[ConfigEntry, ConfigEntry] = {
+            inner: outer for outer in _walk(entries) for inner in outer.children
+        }
+        self._used: set[ConfigEntry] = set()
+        self._skip_reasons: dict[ConfigEntry, str] = {}
+
+    def blocks(self, name: str) -> list[ConfigEntry]:
+        """Return the top-level blocks called ``name``."""
+        return self._blocks.get(name, [])
+
+    def blocks_by_name(self, kind: str) -> dict[str, ConfigEntry]:
+        """Return the blocks of one kind by name. Like keepalived, use the first of each name and skip unnamed ones."""
+        by_name: dict[str, ConfigEntry] = {}
+        for entry in self.blocks(kind):
+            name = entry.words[1] if len(entry.words) > 1 else ""
+            if not name or entry.block is None:
+                self.skip_block(entry, f"keepalived skips a {kind} without a name or a block")
+            elif name in by_name:
+                self.skip_block(entry, f"{name} stands on line {by_name[name].line} already: keepalived skips this one")
+            else:
+                by_name[name] = entry
+        return by_name
+
+    def mark_used(self, entry: ConfigEntry) -> ConfigEntry:
+        """Mark a setting as translated, and return it. The settings in its block are not marked."""
+        self._used.add(entry)
+        return entry
+
+    def mark_block_used(self, entry: ConfigEntry) -> None:
+        """Mark a setting and everything in its block as translated."""
+        self._used.update(_walk([entry]))
+
+    def skip(self, entry: ConfigEntry, reason: str) -> None:
+        """Mark a setting as not translated, with a reason that only the caller knows."""
+        self._skip_reasons.setdefault(entry, reason)
+
+    def skip_block(self, entry: ConfigEntry, reason: str) -> None:
+        """Mark a setting and everything in its block as not translated."""
+        for descendant in _walk([entry]):
+            self.skip(descendant, reason)
+
+    def use_first(self, block: ConfigEntry, name: str) -> ConfigEntry | None:
+        """Mark as used and return the first setting called ``name``. For scripts, keepalived uses the first."""
+        setting = next((entry for entry in block.children if entry.name == name), None)
+        return None if setting is None else self.mark_used(setting)
+
+    def use_last(self, block: ConfigEntry, *names: str) -> ConfigEntry | None:
+        """Mark as used and return the last setting with one of ``names``, which is the one that keepalived uses."""
+        setting = next((entry for entry in reversed(block.children) if entry.name in names), None)
+        return None if setting is None else self.mark_used(setting)
+
+    def use_value(self, block: ConfigEntry, *names: str) -> str:
+        """Mark a setting as used like :meth:`use_last`, and return the word after its name, or "" if there is none."""
+        setting = self.use_last(block, *names)
+        if setting is None:
+            return ""
+        if len(setting.words) < 2:
+            self.skip(setting, "a value is missing")
+            return ""
+        if len(setting.words) > 2:
+            rest = " ".join(setting.words[2:])[:60]
+            self.skip(setting, unsupported_settings.same_line_reason(setting) or f"carried over without {rest!r}")
+        return setting.words[1]
+
+    @property
+    def used_lines(self) -> frozenset[int]:
+        """The line numbers of the settings that were used."""
+        return frozenset(entry.line for entry in self._used)
+
+    def untranslated(self) -> Iterator[tuple[int, str, str]]:
+        """Yield the line number, text and reason of each setting that was not translated."""
+        for entry in _walk(self.entries):
+            if entry in self._skip_reasons:
+                yield entry.line, self._display_text(entry), self._skip_reasons[entry]
+            elif entry not in self._used and not self._is_heading(entry):
+                yield entry.line, self._display_text(entry), self._unused_reason(entry)
+
+    def _is_heading(self, entry: ConfigEntry) -> bool:
+        """Return whether ``entry`` is a block without arguments, whose name is shown with each setting in it."""
+        return len(entry.words) == 1 and bool(entry.children)
+
+    def _display_text(self, entry: ConfigEntry) -> str:
+        parent = self._parents.get(entry)
+        prefix = f"{parent.name}: " if parent is not None and self._is_heading(parent) else ""
+        text = f"{entry.name} ..." if entry.name in unsupported_settings.SECRET_SETTINGS else entry.text or "{"
+        return f"{prefix}{text}"
+
+    def _unused_reason(self, entry: ConfigEntry) -> str:
+        parent = self._parents.get(entry)
+        siblings = parent.children if parent is not None else ()
+        effective = next((e for e in siblings if e is not entry and e.name == entry.name and e in self._used), None)
+        if effective is not None and entry.block is None and len(entry.words) > 1:
+            return f"keepalived takes the one on line {effective.line} alone"
+        inherited = ""
+        while parent is not None and not inherited:
+            inherited = "" if parent in self._used else unsupported_settings.block_reason(parent)
+            inherited = f"see line {parent.line}" if parent in self._skip_reasons else inherited
+            parent = self._parents.get(parent)
+        return unsupported_settings.skip_reason(entry, inherited)
+
+
+def _walk(entries: Sequence[ConfigEntry]) -> Iterator[ConfigEntry]:
+    """Yield every setting, including nested ones, in the order of the file."""
+    stack = list(reversed(entries))
+    while stack:
+        entry = stack.pop()
+        yield entry
+        stack += reversed(entry.children)
+
+
+def find_same_instance(settings: SettingTracker, instance: ConfigEntry) -> ConfigEntry | None:
+    """Return the instance with the same name in the file as another node reads it, or None."""
+    matches = (entry for entry in settings.blocks("vrrp_instance") if entry.words[1:2] == instance.words[1:2])
+    return next(matches, None)

@@ -1,0 +1,171 @@
+"""Translate the ``track_*`` blocks of an instance into monitors that move the group away from a failing node."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from typing import TypeAlias
+
+from hasys.api.schema import formats
+from hasys.importing.keepalived import scripts, shutdown
+from hasys.importing.keepalived.addresses import interface_fault
+from hasys.importing.keepalived.parser import ConfigEntry
+from hasys.importing.keepalived.setting_tracker import SettingTracker
+from hasys.importing.result import ImportResult, to_label
+
+_SECONDS_PATTERN = re.compile(r"\d{1,6}(\.\d{1,6})?", re.ASCII)
+_SpecBuilder: TypeAlias = Callable[[ConfigEntry], dict[str, object]]
+_FAILOVER_ACTION = {"on": "All", "action": "Failover"}
+"""A node on which the monitor fails gives up the group and becomes the last choice for it."""
+
+
+def clamped_duration(text: str, minimum: float, maximum: float = 3600.0) -> str:
+    """Return a number of seconds as a duration clamped to the bounds, or "" if ``text`` is not a number."""
+    return f"{min(maximum, max(minimum, float(text))):.6g}s" if _SECONDS_PATTERN.fullmatch(text) else ""
+
+
+class TrackTranslator:
+    """Creates the monitors of one group. An item that several of its instances track gets a single monitor."""
+
+    def __init__(
+        self,
+        result: ImportResult,
+        settings: SettingTracker,
+        group: str,
+        script_user: str,
+        read_script: shutdown.ScriptReader,
+    ) -> None:
+        self._result, self._settings, self._group, self._user = result, settings, group, script_user
+        self._read_script = read_script
+        self._scripts = settings.blocks_by_name("vrrp_script")
+        self._processes = settings.blocks_by_name("vrrp_track_process")
+        self._monitored: set[tuple[str, str]] = set()
+
+    def add(self, owner: ConfigEntry, own_interfaces: frozenset[str]) -> None:
+        """Add monitors for the items that ``owner``, an instance or a sync group, tracks.
+
+        Interfaces that carry the group's addresses need none, because hasys always monitors them.
+        """
+        for block in owner.children:
+            for tracked in block.children:
+                match block.name:
+                    case "track_script":
+                        self._add_tracked(tracked, self._scripts, self._script_spec)
+                    case "track_process":
+                        self._add_tracked(tracked, self._processes, self._process_spec)
+                    case "track_interface" if tracked.name in own_interfaces:
+                        self._settings.mark_used(tracked)
+                    case "track_interface":
+                        self._add_interface(tracked)
+
+    def _add_tracked(
+        self, tracked: ConfigEntry, definitions: Mapping[str, ConfigEntry], build_spec: _SpecBuilder
+    ) -> None:
+        """Add a monitor for a tracked script or process that is defined in ``definitions``."""
+        definition = definitions.get(tracked.name)
+        if definition is None:
+            self._settings.skip(tracked, "nothing in this file has that name: keepalived ignores it")
+        elif self._is_reversed(tracked) or self._is_reversed(self._settings.use_last(definition, "weight")):
+            self._settings.skip(tracked, "'reverse' cannot be said: turn the exit status round in a script")
+        elif (definition.name, tracked.name) in self._monitored:
+            self._settings.mark_used(tracked)
+        else:
+            spec = build_spec(definition)
+            if spec:
+                self._settings.mark_used(tracked)
+                self._settings.mark_used(definition)
+                self._monitored.add((definition.name, tracked.name))
+                self._add_monitor(tracked, spec, self._settings.use_value(definition, "weight"))
+            else:
+                self._settings.skip(tracked, f"see line {definition.line}")
+
+    def _script_spec(self, definition: ConfigEntry) -> dict[str, object]:
+        setting = self._settings.use_last(definition, "script")
+        if setting is None:
+            self._settings.skip(definition, "it names no script")
+            return {}
+        script = scripts.parse_script(setting, self._user, accepts_user=False)
+        if script.error or script.ignored_hint:
+            self._settings.skip(setting, script.error or script.ignored_hint)
+        if script.error:
+            return {}
+        run = script.to_spec()
+        user = self._settings.use_value(definition, "user")
+        if user and not formats.check_system_user(user):
+            run["user"] = user
+        for note in script.notes:
+            self._result.note(note, setting.line)
+        self._warn_about_shutdown(script, setting.line)
+        timeout = clamped_duration(self._settings.use_value(definition, "timeout"), 0.1)
+        return {
+            "script": run,
+            "interval": clamped_duration(self._settings.use_value(definition, "interval"), 0.2) or "1s",
+            **({"timeout": timeout} if timeout else {}),
+            "failures": self._read_number(definition, "fall", 1),
+        }
+
+    def _warn_about_shutdown(self, script: scripts.Script, line: int) -> None:
+        inspection = shutdown.inspect_command(script.command, self._read_script)
+        if inspection.stops_keepalived:
+            self._result.note(
+                "this check stops keepalived, which no longer moves the address, so NOTHING WILL FAIL OVER; make it"
+                " exit with status 1 instead",
+                line,
+            )
+            return
+        for path in inspection.unreadable:
+            self._result.note(
+                f"{path} cannot be read here; if it reports a failure by stopping keepalived, nothing will fail over"
+                " until it exits with status 1 instead",
+                line,
+            )
+
+    def _process_spec(self, definition: ConfigEntry) -> dict[str, object]:
+        setting = self._settings.use_last(definition, "process")
+        words = setting.words[1:] if setting is not None else ()
+        if not words:
+            self._settings.skip(setting or definition, "no process is named")
+            return {}
+        is_full_command = len(words) > 1 or self._settings.use_last(definition, "full_command") is not None
+        selector = {"pattern": " ".join(words) + "*"} if is_full_command else {"name": words[0].rpartition("/")[2]}
+        minimum, maximum = self._read_number(definition, "quorum", 1), self._read_number(definition, "quorum_max", -1)
+        bounds = {"minimum": minimum, **({"maximum": maximum} if maximum >= 0 else {})}
+        if maximum == 0:
+            bounds["minimum"] = 0
+        return {"processCount": {**selector, **bounds}, "interval": "1s", "failures": 1}
+
+    def _add_interface(self, tracked: ConfigEntry) -> None:
+        if self._is_reversed(tracked):
+            self._settings.skip(tracked, "'reverse' cannot be said: a Monitor 'script' can")
+        elif fault := interface_fault(tracked.name):
+            self._settings.skip(tracked, fault)
+        elif ("interface", tracked.name) not in self._monitored:
+            self._monitored.add(("interface", tracked.name))
+            spec = {"network": {"interfaces": [tracked.name]}, "interval": "1s", "failures": 1}
+            self._add_monitor(self._settings.mark_used(tracked), spec, "")
+        else:
+            self._settings.mark_used(tracked)
+
+    def _add_monitor(self, tracked: ConfigEntry, spec: Mapping[str, object], weight: str) -> None:
+        words = tracked.words
+        effective_weight = words[2] if words[1:2] == ("weight",) and len(words) > 2 else weight
+        # A positive weight attracts the address whenever the check succeeds, whereas Failover tries each node once.
+        action = (
+            {**_FAILOVER_ACTION, "action": "Prefer"}
+            if re.fullmatch(r"\+?0*[1-9]\d*", effective_weight, re.ASCII)
+            else _FAILOVER_ACTION
+        )
+        self._result.add("Monitor", to_label(tracked.name, "watch"), {**spec, **action}, self._group)
+        if effective_weight not in ("", "0"):
+            self._result.note(
+                "weights are not added up: where something tracked fails, the group moves to a node where it does not",
+                tracked.line,
+            )
+
+    def _read_number(self, definition: ConfigEntry, name: str, default: int) -> int:
+        text = self._settings.use_value(definition, name)
+        return min(1000, int(text)) if text.isascii() and text.isdecimal() and len(text) < 9 else default
+
+    @staticmethod
+    def _is_reversed(entry: ConfigEntry | None) -> bool:
+        return entry is not None and entry.words[-1:] == ("reverse",)

@@ -1,0 +1,364 @@
+"""Translate virtual servers into load balancers, each of which starts before the virtual IP that it serves."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Mapping, Sequence
+from http import HTTPStatus
+from typing import Any
+
+from hasys.importing.keepalived import scripts, shutdown
+from hasys.importing.keepalived.parser import ConfigEntry
+from hasys.importing.keepalived.setting_tracker import SettingTracker
+from hasys.importing.keepalived.track_rules import clamped_duration
+from hasys.importing.result import ImportResult, to_label
+from hasys.v1 import objects_pb2 as pb
+
+KEEPALIVED_CHECKER_COMMAND = ["keepalived", "--dont-fork", "--log-console", "--check"]
+"""Runs keepalived as a load balancer only: with its virtual servers, without VRRP."""
+SCHEDULERS = tuple(pb.LoadBalancerSpec.Scheduler.keys())
+FORWARDING = {"NAT": "NAT", "DR": "Direct", "TUN": "Tunnel"}
+CHECK_BLOCKS = ("TCP_CHECK", "HTTP_GET", "SSL_GET", "SMTP_CHECK", "MISC_CHECK", "DNS_CHECK", "UDP_CHECK", "PING_CHECK")
+MAX_BALANCERS_PER_ADDRESS = 64
+"""The maximum number of entries in the ``after`` list of a virtual IP."""
+_SCHEDULER_KEYS, _FORWARDING_KEYS = ("lb_algo", "lvs_sched"), ("lb_kind", "lvs_method")
+_RETRY_KEYS = ("retry", "nb_get_retry")
+_STATUS_RANGE = re.compile(r"([1-5]\d\d)(?:-([1-5]\d\d))?", re.ASCII)
+_DEFAULT_STATUSES = "200-299"
+"""The statuses that keepalived accepts without a status_code. A check of hasys would accept redirections too."""
+_MAX_STATUSES = 32
+
+
+class VirtualServerTranslator:
+    """Translates the virtual servers of one file. The groups must have been translated already."""
+
+    def __init__(
+        self, result: ImportResult, settings: SettingTracker, user: str, read_script: shutdown.ScriptReader
+    ) -> None:
+        self._result, self._settings, self._user, self._read_script = result, settings, user, read_script
+        self._servers = settings.blocks("virtual_server")
+        self._server_groups = {
+            item.words[1]: item for item in settings.blocks("virtual_server_group") if len(item.words) > 1
+        }
+        self._virtual_ips = {
+            str(ipaddress.ip_interface(item["spec"]["address"]).ip): item
+            for item in result.objects
+            if item["kind"] == "VirtualIP"
+        }
+
+    def translate(self) -> None:
+        """Translate all virtual servers or, if one cannot be translated, leave them all to keepalived.
+
+        Two load balancer managers would undo each other's changes.
+        """
+        reason = next(
+            (f"line {entry.line}: {reason}" for entry in self._servers if (reason := self._unsupported_reason(entry))),
+            "",
+        )
+        frontends = [frontend for server in self._servers for frontend in (() if reason else self._frontends(server))]
+        for address in self._virtual_ips if not reason else ():
+            if sum(frontend[0] == address for frontend in frontends) > MAX_BALANCERS_PER_ADDRESS:
+                reason = f"{address} has more than {MAX_BALANCERS_PER_ADDRESS} ports"
+        if reason:
+            self._leave_to_keepalived(reason)
+            return
+        for entry in self._server_groups.values():
+            self._settings.mark_block_used(entry)
+        for server in self._servers:
+            self._settings.mark_used(server)
+            if self._is_local_health_check(server):
+                self._add_monitor(server)
+                continue
+            spec = self._balancer_spec(server)
+            for address, port in self._frontends(server):
+                self._add_balancer(address, port, spec)
+
+    # ------------------------------------------------------------ analysis
+    def _frontends(self, server: ConfigEntry) -> list[tuple[str, int]]:
+        """Return the addresses and ports of a virtual server, omitting addresses that belong to no group."""
+        word_lists = [server.words[1:]]
+        if server.words[1:2] == ("group",):
+            word_lists = (
+                [line.words for line in self._server_groups[server.words[2]].children]
+                if self._has_server_group(server)
+                else []
+            )
+        endpoints = [_parse_endpoint(words) for words in word_lists]
+        return (
+            [endpoint for endpoint in endpoints if endpoint[0] in self._virtual_ips and endpoint[1]]
+            if all(endpoints)
+            else []
+        )
+
+    def _has_server_group(self, server: ConfigEntry) -> bool:
+        return len(server.words) > 2 and server.words[2] in self._server_groups
+
+    def _unsupported_reason(self, server: ConfigEntry) -> str:
+        """Return the reason why a virtual server cannot become a ``LoadBalancer``, or "" if it can."""
+        value = self._peek_values(server)
+        expected_count = (
+            len(self._server_groups[server.words[2]].children)
+            if server.words[1:2] == ("group",) and self._has_server_group(server)
+            else 1
+        )
+        frontends = self._frontends(server)
+        if len(frontends) != expected_count or not frontends or len({*frontends}) != expected_count:
+            return "its address and port must be one of a vrrp_instance"
+        if value(("protocol",), "TCP").upper() not in ("TCP", "UDP"):
+            return "neither TCP nor UDP"
+        if value(_SCHEDULER_KEYS, "wlc") not in SCHEDULERS or value(_FORWARDING_KEYS, "NAT").upper() not in FORWARDING:
+            return "its lb_algo or lb_kind is unknown"
+        backends = [
+            _parse_endpoint(real.words[1:], port) for real in _real_servers(server) for _, port in frontends[:1]
+        ]
+        versions = {":" in endpoint[0] for endpoint in [*backends, *frontends]}
+        if (
+            not backends
+            or not all(endpoint[0] for endpoint in backends)
+            or len(versions) > 1
+            or len({*backends}) < len(backends)
+        ):
+            return "its real servers cannot be read"
+        is_direct = value(_FORWARDING_KEYS, "NAT").upper() != "NAT"
+        if is_direct and any(port != frontend[1] for _, port in backends for frontend in frontends):
+            return "its real servers have another port, which needs lb_kind NAT"
+        return (
+            ""
+            if {endpoint[0] for endpoint in backends}.isdisjoint(frontend[0] for frontend in frontends)
+            else "it serves itself"
+        )
+
+    @staticmethod
+    def _peek_values(block: ConfigEntry) -> Any:
+        """Return a function that reads a setting of ``block`` without marking it as used."""
+
+        def value(names: Sequence[str], default: str) -> str:
+            values = [entry.words[1] for entry in block.children if entry.name in names and len(entry.words) > 1]
+            return values[-1] if values else default
+
+        return value
+
+    def _is_local_health_check(self, server: ConfigEntry) -> bool:
+        """Recognize a virtual server that is only a health check: each node's file names that node as the only real
+        server, and ``notify_down`` stops keepalived. A LoadBalancer would send all clients to the first node."""
+        reals, frontends = _real_servers(server), self._frontends(server)
+        if len(reals) != 1 or len(frontends) != 1 or self._peek_values(server)(("protocol",), "TCP").upper() != "TCP":
+            return False
+        setting = next((entry for entry in reals[0].children if entry.name == "notify_down"), None)
+        if setting is None or _parse_endpoint(reals[0].words[1:], frontends[0][1])[1] != frontends[0][1]:
+            return False
+        inspection = shutdown.inspect_command(scripts.parse_script(setting).command, self._read_script)
+        return inspection.stops_keepalived or bool(inspection.unreadable)
+
+    # ------------------------------------------------------------ translation
+    def _add_monitor(self, server: ConfigEntry) -> None:
+        """Add a ``Monitor`` for a virtual server that only checks the local node."""
+        ((address, port),), (real,) = self._frontends(server), _real_servers(server)
+        interval = clamped_duration(self._settings.use_value(server, "delay_loop"), 0.2)
+        for name in (*_SCHEDULER_KEYS, *_FORWARDING_KEYS, "protocol", "persistence_timeout"):
+            self._settings.use_last(server, name)
+        self._settings.use_last(real, "notify_down")
+        check = self._backend_spec(server, real, interval).get("check", {})
+        spec = {key: check[key] for key in ("interval", "timeout", "failures") if key in check}
+        check_port = check.get("port", port)
+        if "script" in check:
+            spec["script"] = check["script"]
+        elif (http := check.get("http")) is not None:
+            url = f"{'https' if http.get('tls') else 'http'}://127.0.0.1:{check_port}{http.get('path', '/')}"
+            spec["http"] = {
+                "url": url,
+                "statuses": http.get("statuses", []),
+                **({"insecure": True} if http.get("tls") else {}),
+            }
+        else:
+            spec["tcp"] = {"port": check_port, **check.get("tcp", {})}
+        group = self._virtual_ips[address]["metadata"]["group"]
+        self._result.add("Monitor", f"port-{port}", {**spec, "on": "All", "action": "Failover"}, group)
+        self._result.note(
+            f"the only real server, {real.words[1]}, has a notify_down and is taken to be this node itself, so a"
+            " Monitor checks each node's own service and no LoadBalancer is made; the service must listen on"
+            f" {address} and 127.0.0.1. If it is another machine, remove notify_down and import again",
+            server.line,
+        )
+
+    def _add_balancer(self, address: str, port: int, spec: Mapping[str, object]) -> None:
+        ip = self._virtual_ips[address]
+        protocol = f"{spec['protocol']}-".lower() if "protocol" in spec else ""
+        name = to_label(f"balancer-{protocol}{port}", "balancer")
+        resource_name = self._result.add(
+            "LoadBalancer", name, {"address": address, "port": port, **spec}, ip["metadata"]["group"]
+        )
+        ip["spec"]["after"] = [*ip["spec"].get("after", ()), resource_name]
+
+    def _balancer_spec(self, server: ConfigEntry) -> dict[str, object]:
+        value, spec = self._settings.use_value, dict[str, object]()
+        if value(server, "protocol").upper() == "UDP":
+            spec["protocol"] = "UDP"
+        scheduler = value(server, *_SCHEDULER_KEYS) or "wlc"
+        spec["scheduler"] = scheduler
+        if scheduler not in ("mh", "sh"):
+            self._result.note("with scheduler: mh open connections would outlive a failover", server.line)
+        spec["forwarding"] = FORWARDING[(value(server, *_FORWARDING_KEYS) or "NAT").upper()]
+        if persistence := self._settings.use_last(server, "persistence_timeout"):
+            text = persistence.words[1] if len(persistence.words) > 1 else "360"
+            if text != "0" and (time := clamped_duration(text, 1, 604_800)):
+                spec["persistence"] = f"{round(float(time[:-1]))}s"
+        interval = clamped_duration(value(server, "delay_loop"), 0.2)
+        backends = [self._backend_spec(server, item, interval) for item in _real_servers(server)]
+        checks = [item.pop("check", {}) for item in backends]
+        if checks[0] and all(check == checks[0] for check in checks):
+            spec["check"] = checks[0]
+        else:
+            backends = [
+                {**item, **({"check": check} if check else {})} for item, check in zip(backends, checks, strict=True)
+            ]
+        return {**spec, "servers": backends}
+
+    def _backend_spec(self, virtual_server: ConfigEntry, real: ConfigEntry, interval: str) -> dict[str, Any]:
+        """Return the spec of a real server, including its check."""
+        settings = self._settings
+        settings.mark_used(real)
+        address, port = _parse_endpoint(real.words[1:], -1)
+        spec: dict[str, Any] = {"address": address, **({"port": port} if port > 0 else {})}
+        weight = settings.use_value(real, "weight")
+        if weight == "0":
+            spec["drain"] = True
+        elif weight.isdecimal() and int(weight) <= 65535:
+            spec["weight"] = int(weight)
+        elif weight:
+            settings.skip(real, f"{weight[:20]!r} is no weight")
+        checks = [entry for entry in real.children if entry.name in CHECK_BLOCKS]
+        for extra in checks[1:]:
+            settings.skip_block(extra, "a server has one check: write a script that makes both")
+        retries = next(
+            (
+                text
+                for block in (*checks[:1], real, virtual_server)
+                if (text := settings.use_value(block, *_RETRY_KEYS))
+            ),
+            "",
+        )
+        check: dict[str, object] = {"interval": interval} if interval else {}
+        if retries.isdecimal() and int(retries) < 1000:
+            check["failures"] = int(retries) + 1
+        if checks:
+            check |= self._check_spec(settings.mark_used(checks[0]))
+        return {**spec, "check": check} if check else spec
+
+    def _check_spec(self, checker: ConfigEntry) -> dict[str, object]:
+        settings, spec = self._settings, dict[str, object]()
+        if timeout := clamped_duration(settings.use_value(checker, "connect_timeout", "misc_timeout"), 0.1):
+            spec["timeout"] = timeout
+        port = settings.use_value(checker, "connect_port")
+        if port.isdecimal() and 0 < int(port) < 65536:
+            spec["port"] = int(port)
+        match checker.name:
+            case "TCP_CHECK":
+                spec["tcp"] = {}
+            case "SMTP_CHECK":
+                spec["tcp"] = {"expect": "220"}
+            case "HTTP_GET" | "SSL_GET":
+                spec["http"] = self._http_check_spec(checker)
+            case "MISC_CHECK":
+                spec |= self._script_check_spec(checker)
+            case _:
+                settings.skip(checker, "its port, or a ping, is asked instead: a script can ask more")
+        return spec
+
+    def _http_check_spec(self, checker: ConfigEntry) -> dict[str, object]:
+        settings, spec = self._settings, dict[str, object]()
+        urls = [entry for entry in checker.children if entry.name == "url"]
+        for extra in urls[1:]:
+            settings.skip_block(extra, "one page is asked for: a script can ask for more")
+        for url in urls[:1]:
+            settings.mark_used(url)
+            path = settings.use_value(url, "path")
+            if path.startswith("/") and len(path) < 2048:
+                spec["path"] = path
+            spec["statuses"] = self._accepted_statuses(url)
+        return {**spec, **({"tls": True} if checker.name == "SSL_GET" else {})}
+
+    def _accepted_statuses(self, url: ConfigEntry) -> list[int]:
+        """Return the union of all ``status_code`` lines, each of which lists statuses and ranges."""
+        accepted = set[int]()
+        for setting in (self._settings.mark_used(entry) for entry in url.children if entry.name == "status_code"):
+            combined = accepted.union(*map(_parse_statuses, setting.words[1:]))
+            if len(setting.words) < 2 or not all(map(_parse_statuses, setting.words[1:])):
+                self._settings.skip(setting, "expected statuses from 100 to 599, or ranges of them such as 200-299")
+            elif len(_limit_statuses(combined)) > _MAX_STATUSES:
+                self._settings.skip(setting, f"a check accepts at most {_MAX_STATUSES} statuses")
+            else:
+                accepted = combined
+        return _limit_statuses(accepted or _parse_statuses(_DEFAULT_STATUSES))
+
+    def _script_check_spec(self, checker: ConfigEntry) -> dict[str, object]:
+        path, user = (
+            self._settings.use_last(checker, "misc_path"),
+            self._settings.use_value(checker, "user") or self._user,
+        )
+        script = (
+            scripts.parse_script(path, user, accepts_user=False)
+            if path is not None
+            else scripts.Script(error="no script")
+        )
+        if script.error:
+            self._settings.skip(path or checker, script.error)
+            return {}
+        for note in script.notes:
+            self._result.note(note, checker.line)
+        return {"script": script.to_spec()}
+
+    # ------------------------------------------------------------ fallback
+    def _leave_to_keepalived(self, reason: str) -> None:
+        """Keep keepalived as the load balancer, running as an application of the group that has the addresses."""
+        server_groups = self._settings.blocks("virtual_server_group")
+        word_lists = [*(server.words[1:2] for server in self._servers)]
+        word_lists += [line.words[:1] for item in server_groups for line in item.children]
+        owners = {address: item["metadata"]["group"] for address, item in self._virtual_ips.items()}
+        groups = {owners[address] for words in word_lists for address in words if address in owners}
+        groups = groups or {item["metadata"]["name"] for item in self._result.objects if item["kind"] == "Group"}
+        if len(groups) != 1:
+            return
+        (group,) = groups
+        for server in self._servers + server_groups:
+            self._settings.mark_block_used(server)
+        ip_metadata = [item["metadata"] for item in self._virtual_ips.values()]
+        addresses = [metadata["name"] for metadata in ip_metadata if metadata["group"] == group][-64:]
+        after = {"after": addresses} if addresses else {}
+        self._result.add(
+            "Application", "load-balancer", {"run": {"command": KEEPALIVED_CHECKER_COMMAND}, **after}, group
+        )
+        self._result.note(
+            "keepalived goes on balancing, as a program of the group on its Active node; it reads its virtual servers"
+            f" from /etc/keepalived/keepalived.conf there. They are no LoadBalancer: {reason}",
+            self._servers[0].line,
+        )
+
+
+def _parse_statuses(word: str) -> set[int]:
+    """Return the statuses of ``200`` or ``401-403``, and none for any other word."""
+    match = _STATUS_RANGE.fullmatch(word)
+    return set(range(int(match[1]), int(match[2] or match[1]) + 1)) if match else set()
+
+
+def _limit_statuses(statuses: set[int]) -> list[int]:
+    """Sort the statuses. If a check cannot list them all, keep those that HTTP defines."""
+    defined = statuses & set(map(int, HTTPStatus))
+    return sorted(defined if len(statuses) > _MAX_STATUSES and defined else statuses)
+
+
+def _real_servers(server: ConfigEntry) -> list[ConfigEntry]:
+    return [entry for entry in server.children if entry.name == "real_server"]
+
+
+def _parse_endpoint(words: Sequence[str], default_port: int = 0) -> tuple[str, int]:
+    """Return the address and port in ``words``, or ``("", 0)`` if they are invalid."""
+    port = words[1] if len(words) > 1 else ""
+    try:
+        address = str(ipaddress.ip_address(words[0] if words else ""))
+    except ValueError:
+        return "", 0
+    if port and not (port.isascii() and port.isdecimal() and int(port[:6]) < 65536):
+        return "", 0
+    return address, int(port or 0) or default_port

@@ -1,0 +1,128 @@
+"""The ``arbiter`` policy: which locks a node claims on the shared disk, and which groups it takes over.
+
+The Active has a lock for each of its groups. It acquires the lock while a grant names the group, and the lock lets it
+continue without grants. The peer takes a lock over when the Active's block stops changing.
+
+The disk protocol is in :mod:`hasys.lease.disk_lock`, the rights that a lock confers are in :mod:`hasys.lease.rights`, and
+the design is in docs/decisions/0012. This module does no I/O: the caller passes the time, and reads and writes the
+disk.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from hasys.lease.disk_lock import ClaimBlock, DiskRound
+from hasys.lease.effects import Effect
+from hasys.lease.holder import LeaseHolder
+from hasys.lease.rights import ExtendedBy, Right
+from hasys.model.farms import farm_of, instance_name, is_instance
+
+ROUNDS_PER_LIFETIME = 8
+"""The number of disk rounds within the lifetime of a lock."""
+_DISTANT_PAST = float("-inf")
+
+
+class ArbiterLocks:
+    """Manages the arbiter locks of one lease holder.
+
+    Pass the ``up_to_date`` value that an earlier guard saved during this boot of the machine.
+    """
+
+    def __init__(self, holder: LeaseHolder, *, up_to_date: bool = False) -> None:
+        self.holder, self.claim_table = holder, holder.claim_table
+        self.up_to_date = up_to_date
+        """Whether this node knew everything that the peer knew at their last contact.
+
+        That requires that a leader has answered since the machine booted, that the peer's block has changed on this
+        same disk, and that the peer has not continued without quorum since.
+        """
+        self._lost_at = _DISTANT_PAST
+        """When a lock was last lost. A grant from before that time says nothing about what the peer has done since."""
+        self.standbys: Mapping[str, float] = {}
+        """The groups that this node would take over, each with the seconds that it may outlive its lock on the peer."""
+
+    def next_block(self, now: float) -> ClaimBlock | None:
+        """Return the block to write before the next read, or None if the round should only read."""
+        if self.claim_table.loaded:
+            self._update_claims(now)
+        return self.claim_table.next_block()
+
+    def on_round(self, disk_round: DiskRound, now: float) -> list[Effect]:
+        """Process the result of one disk round: give up the groups whose lock was lost and extend the others."""
+        effects = self.holder.expire(now)
+        before, owned = (
+            self.claim_table.peer_changed_at,
+            {group for group in self.claim_table.claims if self.claim_table.is_owned(group)},
+        )
+        lost = self.claim_table.on_round(disk_round, now)
+        for group in lost:
+            if group in owned and is_instance(group):  # this node's instance, or the peer's that it took over
+                group = instance_name(farm_of(group), self.holder.node)
+            effects += self.holder.give_up(group, "the lock on the arbiter's disk was lost")
+        if lost:
+            self.up_to_date, self._lost_at = False, now  # the peer has the lock
+        elif self.claim_table.peer_changed_at != before != _DISTANT_PAST:
+            self._on_peer_activity(now)
+        extensions = {
+            group: self.claim_table.valid_until(group)
+            for group, held in self.holder.holdings().items()
+            if self.holder.is_extended_by(held.right, ExtendedBy.LOCK)
+            and self.claim_table.valid_until(group) > held.until > now + self.holder.fence_budget
+        }
+        return effects + self.holder.extend(extensions)
+
+    def _on_peer_activity(self, now: float) -> None:
+        if self.holder.lease_status(now)[0]:
+            self.up_to_date |= self.holder.answered_at > self._lost_at
+        elif self.holder.is_isolated(now):
+            self.up_to_date = False  # the peer continues alone, so this node's knowledge is stale
+
+    def _update_claims(self, now: float) -> None:
+        """Decide which claims the next block adds and drops."""
+        holder, table = self.holder, self.claim_table
+        to_take = {group for group in {*self.standbys, *self._peer_instances()} if self._can_take_over(group, now)}
+        taken_over = {group for group, held in holder.holdings().items() if held.right is Right.TAKEOVER}
+        desired = {*holder.tokens(), *taken_over, *to_take}
+        for group in [*table.claims]:
+            if group not in desired:
+                table.drop(group)
+        for group in sorted(desired - set(table.claims)):
+            if group in to_take:
+                table.claim(group, max(self.standbys.get(group, 0.0), holder.ttl))
+            elif group in holder.granted_groups and holder.lease_status(now)[0]:
+                table.claim(group)  # the peer has reported to the leader, so only an old lock can conflict
+            elif not table.is_claimed_by_peer(group):
+                table.claim(group, holder.ttl)
+
+    def _can_take_over(self, group: str, now: float) -> bool:
+        """Return whether the peer is inactive on both the network and the disk, and this node is up to date."""
+        holder, table = self.holder, self.claim_table
+        if table.is_owned(group) or (group in table.claims and group not in holder.tokens()):
+            return holder.is_isolated(now)
+        peer_idle = now - table.peer_changed_at >= table.lifetime
+        up_to_date = self.up_to_date and not table.is_peer_standalone(group)
+        return up_to_date and peer_idle and holder.is_isolated(now) and not holder.is_busy(group)
+
+    def _peer_instances(self) -> set[str]:
+        """Return the peer's instances of the farms that this node also serves."""
+        peer = self.claim_table.peer
+        own = filter(is_instance, self.holder.holdings())
+        return {instance_name(farm_of(group), peer.node) for group in own} if peer is not None else set()
+
+    def owns_whole_farm(self, farm: str, now: float) -> bool:
+        """Return whether this node has the lock of the peer's farm instance, and so serves every client of the farm."""
+        peer_instance = next((group for group in self._peer_instances() if farm_of(group) == farm), "")
+        return (
+            self.holder.is_isolated(now)
+            and self.claim_table.valid_until(peer_instance) - self.holder.fence_budget > now
+        )
+
+    def won_groups(self, now: float) -> list[str]:
+        """Return the groups that no node runs and whose lock this node has.
+
+        Pass them to :meth:`LeaseHolder.take_over`.
+        """
+        holder = self.holder
+        locked = [g for g in self.standbys if self.claim_table.valid_until(g) - holder.fence_budget > now]
+        return [group for group in locked if holder.is_isolated(now) and not holder.is_busy(group)]

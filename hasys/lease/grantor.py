@@ -1,0 +1,432 @@
+"""The leader's side of the lease protocol: which groups a node may act for, and until when.
+
+This module does no I/O; the caller passes the time. The safety argument is in docs/architecture ("Why two nodes never
+hold a group") and in docs/decisions/0002. The simulation in tests/sim/grants runs this same code.
+
+The rules use three times. ``t_q`` is the send time of the heartbeat round that proves a grant. After ``silent_since``,
+the voters of this leader answered no earlier leader (both are in :class:`~hasys.lease.node_facts.LeadershipProof`).
+``over(ttl)`` is how long the local clock must run until a TTL has elapsed on every other clock.
+
+A grant to a node names a group at epoch E only if all of the following rules hold. :meth:`Grantor._verdict` first
+checks the conditions that only an event can change, and then those that change with time.
+
+1.  The applied state assigns the group to the node at E. Alternatively, the node is the previous holder at E, is not
+   revoked, and reports E as held in the keep-alive being answered, which lets it stop gracefully.
+2.  No other node can hold the group by a grant of *this* leader. Every other grant that named the group has either
+   expired, counted ``over(ttl)`` from its ``t_q``, or been released by the guard that received it. While the previous
+   holder is not revoked, only its release counts and the expiry of its grant does not.
+3.  No other node can hold the group by a grant of an *earlier* leader. Either those grants have expired, at
+   ``silent_since + over(ttl_max)``, or the node itself reports the group as held at E. A release proves nothing about
+   what earlier leaders granted to other nodes. Resources that can outlive a grant, such as programs and mounts, are
+   waited for on every recorded former holder until that node is known to be clear of them.
+4.  No other node holds the group by a self-renewing quorum override (docs/decisions/0005). Overrides that this store
+   learned of before it became the leader count too, because a guard renews an override only after it has reported the
+   override to every store.
+5.  No other reachable node reports that something of the group is still running or mounted there. The leader believes a
+   live guard regardless of the time. If a guard becomes unreachable after such a report, the leader waits for as long
+   as the resources may outlive that report, whichever boot of the guard sent it and whichever leader received it.
+
+If the node to which E belongs reports the group as held at E, rule 2 is satisfied as well, because the leader that
+first named E ensured that every lower epoch had ended. A keep-alive counts for these rules only if it confirms a grant
+of this leader's own term, which proves that it was sent after the election. Any other keep-alive may be old and is
+answered with a probe.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Collection, Mapping, Sequence, Set
+from dataclasses import dataclass
+
+from hasys.lease.assignments import Assignments, GroupAssignment
+from hasys.lease.farms import FarmGrantor
+from hasys.lease.heartbeat_alignment import aligned_period
+from hasys.lease.node_facts import LeadershipProof, NodeFacts, has_relevant_change
+from hasys.lease.possible_holders import GrantRecord, GuardRecord, PossibleHolders
+from hasys.lease.rights import MAJORITY, FreedBy, policy_wire_name
+from hasys.lease.wire import DatagramRefused, Grant, GroupEpoch, KeepAlive
+from hasys.model.timing import Timing, with_drift
+
+MAX_HANDOVERS = 4_096
+"""The maximum number of unread handovers that are retained for the history."""
+_NEVER = float("inf")
+
+
+@dataclass(frozen=True, slots=True)
+class GrantVerdict:
+    """Whether a grant may name a group now.
+
+    If not, ``retry_at`` is the time at which that may change without an event, or infinity if only an event can change
+    it.
+    """
+
+    grantable: bool
+    retry_at: float = 0.0
+
+
+GRANTABLE = GrantVerdict(True)
+WAIT_FOR_EVENT = GrantVerdict(False, _NEVER)
+
+
+class Grantor(PossibleHolders):
+    """Issues the grants of one store.
+
+    ``members`` are the nodes that run a guard. ``seed_ttl`` is the TTL with which a guard that has never reached a
+    leader renews a quorum override.
+    """
+
+    def __init__(
+        self,
+        cluster: str,
+        leader: str,
+        members: Sequence[str],
+        timing: Timing,
+        ttl_max: float = 0.0,
+        *,
+        policy: str = MAJORITY,
+        seed_ttl: float = 0.0,
+    ) -> None:
+        self.cluster, self.leader, self.policy = cluster, leader, policy
+        super().__init__(members, timing, ttl_max, policy, seed_ttl)
+        self._highest_epochs: dict[str, int] = {}
+        """The highest epoch of each group that this leader has granted or seen reported as held."""
+        self._latest_expiry = self._old_ttl_expiry = -_NEVER
+        self._groups_by_node: dict[str, list[tuple[str, GroupAssignment]]] = {}
+        self._facts_changed = False
+        self._farms = FarmGrantor(
+            lambda: self._earlier_expiry(0.0), self._fenced_boots, frees_on_expiry=self.freed_by is FreedBy.EXPIRY
+        )
+        self.handovers: deque[tuple[str, str, int, float]] = deque(maxlen=MAX_HANDOVERS)
+        """The group, node, epoch and time (leader's clock) of each first grant of an epoch by this leader.
+
+        The entries feed the history. The reader removes them.
+        """
+
+    # ------------------------------------------------------------------ Leadership and timing
+    def start_term(self, proof: LeadershipProof) -> None:
+        """Start to grant in a new term. All that is known about earlier grants is ``silent_since``."""
+        self._proof = proof
+        self._grant_records.clear()
+        self._highest_epochs.clear()
+        self._farms.reset()
+        self._latest_expiry = self._old_ttl_expiry = -_NEVER
+        for guard in self._guards.values():
+            guard.reset_term()
+        self._facts_changed = True
+
+    def step_down(self) -> None:
+        """Stop granting. Existing grants expire by themselves, and the next leader waits for that."""
+        self._proof = None
+        for guard in self._guards.values():
+            guard.reset_term()
+
+    def set_timing(self, timing: Timing, ttl_max: float) -> None:
+        """Switch to another timing. ``ttl_max`` is the larger TTL for as long as grants of either timing may be
+        valid.
+        """
+        if timing.ttl != self.timing.ttl:
+            self._old_ttl_expiry = max(self._old_ttl_expiry, self._latest_expiry)
+        self.timing, self.ttl_max = timing, max(ttl_max, timing.ttl)
+        self.liveness_timing = timing.relaxed_for(self.ttl_max)
+
+    def is_timing_settled(self, now: float) -> bool:
+        """Return whether every grant with a different TTL, from this leader or an earlier one, has expired.
+
+        The second write of a timing change may then lower ``ttl_max``.
+        """
+        return self._proof is not None and now >= max(self._earlier_expiry(0.0), self._old_ttl_expiry)
+
+    # ------------------------------------------------------------------ Keep-alives and grants
+    def on_keepalive(
+        self, keepalive: KeepAlive, now: float, proof: LeadershipProof | None, assignments: Assignments
+    ) -> Grant | None:
+        """Record a verified keep-alive and return the answer, or None without a leadership proof.
+
+        Raise :class:`DatagramRefused` for an unknown node (``unknown-node``) and for a keep-alive that is not newer
+        than all earlier ones of its boot (``replayed``). Duplicated and delayed keep-alives therefore change nothing.
+        """
+        guard = self._guards.get(keepalive.node)
+        if guard is None:
+            raise DatagramRefused("unknown-node")
+        if (keepalive.retained is not None, keepalive.policy) != (
+            self.policy != MAJORITY,
+            policy_wire_name(self.policy),
+        ):
+            raise DatagramRefused("other-policy", keepalive.node)  # both sides need the same policy
+        is_leader = self._update_leadership(proof)
+        guard.accept(keepalive, now)
+        self._update_claimants(keepalive.node, guard)
+        if not is_leader:
+            return None
+        self._index_assignments(assignments)
+        assert proof is not None
+        self._track_overrides(guard, keepalive, now)
+        if keepalive.confirmed is None or keepalive.confirmed[0] != proof.term:
+            return self._issue_grant(keepalive, [], self._assigned_to(keepalive.node), now)
+        self._facts_changed |= guard.last_seen is None or now - guard.last_seen > self.liveness_timing.suspicion_timeout
+        self._facts_changed |= has_relevant_change(guard.last, keepalive)
+        guard.record_confirmed(keepalive, now)
+        if self._farms or keepalive.instances:
+            self._facts_changed |= self._farms.on_keepalive(keepalive, self._guards)
+        for group, epoch in keepalive.held:
+            self._highest_epochs[group] = max(epoch, self._highest_epochs.get(group, -1))
+        return self._answer(guard, keepalive, now)
+
+    def due_grants(
+        self, now: float, proof: LeadershipProof | None, assignments: Assignments, nodes: Collection[str] | None = None
+    ) -> list[Grant]:
+        """Return the grants to push to guards whose last grant would now name additional groups or revoke some.
+
+        If ``nodes`` is given, only those nodes are considered.
+        """
+        if not self._update_leadership(proof):
+            return []
+        self._index_assignments(assignments)
+        pushes = []
+        for guard in [g for name, g in self._guards.items() if nodes is None or name in nodes]:
+            if guard.last is None or guard.grant is None or not self._is_reachable(guard, now):
+                continue
+            named, withheld = self._classify_groups(guard, guard.last, now)
+            own = {group for group, *_ in named} | {group for group, _ in withheld}
+            continued = {group for group, _ in self._adopted_overrides(guard.last, own, now)}
+            lost = any(group not in own for group, *_ in guard.grant.groups)
+            lost = lost or any(group not in own | continued for group, _ in guard.grant.continued)
+            gained = not set(named) <= set(guard.grant.groups) or self._farms.is_due(guard.last, now)
+            if lost or (gained and self._is_confirming(guard, now)):
+                grant = self._answer(guard, guard.last, now)
+                if grant is not None:
+                    pushes.append(grant)
+        return pushes
+
+    def next_due(self, now: float, assignments: Assignments, node: str = "") -> float | None:
+        """Return the time on the leader's clock at which something withheld may become grantable without an event.
+
+        Consider only ``node``, or all nodes if it is empty. Return None if only an event can make anything grantable.
+        """
+        if self._proof is None:
+            return None
+        self._index_assignments(assignments)
+        earliest = _NEVER
+        for guard in [self._guards[node]] if node else self._guards.values():
+            if guard.last is None or not self._is_reachable(guard, now):
+                continue
+            for group, assignment in self._groups_by_node.get(guard.last.node, ()):
+                verdict = self._verdict(guard, guard.last, group, assignment, now)
+                if not verdict.grantable:
+                    earliest = min(earliest, verdict.retry_at)
+            if self._farms:
+                earliest = min(earliest, self._farms.next_due(guard.last, now))
+        return None if earliest == _NEVER else earliest
+
+    # ------------------------------------------------------------------ Queries
+    def facts(self, now: float) -> Mapping[str, NodeFacts]:
+        """Return the facts about each node. They are meaningful only on the leader."""
+        since = self._proof.silent_since if self._proof else now
+        opened = self._farms.open_buckets(now) if self._farms and self._proof is not None else {}
+        return {
+            name: g.facts(now, since, opened.get(name, {}), confirming=self._is_confirming(g, now))
+            for name, g in self._guards.items()
+        }
+
+    def watchdog_timeouts(self) -> dict[str, float]:
+        """Return the timeout in seconds of each node's armed watchdog, as its guard last reported it."""
+        return {name: g.last.health.watchdog_timeout if g.last else 0.0 for name, g in self._guards.items()}
+
+    def take_facts_changed(self) -> bool:
+        """Return whether the facts have changed materially since the last call.
+
+        A new or returning guard counts as a change, and so does a change in a guard's groups or health.
+        """
+        changed, self._facts_changed = self._facts_changed, False
+        return changed
+
+    def take_freed(self) -> set[str]:
+        """Return the nodes that may get more buckets of a farm because other nodes closed them since the last call."""
+        return self._farms.take_freed()
+
+    # ------------------------------------------------------------------ Leadership and guard liveness
+    def _update_leadership(self, proof: LeadershipProof | None) -> bool:
+        """Start or end a term according to ``proof``, and return whether this store is the leader."""
+        if proof is None:
+            if self._proof is not None:
+                self.step_down()
+            return False
+        if self._proof is None or self._proof.term != proof.term:
+            self.start_term(proof)
+        self._proof = proof
+        return True
+
+    def _is_confirming(self, guard: GuardRecord, now: float) -> bool:
+        return guard.confirmed_at is not None and now - guard.confirmed_at <= self.liveness_timing.leader_fallback
+
+    def _is_reachable(self, guard: GuardRecord, now: float) -> bool:
+        return guard.last_seen is not None and now - guard.last_seen < self.liveness_timing.ttl
+
+    # ------------------------------------------------------------------ Building grants
+    def _answer(self, guard: GuardRecord, keepalive: KeepAlive, now: float) -> Grant | None:
+        """Return a grant that names every grantable group, or a probe if the guard is not confirming grants.
+
+        The grant is recorded before it is sent.
+        """
+        if not self._is_confirming(guard, now):
+            return self._issue_grant(keepalive, [], self._assigned_to(keepalive.node), now)
+        named, withheld = self._classify_groups(guard, keepalive, now)
+        grant = self._issue_grant(keepalive, named, withheld, now, probe=False)
+        if grant is None and self.freed_by is FreedBy.FRESH_REPORT:  # peer unreachable: still show that a leader exists
+            return self._issue_grant(keepalive, [], self._assigned_to(keepalive.node), now)
+        return grant
+
+    def _issue_grant(
+        self,
+        keepalive: KeepAlive,
+        named: list[tuple[str, int, int]],
+        withheld: list[GroupEpoch],
+        now: float,
+        probe: bool = True,
+    ) -> Grant | None:
+        """Build and record a grant or a probe. Return None if its proof is already a full TTL old."""
+        proof = self._proof
+        assert proof is not None
+        age = max(0.0, now - self._proof_time(keepalive, probe=probe))
+        if age >= self.timing.ttl:
+            return None
+        continued = self._adopted_overrides(keepalive, {group for group, *_ in named}, now) + self._carried_epochs(
+            keepalive, named
+        )
+        new_epochs = [(group, epoch) for group, epoch, _ in named if epoch > self._highest_epochs.get(group, -1)]
+        self.handovers.extend((group, keepalive.node, epoch, now) for group, epoch in new_epochs)
+        for group, epoch in [*((group, epoch) for group, epoch, _ in named), *continued]:
+            self._record_grant(group, keepalive.node, keepalive.boot, epoch, proof.t_q)
+        self._latest_expiry = max(self._latest_expiry, proof.t_q + with_drift(self.timing.ttl))
+        expires_at = proof.t_q + with_drift(self.timing.ttl)
+        share_seq, shares = (
+            self._farms.grant(keepalive, now, expires_at) if keepalive.instances and not probe else (0, ())
+        )
+        guard = self._guards[keepalive.node]
+        grant = Grant(
+            self.cluster, self.leader, proof.term, keepalive.node, keepalive.seq, keepalive.nonce, proof.applied, age,
+            self.timing.ttl, tuple(named), tuple(withheld), probe,
+            aligned_period(self.timing, now - proof.t_q, guard.slot), self.timing.fence_budget, tuple(continued),
+            share_seq, shares,
+        )  # fmt: skip
+        guard.record_grant(grant, keepalive.boot, proof.t_q, now)
+        return grant
+
+    def _proof_time(self, keepalive: KeepAlive, *, probe: bool) -> float:
+        """Return the time on the leader's clock at which the basis of a grant to this guard was last known to hold.
+
+        The basis is the acknowledgement of the majority and, if the policy requires them, fresh reports from the other
+        guards.
+        """
+        assert self._proof is not None
+        if probe or self.freed_by is not FreedBy.FRESH_REPORT:
+            return self._proof.t_q
+        excess = max(0.0, self.timing.ttl - self.report_lifetime)
+        report_times = [
+            guard.report_sent_after - excess
+            for node, guard in self._guards.items()
+            if node != keepalive.node and not (guard.last is not None and self._is_fenced(node, guard.last.boot))
+        ]
+        return min([self._proof.t_q, *report_times])
+
+    def _record_grant(self, group: str, node: str, boot: str, epoch: int, t_q: float) -> None:
+        expires_at = t_q + with_drift(max(self.timing.ttl, self._overrun(group, node)))
+        self._merge_record(group, node, boot, GrantRecord(epoch, expires_at))
+        self._highest_epochs[group] = max(epoch, self._highest_epochs.get(group, -1))
+
+    def _index_assignments(self, assignments: Assignments) -> None:
+        """Index a new version of the assignments by node."""
+        if assignments is self._assignments:
+            return
+        self._assignments, self._fenced = assignments, assignments.fenced
+        self._farms.set_assignments(assignments)
+        self._groups_by_node = {}
+        for group, assignment in assignments.groups.items():
+            for node in {assignment.node, assignment.previous_node} - {""}:
+                self._groups_by_node.setdefault(node, []).append((group, assignment))
+
+    def _assigned_to(self, node: str) -> list[GroupEpoch]:
+        """Return the groups that the node may still hold by an earlier grant. A probe does not revoke these."""
+        return [
+            (group, a.epoch if a.node == node else a.previous_epoch)
+            for group, a in self._groups_by_node.get(node, ())
+            if a.node == node or not a.revoked
+        ]
+
+    def _classify_groups(
+        self, guard: GuardRecord, keepalive: KeepAlive, now: float
+    ) -> tuple[list[tuple[str, int, int]], list[GroupEpoch]]:
+        """Return the groups to name for this node, and the groups that are assigned to it but withheld."""
+        named: list[tuple[str, int, int]] = []
+        withheld: list[GroupEpoch] = []
+        for group, assignment in self._groups_by_node.get(keepalive.node, ()):
+            epoch = assignment.epoch if assignment.node == keepalive.node else assignment.previous_epoch
+            if self._verdict(guard, keepalive, group, assignment, now).grantable:
+                named.append((group, epoch, assignment.version))
+            elif assignment.node == keepalive.node:
+                withheld.append((group, epoch))
+        return named, withheld
+
+    def _adopted_overrides(self, keepalive: KeepAlive, named: Set[str], now: float) -> list[GroupEpoch]:
+        """Return the sender's quorum overrides that this leader adopts, as no other node runs or is starting the
+        group.
+        """
+        return [
+            (group, epoch)
+            for group, epoch, _ in keepalive.overrides
+            if group not in named
+            and (a := self._assignments.groups.get(group)) is not None
+            and keepalive.node in a.candidates
+            and self._guards[keepalive.node].min_epoch(keepalive.boot, group) < epoch
+            and self._others_expiry(keepalive.node, group, now, granted_only=True) <= now
+            and not any(
+                group in guard.held
+                or (group in guard.overrides and (other == a.node or other < keepalive.node != a.node))
+                for other, guard in self._guards.items()
+                if other != keepalive.node and self._is_reachable(guard, now)
+            )
+        ]
+
+    def _carried_epochs(self, keepalive: KeepAlive, named: list[tuple[str, int, int]]) -> list[GroupEpoch]:
+        """Return the groups that the sender still holds at the earlier epoch from which their new epoch continues."""
+        held = dict(keepalive.held)
+        carried = {group: self._assignments.groups[group].carried for group, *_ in named}
+        return [(group, epoch) for group, epoch in carried.items() if epoch and held.get(group) == epoch]
+
+    def _verdict(
+        self, guard: GuardRecord, keepalive: KeepAlive, group: str, assignment: GroupAssignment, now: float
+    ) -> GrantVerdict:
+        """Apply the rules in the module docstring to a group of which this node is the holder or previous holder."""
+        node = keepalive.node
+        epoch = assignment.epoch if assignment.node == node else assignment.previous_epoch
+        if max(guard.min_epoch(keepalive.boot, group), guard.overrides.get(group, (-1, False))[0]) >= epoch:
+            return WAIT_FOR_EVENT
+        reports_held = guard.held.get(group, -1) == epoch
+        if assignment.node != node:
+            superseded = assignment.revoked or not reports_held or self._highest_epochs.get(group, -1) > epoch
+            free = not superseded and self._others_expiry(node, group, now) <= now
+            return GRANTABLE if free and self._may_continue(node, group) else WAIT_FOR_EVENT
+        if reports_held:
+            return GRANTABLE if self._may_continue(node, group) else WAIT_FOR_EVENT
+        if self.freed_by is not FreedBy.EXPIRY:
+            return GRANTABLE if self._is_absent_elsewhere(node, group) else WAIT_FOR_EVENT
+        if any(self._has_unbounded_override(other, g, group) for other, g in self._claimants.items() if other != node):
+            return WAIT_FOR_EVENT
+        if (
+            assignment.previous_node not in ("", node)
+            and not assignment.revoked
+            and not self._is_released(assignment.previous_node, group, assignment)
+        ):
+            return WAIT_FOR_EVENT
+        overrun = max(
+            (seconds for other, seconds in self._former_holders(group) if other != node), default=assignment.overrun
+        )
+        lingering_until = max(
+            (self._lingering_until(other, group) for other in self._claimants if other != node), default=-_NEVER
+        )
+        grantable_at = max(self._others_expiry(node, group, now), self._earlier_expiry(overrun), lingering_until)
+        return GRANTABLE if now >= grantable_at else GrantVerdict(False, grantable_at)
+
+    def _may_continue(self, node: str, group: str) -> bool:
+        """Return whether a group that the node already holds may be granted to it again."""
+        return self.freed_by is not FreedBy.FRESH_REPORT or self._is_absent_elsewhere(node, group)

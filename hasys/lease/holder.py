@@ -1,0 +1,527 @@
+"""The guard's side of the lease protocol: what this node may act for now, and what it must give up.
+
+This module does no I/O; the caller passes the time. The guard calls :meth:`LeaseHolder.expire` at each wake-up (see
+:meth:`LeaseHolder.next_wakeup`), :meth:`LeaseHolder.make_keepalive` when a keep-alive is due, and
+:meth:`LeaseHolder.on_grant` for each verified grant. It carries out the returned effects in order.
+
+Every method that can extend a right first gives up whatever has expired, so a process that was suspended never acts on
+what it believed before the pause. The way that lease time is counted comes from Gray and Cheriton, "Leases" (SOSP
+1989).
+
+A group is held by exactly one :class:`~hasys.lease.rights.Right`. The table in that module says what extends and what
+ends each right.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
+
+from hasys.lease.disk_lock import ClaimTable
+from hasys.lease.effects import Effect, Extend, GrantIgnored, OverrideBounded, Permit, Revoke
+from hasys.lease.farm_instances import FarmInstances
+from hasys.lease.holder_state import (
+    EpochTracker,
+    HeldGroup,
+    HolderState,
+    NodeLease,
+    OwnershipTokens,
+    PlannedGroup,
+    QuorumOverride,
+    restore_held_groups,
+)
+from hasys.lease.keepalive_schedule import KeepAliveSchedule
+from hasys.lease.rights import (
+    LOCK_LIFETIME_TTLS,
+    MAJORITY,
+    RULES_BY_POLICY,
+    ExtendedBy,
+    OnExpiry,
+    OnProbe,
+    Right,
+    policy_wire_name,
+)
+from hasys.lease.wire import UNKNOWN_HEALTH, Grant, GuardHealth, KeepAlive
+from hasys.model.errors import Refused
+from hasys.model.timing import Timing, format_seconds, with_drift
+
+ISOLATION_TTLS = 10
+"""The number of TTLs without a leader after which a node restarts the groups whose ownership token it has.
+
+This applies after a cold start or a suspension. The wait is long enough for a reachable peer to answer first, because
+an operator may have moved the group in the meantime.
+"""
+_NEVER = float("inf")
+_CARRIED_OVER = -1
+"""The permitted version of a group that keeps running from an earlier epoch or override until its new plan arrives."""
+_LATE_WAKEUP_SECONDS = 0.005
+"""The wake-up delay above which the reason for a revocation mentions the delay."""
+
+
+class LeaseHolder:
+    """Holds the lease of one node.
+
+    ``boot`` is different for each start of the guard, and ``nonce`` returns 64 unpredictable bits. ``restored`` is the
+    state that was saved under /run. ``remaining`` gives the time on the local clock until which the kernel still
+    carries each group's lease. A restored plan without remaining time is given up by the first call of :meth:`expire`.
+
+    In a two-node cluster, ``tokens`` holds the epoch of each ownership token that an earlier guard saved, and
+    ``taken_over`` lists the groups that it had taken over.
+    """
+
+    def __init__(
+        self,
+        cluster: str,
+        node: str,
+        stores: Sequence[str],
+        timing: Timing,
+        boot: str,
+        nonce: Callable[[], int],
+        restored: HolderState | None = None,
+        remaining: Mapping[str, float] | None = None,
+        *,
+        policy: str = MAJORITY,
+        tokens: Mapping[str, int] | None = None,
+        taken_over: Collection[str] = (),
+    ) -> None:
+        self.cluster, self.node, self.boot, self.policy = cluster, node, boot, policy
+        self.schedule = KeepAliveSchedule(stores, timing.keepalive, nonce)
+        self.rules = RULES_BY_POLICY[policy]
+        self.fence_budget = timing.fence_budget
+        self.ttl = self._seed_ttl = self._renewal_ttl = timing.ttl  # an override renews by the last; leaders rely on it
+        self.claim_table = ClaimTable(node, LOCK_LIFETIME_TTLS * timing.ttl)
+        """This node's claims on the arbiter disk (``arbiter`` policy only)."""
+        self.isolation_timeout = (
+            LOCK_LIFETIME_TTLS if self.is_extended_by(Right.TOKEN, ExtendedBy.LOCK) else ISOLATION_TTLS
+        ) * timing.ttl
+        """The seconds without a leader after which the groups that this node ran last may start again."""
+        self._awake_since: float | None = None  # local clock: the start, or the last missed deadline
+        self._newest_grant = (-1, -1)
+        self._confirmed: tuple[int, int] | None = None
+        self.answered_at = -_NEVER
+        """The time on the local clock at which a leader last answered."""
+        self.granted_groups: frozenset[str] = frozenset()  # named by the newest grant
+        self._lease = NodeLease()
+        self.previous_lease_end = -_NEVER
+        """The time on the local clock until which the previous guard had a lease."""
+        self._right_ends: dict[str, float] = {}
+        """The latest possible expiry of the right to each group that has been given up."""
+        self._tokens = OwnershipTokens(tokens or {})
+        restored = restored or HolderState({}, {})
+        self.epochs = EpochTracker(node, restored.min_epochs, restored.plans)
+        self._held = restore_held_groups(restored, remaining or {}, self._tokens.owned, taken_over)
+        self.instances = FarmInstances()
+        self.unprobed: frozenset[str] = frozenset()  # another machine may have their addresses
+        self.contested: frozenset[str] = frozenset()  # may run on a clone, so only an operator starts them
+
+    # ------------------------------------------------------------------ Time
+    def next_wakeup(self, now: float) -> float:
+        """Return the time at which to call :meth:`expire` and then, if one is due, :meth:`make_keepalive`."""
+        ends = (held.until - self.fence_budget for held in self._held.values())
+        return max(now, min(self.schedule.next_at, self._lease.next_change_at, min(ends, default=_NEVER)))
+
+    def expire(self, now: float) -> list[Effect]:
+        """Give up every group whose right expires within the fence budget.
+
+        The lease of an address expires in the kernel without any action.
+        """
+        if self._awake_since is None:
+            self._awake_since = now
+        effects: list[Effect] = []
+        for group, held in list(self._held.items()):
+            late = now - (held.until - self.fence_budget)
+            if late < 0:
+                continue
+            self._awake_since = now
+            if self.rules[held.right].on_expiry is OnExpiry.BLOCK:
+                del self._held[group]
+            else:
+                delay_note = f", overslept by {format_seconds(late)}" if _LATE_WAKEUP_SECONDS < late < _NEVER else ""
+                effects.append(self._give_up(group, f"lease ended{delay_note}"))
+        return effects + self._lease.poll(now)
+
+    def on_grant_ignored(self, now: float) -> None:
+        """Restart the wait of :meth:`is_isolated`, because a leader answered although its grant was not accepted."""
+        self._awake_since = now
+
+    def is_isolated(self, now: float) -> bool:
+        """Return whether no leader has answered for so long that the groups this node ran last may start again.
+
+        Only the time since the guard started or last missed a deadline counts.
+        """
+        since = max(now if self._awake_since is None else self._awake_since, self.answered_at)
+        return now - since >= self.isolation_timeout
+
+    # ------------------------------------------------------------------ Keep-alives
+    def make_keepalive(self, now: float, health: GuardHealth = UNKNOWN_HEALTH) -> tuple[KeepAlive, tuple[str, ...]]:
+        """Return the next keep-alive and the stores to send it to.
+
+        Call :meth:`expire` first, and read ``now`` before the keep-alive is sent.
+        """
+        seq, nonce, stores = self.schedule.advance(now)
+        message = KeepAlive(
+            self.cluster, self.node, self.boot, seq, nonce, self._confirmed,
+            None if self._confirmed is None else max(0.0, now - self.answered_at),
+            tuple((g, h.epoch) for g, h in self._held.items() if h.until > now and h.override is None),
+            self.epochs.reportable(), health,
+            tuple((g, h.epoch, h.override.self_renewing) for g, h in self._held.items() if h.override is not None),
+        )  # fmt: skip
+        if self.policy != MAJORITY:
+            held = {group: h.epoch for group, h in self._held.items()}
+            retained = {
+                **dict.fromkeys(self.claim_table.claims, 0),
+                **self._tokens.owned,
+                **held,
+                **self.epochs.fencing,
+            }
+            message = replace(message, retained=tuple(retained.items()), policy=policy_wire_name(self.policy))
+        return message, stores
+
+    def self_renew(self, now: float) -> list[Effect]:
+        """Extend every self-renewing right by another TTL.
+
+        Call this right after sending a keep-alive that reports the held groups, with the time that was read before
+        sending. A node that missed its deadline renews nothing, because :meth:`expire` has already ended its rights.
+        """
+        effects: list[Effect] = []
+        held = {group: h for group, h in self._held.items() if self.is_extended_by(h.right, ExtendedBy.SELF)}
+        extended = self.extend(
+            {g: now + self._renewal_ttl for g, h in held.items() if h.override is not None and h.override.self_renewing}
+        )
+        for group in self.overrides():
+            effects += self._permit(group, now)
+        effects += extended
+        extended = self.extend({group: now + self.ttl for group, h in held.items() if h.right is Right.TOKEN})
+        if self.is_isolated(now):
+            for group in self._tokens.owned:
+                effects += self._resume(group, now)
+        return effects + extended
+
+    def extend(self, until: Mapping[str, float]) -> list[Effect]:
+        """Extend the given groups, but never shorten a right.
+
+        The effect omits groups that are not permitted yet, because they have nothing in the kernel to extend.
+        """
+        for group, end in until.items():
+            self._held[group] = replace(self._held[group], until=max(end, self._held[group].until))
+        extended = {
+            group: self._held[group].until for group in until if self._held[group].permitted_version is not None
+        }
+        return [Extend(extended)] if extended else []
+
+    # ------------------------------------------------------------------ Grants
+    def on_grant(self, grant: Grant, now: float) -> list[Effect]:
+        """Process a verified grant.
+
+        First give up the groups that have expired in the meantime, and then those that the grant no longer names.
+        """
+        effects = self.expire(now)
+        sent = self.schedule.sent.get(grant.nonce)
+        if grant.node != self.node or grant.cluster != self.cluster:
+            return [*effects, GrantIgnored("not mine")]
+        if sent is None or sent[1] != grant.seq:
+            return [*effects, GrantIgnored("unknown nonce")]
+        if (grant.term, grant.version) < self._newest_grant:
+            return [*effects, GrantIgnored("older")]
+        self._record_answer(grant, now)
+        closing, opening = self.instances.on_grant(grant)
+        if closing:
+            effects = [*closing, *effects]
+            self.schedule.send_now(now)
+        until = sent[0] - grant.age + grant.ttl
+        effects += self._carry_over(grant)
+        effects += self._revoke_unnamed(grant)
+        if until - self.fence_budget > now:
+            self._lease.until, self._lease.epoch = max(self._lease.until, until), grant.epoch
+            effects += self._lease.poll(now)
+            effects += self._accept_groups(grant, until, now)
+        effects += opening
+        return effects if grant.probe else effects + self._drop_tokens(grant)
+
+    def _record_answer(self, grant: Grant, now: float) -> None:
+        self._newest_grant = (grant.term, grant.version)
+        self._confirmed, self.answered_at = (grant.term, grant.seq), now
+        self.granted_groups = frozenset(group for group, *_ in grant.groups)
+        self.schedule.on_grant(grant, now)
+        if grant.fence_budget > 0:
+            self.fence_budget = grant.fence_budget
+        self.ttl, self._renewal_ttl = max(self.ttl, grant.ttl), min(self._seed_ttl, grant.ttl)
+
+    def _carry_over(self, grant: Grant) -> list[Effect]:
+        """Stop self-renewal now that a leader has answered, and move running groups to their newly granted epochs.
+
+        A group keeps running under the new epoch if it is held by a quorum override or if the grant continues its old
+        epoch, because no other node held it in between.
+        """
+        effects: list[Effect] = []
+        named = {group: epoch for group, epoch, _ in grant.groups}
+        for group, held in list(self._held.items()):
+            if (
+                held.override is not None
+                and held.override.self_renewing
+                and self.is_extended_by(held.right, ExtendedBy.SELF)
+            ):
+                self._held[group] = replace(held, override=replace(held.override, self_renewing=False))
+                effects.append(OverrideBounded(group, held.epoch))
+                # A follower that knows of the override would wait for this node forever if it became the leader. Tell
+                # every store that the override has ended, but only after the last self-renewal has expired.
+                self.schedule.broadcast_at = held.until
+            if named.get(group, -1) > held.epoch and (
+                held.override is not None or (group, held.epoch) in grant.continued
+            ):
+                running = _CARRIED_OVER if held.permitted_version is not None else None
+                self._held[group] = HeldGroup(named[group], held.version, held.until, running)
+        return effects
+
+    def _revoke_unnamed(self, grant: Grant) -> list[Effect]:
+        """Give up the groups that the newest grant does not name, withhold or continue.
+
+        A grant that continues a quorum override and withholds the epoch that replaces it may arrive after the grant
+        that names that epoch, because both were built from the same version of the assignments.
+        """
+        own = {(group, epoch) for group, epoch, _ in grant.groups} | {*grant.withheld, *grant.continued}
+        return [
+            self._give_up(group, f"revoked by {grant.leader} in term {grant.term}")
+            for group, held in list(self._held.items())
+            if (group, held.epoch) not in own
+            and not (grant.probe and self.rules[held.right].on_probe is OnProbe.IGNORE)
+        ]
+
+    def _accept_groups(self, grant: Grant, until: float, now: float) -> list[Effect]:
+        """Hold, permit or extend the groups that the grant names or continues."""
+        effects: list[Effect] = []
+        extended: dict[str, float] = {}
+        for group, epoch, version in grant.groups:
+            if epoch <= self.epochs.highest_closed(group):
+                continue
+            held = self._held.get(group)
+            if held is None or held.epoch != epoch:
+                self.schedule.expedite(now)  # only a reported holder may stop gracefully
+                held = HeldGroup(
+                    epoch, version, held.until if held else until, held.permitted_version if held else None
+                )
+            if held.permitted_version is not None:
+                extended[group] = until
+            self._held[group] = replace(held, version=version, until=max(until, held.until))
+            effects += self._permit(group, now)
+        for group, epoch in grant.continued:
+            held = self._held.get(group)
+            if held is not None and held.epoch == epoch and self.is_extended_by(held.right, ExtendedBy.GRANTS):
+                extended[group] = until
+        return effects + self.extend(extended)
+
+    def _drop_tokens(self, grant: Grant) -> list[Effect]:
+        """Drop the ownership tokens of groups that this leader does not name, withhold or continue.
+
+        A group that may still be running is fenced first.
+        """
+        own = {group for group, *_ in grant.groups} | {group for group, _ in (*grant.withheld, *grant.continued)}
+        effects: list[Effect] = []
+        for group, epoch in self._tokens.owned.items():
+            in_use = group in self._held or group in self.epochs.fencing or self._tokens.dropping.get(group) == epoch
+            if group in own or in_use:
+                continue
+            plan = self.epochs.plans.get(group)
+            if plan is not None:
+                self.epochs.give_up(group, plan.epoch)
+                effects.append(Revoke(group, plan.epoch, f"revoked by {grant.leader} in term {grant.term}"))
+            else:
+                effects.append(self._tokens.drop(group))
+        return effects
+
+    def _permit(self, group: str, now: float) -> list[Effect]:
+        """Permit the group if its plan has arrived.
+
+        A quorum override permits any version that the agent planned, because there is no leader to name one.
+        """
+        held, plan = self._held[group], self.epochs.plans.get(group)
+        if (
+            plan is None
+            or plan.epoch != held.epoch
+            or group in self.epochs.fencing
+            or held.permitted_version == plan.version
+        ):
+            return []
+        if group in self.contested and held.permitted_version is None and held.override is None:
+            return []
+        if not (plan.version == held.version if held.override is None else now >= held.override.not_before):
+            return []
+        uses_tokens = Right.TOKEN in self.rules and held.right is not Right.OVERRIDE
+        right = Right.TOKEN if uses_tokens and held.right is Right.GRANT else held.right
+        self._held[group] = replace(held, version=plan.version, permitted_version=plan.version, right=right)
+        acquired = self._tokens.acquire(group, held.epoch) if uses_tokens else []
+        return [*acquired, Permit(group, held.epoch, plan.version, held.until)]
+
+    def _give_up(self, group: str, reason: str) -> Revoke:
+        held = self._held.pop(group)
+        self._right_ends[group] = held.until
+        self.instances.give_up(group)
+        self.epochs.give_up(group, held.epoch)
+        return Revoke(group, held.epoch, reason)
+
+    # ------------------------------------------------------------------ Requests from the agent
+    def register_plan(self, group: str, epoch: int, version: int, now: float) -> tuple[str, list[Effect]]:
+        """Register a plan that is already durable.
+
+        Return ``permit_state`` or ``pending``, and the effects to carry out.
+
+        Raise :class:`StaleEpoch`, without any effect, if the epoch is stale.
+        """
+        self.epochs.check(group, epoch)
+        effects = self.expire(now)
+        self.epochs.plans[group] = PlannedGroup(epoch, version)
+        if group in self._held:
+            effects += self._permit(group, now)
+        return self._current_state(group, epoch, now), effects
+
+    def permit_state(self, group: str, epoch: int, now: float) -> str:
+        """Return ``permit_state`` or ``pending`` for an action that is about to start.
+
+        May raise :class:`StaleEpoch`.
+        """
+        self.epochs.check(group, epoch)
+        return self._current_state(group, epoch, now)
+
+    def _current_state(self, group: str, epoch: int, now: float) -> str:
+        held, plan = self._held.get(group), self.epochs.plans.get(group)
+        if held is None or plan is None or held.epoch != epoch or now >= held.until - self.fence_budget:
+            return "pending"
+        return "permitted" if plan.epoch == epoch and held.permitted_version == plan.version else "pending"
+
+    def give_up(self, group: str, reason: str) -> list[Effect]:
+        """Revoke one group, for example because its address filter failed or its deadline was missed."""
+        return [self._give_up(group, reason)] if group in self._held else []
+
+    def give_up_all(self, reason: str) -> list[Effect]:
+        """Revoke every held group, for example because the agent is gone or the address filter is broken."""
+        return [self._give_up(group, reason) for group in list(self._held)]
+
+    def on_released(self, group: str, epoch: int, now: float) -> list[Effect]:
+        """Record that the group has stopped on this node and will never run here at this epoch or a lower one.
+
+        The caller must have persisted this. Every store is notified immediately. Return the effects for a newer epoch
+        that was waiting for the release.
+        """
+        self.epochs.on_released(group, epoch)
+        if group not in self.epochs.fencing:
+            self._right_ends.pop(group, None)
+        if group in self._held and self._held[group].epoch <= epoch:
+            del self._held[group]
+        self.schedule.broadcast_now(now)
+        return self._permit(group, now) if group in self._held else []
+
+    # ------------------------------------------------------------------ Operation without a majority
+    def start_override(self, group: str, epoch: int, now: float) -> QuorumOverride:
+        """Hold a group by an operator's quorum override, at an epoch that this node chose.
+
+        The caller persists the override. Nothing is permitted until all grants of earlier leaders have expired, so that
+        any node that was serving without a majority has given up by then. Raise ``Refused`` while a leader answers, and
+        :class:`StaleEpoch` for a stale epoch.
+        """
+        return self._begin_override(
+            group, QuorumOverride(epoch, now + with_drift(self.ttl)), Right.OVERRIDE, now + self.ttl, now
+        )
+
+    def take_over(self, group: str, epoch: int, now: float) -> QuorumOverride:
+        """Hold a group as :meth:`start_override` does, but by the two-node policy instead of an operator's request.
+
+        Raise the same errors as :meth:`start_override`.
+        """
+        if not self.is_extended_by(Right.TAKEOVER, ExtendedBy.LOCK):
+            return self._begin_override(
+                group, QuorumOverride(epoch, now + with_drift(self.ttl)), Right.TAKEOVER, now + self.ttl, now
+            )
+        until = self.claim_table.valid_until(group)
+        if until - self.fence_budget <= now:
+            raise Refused(f"group {group}: its lock on the arbiter's disk is not here")
+        # the lock has already waited
+        return self._begin_override(group, QuorumOverride(epoch, now), Right.TAKEOVER, until, now)
+
+    def _begin_override(
+        self, group: str, override: QuorumOverride, right: Right, until: float, now: float
+    ) -> QuorumOverride:
+        if self._lease.until > now or now - self.answered_at < self.ttl:
+            reason = f"{self.schedule.leader} granted a moment ago; give the command without force"
+            raise Refused(f"there is a majority: {reason}")
+        if group in self._held or group in self.epochs.fencing:
+            raise Refused(f"group {group} is held here already, or being given up: look at 'hasys status'")
+        self.epochs.check(group, override.epoch)
+        self._held[group] = HeldGroup(override.epoch, _CARRIED_OVER, until, None, right, override)
+        self.schedule.broadcast_now(now)
+        return override
+
+    def cancel_override(self, group: str) -> None:
+        """Undo a quorum override that could not be persisted. Nothing has been reported or started under it yet."""
+        del self._held[group]
+
+    def _resume(self, group: str, now: float) -> list[Effect]:
+        """Restart a group whose ownership token this node has."""
+        plan = self.epochs.plans.get(group)
+        until = (
+            self.claim_table.valid_until(group) if self.is_extended_by(Right.TOKEN, ExtendedBy.LOCK) else now + self.ttl
+        )
+        if (
+            self.is_busy(group)
+            or plan is None
+            or plan.epoch < self._tokens.owned[group]
+            or until - self.fence_budget <= now
+        ):
+            return []
+        if group in self.contested or group in self.unprobed:
+            return []
+        self._held[group] = HeldGroup(plan.epoch, plan.version, until)
+        return self._permit(group, now)
+
+    def on_token_removed(self, group: str, epoch: int, now: float) -> None:
+        """Record that the token of this epoch has been durably deleted, and notify every store immediately."""
+        if self._tokens.on_removed(group, epoch):
+            self.schedule.broadcast_now(now)
+            held = self._held.get(group)
+            if held is not None and held.right is Right.TOKEN:  # a leader granted the group again meanwhile
+                self._held[group] = replace(held, right=Right.GRANT)
+        if group not in self._tokens.owned:
+            self.claim_table.drop(group)
+
+    # ------------------------------------------------------------------ Queries
+    def is_extended_by(self, right: Right, source: ExtendedBy) -> bool:
+        """Return whether ``source`` extends ``right`` under this node's policy."""
+        return right in self.rules and source in self.rules[right].extended_by
+
+    def is_busy(self, group: str) -> bool:
+        """Return whether the group is held or being fenced here, or its ownership token is being removed."""
+        return any(group in groups for groups in (self._held, self.epochs.fencing, self._tokens.dropping))
+
+    def tokens(self) -> Mapping[str, int]:
+        """Return the ownership tokens that must be on disk."""
+        return dict(self._tokens.owned)
+
+    def waiting_tokens(self) -> list[str]:
+        """Return the groups whose ownership token is here and that are neither running nor being given up."""
+        running = {group for group, h in self._held.items() if h.permitted_version is not None}
+        return sorted(self._tokens.owned.keys() - running - self.epochs.fencing.keys() - self._tokens.dropping.keys())
+
+    def overrides(self) -> Mapping[str, QuorumOverride]:
+        """Return the groups that are held at an epoch that this node chose itself."""
+        return {group: held.override for group, held in self._held.items() if held.override is not None}
+
+    def holdings(self) -> Mapping[str, HeldGroup]:
+        """Return the groups that this node may act for, either now or as soon as their plan arrives."""
+        return dict(self._held)
+
+    def is_carried_over(self, group: str) -> bool:
+        """Return whether the group keeps running from an earlier epoch or a quorum override until its new plan
+        arrives.
+        """
+        held = self._held.get(group)
+        return held is not None and held.permitted_version == _CARRIED_OVER
+
+    def last_right_end(self, group: str) -> float:
+        """Return the time on the local clock by which every right to run a group that was given up has expired.
+
+        Other nodes count their wait from that moment.
+        """
+        return max(self._lease.until, self.previous_lease_end, self._right_ends.get(group, -_NEVER))
+
+    def lease_status(self, now: float) -> tuple[bool, float, int]:
+        """Return whether the node's lease is valid, the seconds that remain, and its epoch."""
+        return self._lease.until > now, max(0.0, self._lease.until - now), self._lease.epoch

@@ -1,0 +1,145 @@
+"""Find the holders of a file system that are not processes. No unmount succeeds until a user removes them.
+
+Each holder is described in one line, with the command that removes it. The information comes from the kernel's own
+lists, which a hung disk cannot block.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import struct
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from hasys.linux.disks import device
+from hasys.linux.disks.device import holders, name_of, number_of
+from hasys.linux.disks.process_holders import stat_link
+from hasys.linux.disks.related_mounts import is_below
+from hasys.model.mounts import Mount
+
+BLOCK = Path("/sys/block")
+SWAPS = Path("/proc/swaps")
+FSTAB = Path("/etc/fstab")
+EXPORTS = Path("/proc/fs/nfsd/exports")
+_LOOP_GET_STATUS64 = 0x4C05  # linux/loop.h
+
+
+def loop_devices(number: str, points: Collection[str]) -> Iterator[str]:
+    """Describe each image on the disk that is attached as a loop device."""
+    for name in sorted(os.listdir(BLOCK)):
+        if name.startswith("loop"):
+            image = _backing_file(name)
+            if _is_below_any(image, points) and _is_backed_by(name, number):
+                yield f"{os.path.basename(image)} on this disk is /dev/{name}: losetup -d /dev/{name}"
+
+
+def swap_files(number: str, points: Collection[str]) -> Iterator[str]:
+    """Describe the swap space on the disk. Writes to a swap file bypass its file system."""
+    for path in _first_column(SWAPS):
+        if number and _device_number(path) == number:
+            yield f"it is swap: swapoff {path}"
+        file = stat_link(path) if _is_below_any(path, points) else None
+        if file is not None and (not number or file.device == number):
+            yield f"{path} is swap: swapoff {path}"
+
+
+def nfs_exports(points: Collection[str]) -> Iterator[str]:
+    """Describe each directory on the disk that the kernel's NFS server exports."""
+    for path in _first_column(EXPORTS):
+        if not path.startswith("#") and _is_below_any(path, points):
+            yield f"{path} is exported by NFS: exportfs -u, then exportfs -f"
+
+
+def stacked_devices(number: str) -> Iterator[str]:
+    """Describe each device that is stacked on this one."""
+    for holder in holders(number):
+        yield f"/dev/{name_of(holder)}{_mapper_name_suffix(holder)} is made of it"
+
+
+def claiming_device(number: str) -> str:
+    """Return the path of the device that has claimed this one, such as an LVM or multipath volume, or "" if none."""
+    for holder in holders(number):
+        suffix = _mapper_name_suffix(holder)
+        return f"/dev/mapper/{suffix[2:-1]}" if suffix else f"/dev/{name_of(holder)}"
+    return ""
+
+
+def automatic_mounts(number: str, point: str, table: Iterable[Mount]) -> Iterator[str]:
+    """Describe everything on this machine that mounts the disk automatically, at boot or on first access."""
+    for line in _lines(FSTAB):
+        source, directory, _, options = (*line.split(), "", "", "", "")[:4]
+        option_list = options.split(",")
+        if source.startswith("#") or ("noauto" in option_list and "x-systemd.automount" not in option_list):
+            continue
+        if _unescape(directory).rstrip("/") == point or (
+            number and _device_number(_fstab_device_path(source)) == number
+        ):
+            yield f"{source} is in {FSTAB}: take that line out"
+    if any(m.type == "autofs" and m.point == point for m in table):
+        yield f"{point} is an automount: stop and disable it"
+
+
+def _device_number(path: str) -> str:
+    """Return the number of a device under /dev, or "" for any other path, which may be on a hung file server."""
+    return number_of(path) if is_below(path, str(device.DEV)) else ""
+
+
+def _fstab_device_path(source: str) -> str:
+    """Return the path of a device in fstab(5), which may be given by a tag such as ``UUID=``."""
+    tag, equals, value = source.partition("=")
+    return f"/dev/disk/by-{tag.lower()}/{value.strip(chr(34))}" if equals and not tag.startswith("/") else source
+
+
+def _mapper_name_suffix(number: str) -> str:
+    with suppress(OSError):
+        return f" ({(device.SYS / 'dev/block' / number / 'dm/name').read_text().strip()})"
+    return ""
+
+
+def _backing_file(loop: str) -> str:
+    try:
+        return (BLOCK / loop / "loop/backing_file").read_text(errors="surrogateescape").rstrip("\n")
+    except OSError:
+        return ""
+
+
+def _is_backed_by(loop: str, number: str) -> bool:
+    """Return whether the loop device's image is on this device.
+
+    The loop device itself is queried, because the same path can name a different file in another machine's view.
+    """
+    info = bytearray(232)
+    try:
+        fd = os.open(f"/dev/{loop}", os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
+        try:
+            fcntl.ioctl(fd, _LOOP_GET_STATUS64, info)
+        finally:
+            os.close(fd)
+    except OSError:
+        return True  # cannot be queried, so trust the path
+    backing_device = struct.unpack_from("Q", info)[0]
+    return f"{os.major(backing_device)}:{os.minor(backing_device)}" == number
+
+
+def _first_column(file: Path) -> Iterator[str]:
+    """Yield the first field of each line after the header."""
+    for line in _lines(file)[1:]:
+        yield _unescape(line.split()[0])
+
+
+def _unescape(field: str) -> str:
+    """Replace the octal escapes for spaces that the kernel and fstab(5) use."""
+    return field.replace("\\040", " ")
+
+
+def _lines(file: Path) -> list[str]:
+    try:
+        return [line for line in file.read_text(errors="surrogateescape").splitlines() if line.strip()]
+    except OSError:
+        return []
+
+
+def _is_below_any(path: str, points: Collection[str]) -> bool:
+    return bool(path) and any(is_below(path, point) for point in points)

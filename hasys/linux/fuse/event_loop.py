@@ -1,0 +1,182 @@
+"""A single-threaded event loop for FUSE requests, sockets, timers and the results of worker threads."""
+
+from __future__ import annotations
+
+import heapq
+import os
+import select
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from itertools import count
+from queue import SimpleQueue
+from typing import Any, TypeAlias, TypeVar
+
+from hasys.directories import native
+from hasys.linux.fuse.async_fsync import AsyncFsync
+
+T = TypeVar("T")
+Callback = Callable[[], None]
+_Job: TypeAlias = "tuple[Callable[[], Any], Callable[[Any], None]]"
+_JobQueue: TypeAlias = "SimpleQueue[_Job | None]"
+
+READABLE, WRITABLE = select.EPOLLIN, select.EPOLLOUT
+_MAX_EVENTS = 64
+"""The maximum number of epoll events that one iteration handles."""
+
+
+class Timer:
+    """A scheduled callback that can be cancelled."""
+
+    __slots__ = ("callback",)
+
+    def __init__(self, callback: Callback) -> None:
+        self.callback: Callback | None = callback
+
+    def cancel(self) -> None:
+        """Prevent the callback from running."""
+        self.callback = None
+
+
+class EventLoop:
+    """An epoll-based event loop with a thread pool. Only :meth:`call_soon` may be called from other threads."""
+
+    def __init__(self, max_threads: int = 32) -> None:
+        self._epoll = select.epoll()
+        self._handlers: dict[int, Callable[[int], None]] = {}
+        self._timers: list[tuple[float, int, Timer]] = []
+        self._timer_sequence = count()
+        self._callbacks: deque[Callback] = deque()
+        self._wakeup_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        # edge-triggered, so the eventfd is never read
+        self.watch(self._wakeup_fd, lambda _: None, READABLE | select.EPOLLET)
+        self._max_threads = max_threads
+        self._threads: dict[_JobQueue, threading.Thread] = {}
+        self._idle: list[_JobQueue] = []
+        """The queues of the threads that wait for a job."""
+        self._backlog: deque[_Job] = deque()
+        """The jobs that wait for a thread."""
+        self.syncs: AsyncFsync | None = None
+        with suppress(OSError):
+            syncs = self.syncs = AsyncFsync() if native.DISABLED_REASON else native.extension.Syncs()
+            self.watch(syncs.fd, lambda _: syncs.done(), READABLE | select.EPOLLET)
+        self._thread_id: int | None = None
+        self._stopped = False
+
+    def watch(self, fd: int, handler: Callable[[int], None], events: int = READABLE) -> None:
+        """Call ``handler`` with the events whenever the descriptor has some. Another call replaces the registration."""
+        if fd in self._handlers:
+            self._epoll.modify(fd, events)
+        else:
+            self._epoll.register(fd, events)
+        self._handlers[fd] = handler
+
+    def unwatch(self, fd: int) -> None:
+        """Stop watching a descriptor, if it is watched. Call this before closing it."""
+        if self._handlers.pop(fd, None) is not None:
+            self._epoll.unregister(fd)
+
+    def call_later(self, seconds: float, callback: Callback) -> Timer:
+        """Schedule a callback to run once after a delay in seconds."""
+        timer = Timer(callback)
+        heapq.heappush(self._timers, (time.monotonic() + seconds, next(self._timer_sequence), timer))
+        return timer
+
+    def call_soon(self, callback: Callback) -> None:
+        """Schedule a callback for this iteration or the next. Any thread may call this."""
+        self._callbacks.append(callback)
+        if threading.get_ident() != self._thread_id:
+            os.eventfd_write(self._wakeup_fd, 1)
+
+    def run_in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
+        """Run a slow job in a thread, and pass its result to ``on_done`` in the event loop. The job must not raise."""
+        if self._idle:
+            self._idle.pop().put((job, on_done))
+        elif len(self._threads) < self._max_threads:
+            queue: _JobQueue = SimpleQueue()
+            self._threads[queue] = threading.Thread(
+                target=self._thread_main, args=(queue,), name="directories", daemon=True
+            )
+            self._threads[queue].start()
+            queue.put((job, on_done))
+        else:
+            self._backlog.append((job, on_done))
+
+    def _thread_main(self, queue: _JobQueue) -> None:
+        """Run the jobs of one pool thread until it receives None."""
+        while (task := queue.get()) is not None:
+            job, on_done = task
+            self.call_soon(partial(self._on_job_done, queue, on_done, job()))
+            del task, job, on_done  # release what they refer to while this thread waits
+
+    def _on_job_done(self, queue: _JobQueue, on_done: Callable[[Any], None], result: Any) -> None:
+        if self._backlog:
+            queue.put(self._backlog.popleft())
+        else:
+            self._idle.append(queue)
+        on_done(result)
+
+    def fsync(self, fd: int, data_only: bool, on_done: Callable[[str], None]) -> None:
+        """Start an fsync or an fdatasync. ``on_done`` receives an error message, or an empty string on success.
+
+        The caller may close the descriptor in the meantime.
+        """
+        if self.syncs is not None:
+            with suppress(OSError):  # too many in flight, or not supported by the file system
+                return self.syncs.begin(fd, data_only, on_done)
+        fd = os.dup(fd)
+
+        def job() -> str:
+            try:
+                (os.fdatasync if data_only else os.fsync)(fd)
+            except OSError as error:
+                return error.strerror or "failed"
+            finally:
+                os.close(fd)
+            return ""
+
+        return self.run_in_thread(job, on_done)
+
+    def run(self) -> None:
+        """Run the loop until :meth:`stop` is called."""
+        self._thread_id = threading.get_ident()
+        handlers, poll = self._handlers, self._epoll.poll
+        while not self._stopped:
+            for fd, events in poll(self._poll_timeout(), _MAX_EVENTS):
+                handler = handlers.get(fd)
+                if handler is not None:  # an earlier handler of this iteration may have removed it
+                    handler(events)
+            for _ in range(len(self._callbacks)):
+                self._callbacks.popleft()()
+            if self._timers:
+                self._run_due_timers()
+
+    def stop(self) -> None:
+        """Stop the loop after the current iteration."""
+        self._stopped = True
+
+    def close(self) -> None:
+        """Release the resources of a stopped loop. This waits for the jobs that are still running in threads."""
+        for queue in self._threads:
+            queue.put(None)
+        for thread in self._threads.values():
+            thread.join()
+        if self.syncs is not None:
+            self.syncs.close()
+        self._epoll.close()
+        os.close(self._wakeup_fd)
+
+    def _poll_timeout(self) -> float | None:
+        if self._callbacks:
+            return 0
+        return max(0.0, self._timers[0][0] - time.monotonic()) if self._timers else None
+
+    def _run_due_timers(self) -> None:
+        now = time.monotonic()
+        while self._timers and self._timers[0][0] <= now:
+            timer = heapq.heappop(self._timers)[2]
+            if timer.callback is not None:
+                timer.callback()

@@ -1,0 +1,110 @@
+"""Mount, unmount and abort FUSE file systems with direct system calls, so that no helper program is needed."""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from hasys.linux.fuse.protocol import MAX_IO_BYTES
+from hasys.model import mounts
+
+_NOSUID, _NODEV, _NOEXEC, _NOATIME = 2, 4, 8, 1024
+_FORCE, _DETACH, _NOFOLLOW = 1, 2, 8
+_FS_TYPE = "fuse.hasys"
+DEVICE = "/dev/fuse"
+_INHERITED_FLAGS = {os.ST_NOSUID: _NOSUID, os.ST_NODEV: _NODEV, os.ST_NOEXEC: _NOEXEC}
+
+
+def mount(path: str, covered_fd: int, name: str) -> int:
+    """Mount a FUSE file system over ``path``, and return the descriptor on which its requests arrive.
+
+    ``covered_fd`` is a descriptor of the directory that is being covered. The new mount inherits its nosuid, nodev and
+    noexec flags. ``name`` is the source that ``df`` and ``mount`` show.
+    """
+    device = open_device()
+    restrictions = os.fstatvfs(covered_fd).f_flag
+    flags = sum(flag for statvfs_flag, flag in _INHERITED_FLAGS.items() if restrictions & statvfs_flag)
+    options = f"fd={device},rootmode=40000,user_id=0,group_id=0,allow_other,default_permissions,max_read={MAX_IO_BYTES}".encode()
+    try:
+        _call_libc("mount", name.encode(), os.fsencode(path), _FS_TYPE.encode(), ctypes.c_ulong(flags), options)
+    except OSError:
+        os.close(device)
+        raise
+    return device
+
+
+def open_device() -> int:
+    """Open a new FUSE connection, which lasts until its descriptor is closed. Raises ``OSError`` with the remedy."""
+    try:
+        device = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC | os.O_NONBLOCK)
+    except OSError as error:
+        raise OSError(error.errno, f"{DEVICE}: {error.strerror}: the kernel needs its module fuse") from None
+    return device
+
+
+def unmount(path: str) -> None:
+    """Unmount a file system. Raises ``OSError`` with EBUSY while a program is using it."""
+    _call_libc("umount2", os.fsencode(path), _NOFOLLOW)
+
+
+def abort_connection(path: str) -> None:
+    """Fail all current and future requests. The mount stays, so that no program can reach the directory underneath."""
+    _force(path, 0)
+
+
+def force_unmount(path: str) -> None:
+    """Fail all requests and remove the mount.
+
+    Call this only once its users are dead, because they would otherwise write to the directory underneath.
+    """
+    _force(path, _DETACH)
+
+
+def _force(path: str, flags: int) -> None:
+    """Force-unmount the topmost mount at the path only if it belongs to hasys, even during a concurrent unmount.
+
+    The open descriptor keeps the mount busy, so without ``_DETACH`` the connection is aborted but the mount stays.
+    """
+    try:
+        top = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    except FileNotFoundError:
+        return
+    try:
+        fdinfo = Path(f"/proc/self/fdinfo/{top}").read_text("ascii")
+        mount_id = int(fdinfo.partition("mnt_id:")[2].split()[0])
+        if any(entry.id == mount_id and entry.type == _FS_TYPE for entry in _mount_table()):
+            _call_libc("umount2", f"/proc/self/fd/{top}".encode(), _FORCE | flags)
+    except OSError as e:
+        if e.errno not in (errno.EINVAL, errno.EBUSY):  # another process was faster, or the mount stays as intended
+            raise
+    finally:
+        os.close(top)
+
+
+def mount_points(inside: str = "/") -> list[str]:
+    """Return the mount points of hasys file systems at or below ``inside``, deepest first."""
+    return [entry.point for entry in mounts.mounts_under(_mount_table(), inside) if entry.type == _FS_TYPE]
+
+
+def raise_read_ahead(path: str) -> None:
+    """Raise the read-ahead from FUSE's default of 128 KiB to the request size.
+
+    Call this only after the reply to INIT.
+    """
+    entry = mounts.mount_at(_mount_table(), path)
+    if entry is not None and entry.type == _FS_TYPE:
+        with suppress(OSError):  # not permitted in some containers; reads are then slower
+            Path(f"/sys/class/bdi/{entry.device}/read_ahead_kb").write_text(str(MAX_IO_BYTES >> 10), "ascii")
+
+
+def _mount_table() -> tuple[mounts.Mount, ...]:
+    return mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape"))
+
+
+def _call_libc(function: str, *arguments: object) -> None:
+    libc = ctypes.CDLL(None, use_errno=True)
+    if libc[function](*arguments) < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))

@@ -1,0 +1,1 @@
+"""User accounts, sessions and single sign-on of the web manager."""

@@ -1,0 +1,336 @@
+"""User accounts of the manager: names, passwords, one-time login links and the audit log."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import secrets
+import unicodedata
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
+
+import sqlalchemy as sa
+from argon2 import PasswordHasher
+from argon2.exceptions import InvalidHashError, VerificationError
+
+from hasys.api.schema.errors import Denied
+from hasys.manager.auth.login_throttle import LoginThrottle
+from hasys.manager.auth.sso.identity import ExternalIdentity
+from hasys.manager.database import Database
+from hasys.manager.database.tables import AUDIT_LOG, LOGIN_LINKS, USERS
+from hasys.model.errors import Conflict, NotFound, Refused
+
+LINK_VALIDITY_HOURS = 24.0
+MIN_PASSWORD_LENGTH, MAX_PASSWORD_LENGTH = 8, 1024
+"""The limits for the length of a password, in characters."""
+_MAX_NAME_LENGTH = 64
+_BAD_CREDENTIALS = "the name or the password is wrong"
+
+
+@dataclass(frozen=True, slots=True)
+class User:
+    """A user account.
+
+    ``passwordless`` is true for a user who has not set a password yet, and for one who logs in through single sign-on.
+    """
+
+    name: str
+    administrator: bool = False
+    locked: bool = False
+    passwordless: bool = False
+    last_login: float | None = None
+    language: str = ""
+    theme: str = ""
+    time_zone: str = ""
+    groups: tuple[str, ...] = ()
+    """The user's groups in the external directory, as of the latest login through that directory."""
+
+
+Authenticator = Callable[[str, str], Awaitable[ExternalIdentity | None]]
+
+
+async def _reject_login(name: str, password: str) -> ExternalIdentity | None:
+    """Authenticate no user. This is the default when no external directory is configured."""
+    return None
+
+
+class AccountStore:
+    """Stores and authenticates the users of this manager. Each cluster defines their permissions in that cluster."""
+
+    def __init__(
+        self,
+        database: Database,
+        clock: Callable[[], float],
+        monotonic: Callable[[], float],
+        authenticate: Authenticator = _reject_login,
+    ) -> None:
+        """Create the store. ``authenticate`` queries an external directory about users who have no local password."""
+        self._database = database
+        self._clock = clock
+        self._hasher = PasswordHasher()
+        self._hash_lock = asyncio.Lock()
+        """Serializes password hashing, because each hash takes 64 MiB and a noticeable fraction of a second."""
+        self._authenticate = authenticate
+        self._directory_lock = asyncio.Lock()
+        """A separate lock, so that a slow directory does not delay logins with a local password."""
+        self._throttle = LoginThrottle(monotonic)
+        self._dummy_hash = self._hasher.hash(secrets.token_hex())
+        """Verified in place of a missing hash, so that the response time does not reveal which names exist."""
+
+    def now(self) -> float:
+        """Return the wall-clock time in seconds since 1970."""
+        return self._clock()
+
+    # ------------------------------------------------------------ one-time links
+    async def create_bootstrap_link(self) -> str:
+        """Return the token of a link that creates the first administrator, or "" if an account already exists."""
+        if await self.list_users():
+            return ""
+        return await self._create_link("")
+
+    async def invite(self, name: str) -> str:
+        """Return the token of a link with which this user sets a new password. Raises ``NotFound``."""
+        await self.find(name)
+        return await self._create_link(name)
+
+    async def _create_link(self, name: str) -> str:
+        """Store and return a new token for ``name``. Earlier links for that name and all expired links are deleted."""
+        token, expires = secrets.token_urlsafe(24), self._clock() + LINK_VALIDITY_HOURS * 3600
+
+        def write(connection: sa.Connection) -> None:
+            connection.execute(
+                sa.delete(LOGIN_LINKS).where((LOGIN_LINKS.c.name == name) | (LOGIN_LINKS.c.ends < self._clock()))
+            )
+            connection.execute(sa.insert(LOGIN_LINKS).values(digest=hash_token(token), name=name, ends=expires))
+
+        await self._database.transact(write)
+        return token
+
+    async def redeem_link(self, token: str, name: str, password: str) -> User:
+        """Consume a one-time link, set the password and return the user.
+
+        ``name`` is used only for the first administrator. Any other link already identifies its user.
+        """
+        name = normalize_name(name)
+        is_valid_link = (LOGIN_LINKS.c.digest == hash_token(token)) & (LOGIN_LINKS.c.ends >= self._clock())
+
+        def read(connection: sa.Connection) -> str | None:
+            return connection.execute(sa.select(LOGIN_LINKS.c.name).where(is_valid_link)).scalar()
+
+        linked_name = await self._database.transact(read)
+        if linked_name is None:
+            raise Denied("this link was used, or is too old: ask for another one")
+        check_name(linked_name or name)
+        check_password(password, linked_name or name)
+        hashed = await self._hash_password(password)
+
+        def write(connection: sa.Connection) -> None:
+            if connection.execute(sa.delete(LOGIN_LINKS).where(is_valid_link)).rowcount != 1:
+                raise Denied("this link was used, or is too old: ask for another one")
+            if linked_name:
+                connection.execute(
+                    sa.update(USERS).where(USERS.c.name == linked_name).values(password=hashed, groups="")
+                )
+            elif connection.execute(sa.select(sa.func.count()).select_from(USERS)).scalar():
+                raise Denied("there is an administrator already: ask him for a link")
+            else:
+                connection.execute(sa.insert(USERS).values(name=name, password=hashed, administrator=True))
+
+        await self._database.transact(write)
+        return await self.find(linked_name or name)
+
+    # ------------------------------------------------------------ password login
+    async def login(self, name: str, password: str, address: str) -> User:
+        """Authenticate a user with the local password or, if there is none, through the external directory.
+
+        Raises ``Denied`` if the password is wrong or if the attempt is throttled.
+        """
+        name = normalize_name(name)
+        keys = (f"name {name}", f"address {address}")
+        async with self._hash_lock:
+            self._check_throttle(keys)
+            stored_hash = await self._database.transact(
+                lambda connection: connection.execute(sa.select(USERS.c.password).where(USERS.c.name == name)).scalar()
+            )
+            matches = await asyncio.to_thread(self._verify_password, stored_hash or self._dummy_hash, password)
+            if matches and stored_hash:
+                self._throttle.record_success(keys[0])
+                return _require_unlocked(await self.find(name))
+        identity = None
+        if not stored_hash:
+            async with self._directory_lock:
+                self._check_throttle(keys)
+                identity = await self._authenticate(name, password)
+        if identity is None:
+            self._throttle.record_failure(keys)
+            raise Denied(_BAD_CREDENTIALS)
+        self._throttle.record_success(keys[0])
+        return await self.admit_external(identity)
+
+    def _check_throttle(self, keys: Iterable[str]) -> None:
+        if (delay := self._throttle.remaining_delay(keys)) > 0:
+            raise Denied(f"too many wrong attempts: try again in {delay:.0f} s")
+
+    async def admit_external(self, identity: ExternalIdentity) -> User:
+        """Admit a user whom an external provider has authenticated. Raises ``Denied``.
+
+        The account is created at the first login.
+        """
+        name = normalize_name(identity.name)
+        check_name(name)
+        groups = "\n".join(identity.groups)
+
+        def write(connection: sa.Connection) -> None:
+            where = USERS.c.name == name
+            stored_hash = connection.execute(sa.select(USERS.c.password).where(where)).scalar()
+            if stored_hash:  # the local account may belong to a different person with the same name
+                raise Denied(
+                    f"{name} has a password here: log in with it, or ask an administrator to delete the account"
+                )
+            if stored_hash is None:
+                connection.execute(sa.insert(USERS).values(name=name))
+            connection.execute(sa.update(USERS).where(where).values(groups=groups))
+
+        await self._database.transact(write)
+        return _require_unlocked(await self.find(name))
+
+    async def change_password(self, name: str, old: str, new: str, address: str) -> None:
+        if (await self.find(name)).passwordless:
+            raise Refused("your password is not kept here: change it where your company keeps it")
+        await self.login(name, old, address)
+        check_password(new, name)
+        hashed = await self._hash_password(new)
+        await self._database.transact(
+            lambda connection: connection.execute(sa.update(USERS).where(USERS.c.name == name).values(password=hashed))
+        )
+
+    def _verify_password(self, hashed: str, password: str) -> bool:
+        try:
+            return self._hasher.verify(hashed, _normalize_password(password)[:MAX_PASSWORD_LENGTH])
+        except (VerificationError, InvalidHashError):
+            return False
+
+    async def _hash_password(self, password: str) -> str:
+        async with self._hash_lock:
+            return await asyncio.to_thread(self._hasher.hash, _normalize_password(password))
+
+    # ------------------------------------------------------------ account administration
+    async def list_users(self) -> list[User]:
+        def read(connection: sa.Connection) -> list[User]:
+            return [_user_from_row(row) for row in connection.execute(sa.select(USERS).order_by(USERS.c.name))]
+
+        return await self._database.transact(read)
+
+    async def find(self, name: str) -> User:
+        """Return the user with this name. Raises ``NotFound``."""
+
+        def read(connection: sa.Connection) -> User | None:
+            row = connection.execute(sa.select(USERS).where(USERS.c.name == name)).first()
+            return _user_from_row(row) if row is not None else None
+
+        user = await self._database.transact(read)
+        if user is None:
+            raise NotFound(f"nobody here is called {name[:_MAX_NAME_LENGTH]!r}")
+        return user
+
+    async def put(self, user: User) -> None:
+        """Create an account, or update its ``administrator`` and ``locked`` flags.
+
+        Raises ``Refused`` for an invalid name, and ``Conflict`` if no usable administrator would remain.
+        """
+        check_name(user.name)
+        flags = {"administrator": user.administrator, "locked": user.locked}
+
+        def write(connection: sa.Connection) -> None:
+            where = USERS.c.name == user.name
+            if connection.execute(sa.update(USERS).where(where).values(**flags)).rowcount == 0:
+                connection.execute(sa.insert(USERS).values(name=user.name, **flags))
+            _require_administrator(connection)
+
+        await self._database.transact(write)
+
+    async def set_preferences(self, name: str, language: str, theme: str, time_zone: str) -> None:
+        preferences = {"language": language, "theme": theme, "time_zone": time_zone}
+        await self._database.transact(
+            lambda connection: connection.execute(sa.update(USERS).where(USERS.c.name == name).values(**preferences))
+        )
+
+    async def delete(self, name: str) -> None:
+        """Delete an account and its links. Raises ``NotFound``, or ``Conflict`` if it is the last administrator."""
+
+        def write(connection: sa.Connection) -> None:
+            if connection.execute(sa.delete(USERS).where(USERS.c.name == name)).rowcount == 0:
+                raise NotFound(f"nobody here is called {name[:_MAX_NAME_LENGTH]!r}")
+            connection.execute(sa.delete(LOGIN_LINKS).where(LOGIN_LINKS.c.name == name))
+            _require_administrator(connection)
+
+        await self._database.transact(write)
+
+    # ------------------------------------------------------------ audit log
+    async def audit(self, user_name: str, action: str, address: str) -> None:
+        """Append an entry to the audit log of the manager. Changes to a cluster are in that cluster's own events."""
+        row = {"time": self._clock(), "person": user_name, "what": action, "address": address}
+        await self._database.transact(lambda connection: connection.execute(sa.insert(AUDIT_LOG).values(**row)))
+
+    async def audit_entries(self, before: int, limit: int) -> list[sa.Row[tuple[int, float, str, str, str]]]:
+        """Return up to ``limit`` audit entries, newest first.
+
+        A nonzero ``before`` selects the entries with lower IDs.
+        """
+        query = sa.select(AUDIT_LOG).order_by(AUDIT_LOG.c.id.desc()).limit(limit)
+        if before:
+            query = query.where(AUDIT_LOG.c.id < before)
+        return await self._database.transact(lambda connection: list(connection.execute(query)))
+
+
+def _require_unlocked(user: User) -> User:
+    if user.locked:
+        raise Denied("this account is locked: ask an administrator")
+    return user
+
+
+def hash_token(secret: str) -> str:
+    """Return the SHA-256 digest under which a random secret is stored. The digest cannot be used to log in."""
+    return hashlib.sha256(secret.encode("utf-8", "replace")).hexdigest()
+
+
+def normalize_name(name: str) -> str:
+    """Return the form in which user names are compared. macOS sends Korean characters decomposed."""
+    return unicodedata.normalize("NFC", name.strip())
+
+
+def _normalize_password(password: str) -> str:
+    return unicodedata.normalize("NFKC", password)
+
+
+def check_name(name: str) -> None:
+    """Raise ``Refused`` if ``name`` is not a valid user name."""
+    if not name or len(name) > _MAX_NAME_LENGTH or not name.isprintable() or normalize_name(name) != name:
+        raise Refused(f"name: give 1 to {_MAX_NAME_LENGTH} characters, without line breaks, or spaces at the ends")
+
+
+def check_password(password: str, name: str) -> None:
+    """Raise ``Refused`` if the password has an invalid length or is trivial to guess.
+
+    There are no rules about character classes, because such rules only make users write passwords down.
+    """
+    if not MIN_PASSWORD_LENGTH <= len(_normalize_password(password)) <= MAX_PASSWORD_LENGTH:
+        raise Refused(f"password: give at least {MIN_PASSWORD_LENGTH} characters")
+    if len(set(password.lower())) < 4 or password.lower() in (name.lower() * 2, f"{name}1234".lower(), "password"):
+        raise Refused("password: this one is guessed at once: take some words that do not belong together")
+
+
+def _require_administrator(connection: sa.Connection) -> None:
+    """Raise ``Conflict`` unless an unlocked administrator with a local password exists."""
+    is_usable = USERS.c.administrator & ~USERS.c.locked & (USERS.c.password != "")
+    if not connection.execute(sa.select(sa.func.count()).select_from(USERS).where(is_usable)).scalar():
+        raise Conflict("that would leave nobody who can administer the manager: make somebody else administrator first")
+
+
+def _user_from_row(row: sa.Row[tuple[object, ...]]) -> User:
+    columns = row._mapping
+    return User(
+        columns["name"], columns["administrator"], columns["locked"], not columns["password"], columns["seen"],
+        columns["language"], columns["theme"], columns["time_zone"],
+        tuple(columns["groups"].split("\n")) if columns["groups"] else (),
+    )  # fmt: skip

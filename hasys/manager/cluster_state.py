@@ -1,0 +1,328 @@
+"""The manager's in-memory state of one cluster. The module uses no clock and no network.
+
+Each part of the state carries the revision of its last change, so that a browser receives only the differences.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping, MutableSequence
+from dataclasses import dataclass, field, replace
+from itertools import count
+from typing import TypeVar
+
+from hasys.api.client.resumable_watch import event_position
+from hasys.api.schema.access import Permissions, Role, applies_to, compute_permissions
+from hasys.api.schema.convert import format_duration
+from hasys.api.schema.kinds import Ref, ref_of, resource_in
+from hasys.manager.history.search_terms import PUBLIC_REASONS, visibility_scope
+from hasys.manager.redaction import Redactor
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model import cluster_level
+from hasys.model.records import NodeState
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as objects
+
+_Part = TypeVar("_Part")
+MAX_RECENT_EVENTS = 200
+"""The number of recent events that are held in memory for the live stream. The database has all events."""
+INITIAL_EVENTS = 20
+"""The number of recent events that a newly connected browser receives."""
+
+
+@dataclass(slots=True)
+class SentState:
+    """The revisions of a cluster's parts that one browser has received."""
+
+    revision: int = -1
+    view: int = 0
+    nodes: dict[str, int] = field(default_factory=dict)
+    groups: dict[str, int] = field(default_factory=dict)
+    event: int = 0
+    summary: pb.ClusterNews = field(default_factory=pb.ClusterNews)
+    """The summary of the cluster that was last sent."""
+
+
+@dataclass(frozen=True, slots=True)
+class GroupAcknowledgement:
+    """The acknowledgement of a group's current problem."""
+
+    event_id: int
+    """The ID of the acknowledged event in the event store."""
+    level: int
+    """The highest :func:`problem_level` that is covered. A higher one ends the acknowledgement."""
+    acknowledgement: pb.Acknowledgement
+
+    def updated_for(self, view: api.GroupView) -> GroupAcknowledgement | None:
+        """Return the acknowledgement for the group's new state, or None if the group has recovered or got worse."""
+        level = problem_level(view)
+        if level is None:
+            return self
+        return replace(self, level=level) if 0 < level <= self.level else None
+
+
+def problem_level(view: api.GroupView) -> int | None:
+    """Rate the condition of a group.
+
+    - 0: The group needs no attention.
+    - 1: The group would not survive the loss of its node.
+    - 2: A part of the group has failed.
+    - 3: The group is down.
+    - None: The group is in transition, so its level is not known yet.
+    """
+    if view.stopped:
+        return 0
+    if view.phase in ("Starting", "Stopping", "FailingOver"):
+        return None
+    if view.phase != "Running":
+        return 2 if view.phase == "Degraded" else 3
+    return 0 if view.redundant and not view.paused and view.failover_mode != "Manual" else 1
+
+
+class ClusterState:
+    """The current status, objects and recent events of one cluster."""
+
+    def __init__(self) -> None:
+        self.revision = 0
+        self._view: tuple[int, api.ClusterView] = (0, api.ClusterView())
+        self._nodes: dict[str, tuple[int, api.NodeView]] = {}
+        self._groups: dict[str, tuple[int, pb.GroupNews]] = {}
+        self._objects: dict[Ref, objects.Object] = {}
+        self._events: deque[tuple[int, objects.Event]] = deque(maxlen=MAX_RECENT_EVENTS)
+        self._rights_cache: dict[tuple[str, tuple[str, ...]], Permissions] = {}
+        """The permissions by user name and directory groups. Entries are computed on demand and cleared on changes."""
+        self.supports_users = True
+        """False if the cluster's version has no per-user permissions. Every user may then view everything."""
+        self._last_event = (0, 0)
+        self._changed_at: Mapping[str, int] = {}
+        self.acknowledgements: dict[str, GroupAcknowledgement] = {}
+        """The acknowledged problems, by group."""
+
+    @property
+    def name(self) -> str:
+        return self._view[1].name
+
+    def nodes(self) -> list[api.NodeView]:
+        """Return the current view of each node."""
+        return [view for _, view in self._nodes.values()]
+
+    def groups(self) -> list[pb.GroupNews]:
+        """Return each group in the form in which browsers receive it."""
+        return [update for _, update in self._groups.values()]
+
+    def group_views(self) -> list[api.GroupView]:
+        """Return the current view of each group."""
+        return [update.view for _, update in self._groups.values()]
+
+    def group(self, name: str) -> pb.GroupNews | None:
+        """Return the named group, or None if it does not exist."""
+        return self._groups[name][1] if name in self._groups else None
+
+    # ------------------------------------------------------------ acknowledgements
+    def restore_acknowledgements(self, stored: Mapping[str, GroupAcknowledgement]) -> None:
+        """Add the acknowledgements that the previous run of the manager stored. Newer ones take precedence."""
+        self.acknowledgements = {**stored, **self.acknowledgements}
+        for view in self.group_views():
+            self._update_group(view)
+
+    def acknowledge(self, group: str, event_id: int, acknowledgement: pb.Acknowledgement | None) -> None:
+        """Acknowledge the group's current problem. An ``acknowledgement`` of None withdraws the existing one."""
+        update = self.group(group)
+        self.acknowledgements.pop(group, None)
+        if acknowledgement is not None and update is not None and problem_level(update.view) != 0:
+            self.acknowledgements[group] = GroupAcknowledgement(
+                event_id, problem_level(update.view) or 3, acknowledgement
+            )
+        if update is not None:
+            self._update_group(update.view)
+
+    # ------------------------------------------------------------ updates from the cluster
+    def apply_status(self, status: api.StatusResponse, changed_at: Mapping[str, int] | None = None) -> None:
+        """Apply a complete status. One arrives every second and is mostly unchanged.
+
+        ``changed_at`` holds the observed times at which groups stopped or began to serve, in microseconds since 1970.
+        """
+        self._changed_at = changed_at or {}
+        view = api.ClusterView()
+        view.CopyFrom(status.cluster)
+        view.ClearField("time")  # each live message carries its own time
+        view.ClearField("commits")
+        if view != self._view[1]:
+            self._view = (self._next_revision(), view)
+        for node in status.nodes:
+            node.lease.ClearField("remaining")  # changes constantly; the node's page queries it
+            node.guard.ClearField("lag")
+            if self._is_unobserved(node):
+                node.ClearField("figures")  # the stream repeats the node's last metrics
+            if self._nodes.get(node.name, (0, None))[1] != node:
+                self._nodes[node.name] = (self._next_revision(), node)
+        self._remove_missing(self._nodes, {node.name for node in status.nodes})
+        for group in status.groups:
+            self._update_group(group)
+        self._remove_missing(self._groups, {group.name for group in status.groups})
+        for removed in self.acknowledgements.keys() - self._groups.keys():
+            del self.acknowledgements[removed]
+
+    def apply_changes(self, changes: Iterable[api.Change]) -> list[objects.Event]:
+        """Apply changes from the object watch, and return the events among them."""
+        events, groups = [], set()
+        for change in changes:
+            if change.type in (api.WatchResponse.SYNCED, api.WatchResponse.PROGRESS):
+                continue
+            ref = ref_of(change.object)
+            if ref.kind == "Event":
+                events.append(change.object.event)
+                # a restarted watch repeats all events
+                if (position := event_position(change.object.event)) > self._last_event:
+                    self._last_event = position
+                    self._events.append((self._next_revision(), change.object.event))
+                continue
+            if change.type == api.WatchResponse.DELETED:
+                self._objects.pop(ref, None)
+            else:
+                self._objects[ref] = change.object
+            if ref.kind in ("Access", "Group", "Cluster"):
+                self._rights_cache.clear()
+                self._next_revision()
+            groups.add(ref.name if ref.kind == "Group" else ref.group)
+        for name in groups & self._groups.keys():
+            self._update_group(self._groups[name][1].view)
+        return events
+
+    @property
+    def has_objects(self) -> bool:
+        return bool(self._objects)
+
+    def clear_objects(self) -> None:
+        """Drop all objects. A restarted watch delivers the existing ones again."""
+        self._objects.clear()
+
+    def _update_group(self, view: api.GroupView) -> None:
+        update = self._build_group(view)
+        if self._groups.get(view.name, (0, None))[1] != update:
+            self._groups[view.name] = (self._next_revision(), update)
+
+    def _build_group(self, view: api.GroupView) -> pb.GroupNews:
+        """Combine a group's view with its stored objects, and update or end its acknowledgement."""
+        update = pb.GroupNews(view=view)
+        if (previous := self.acknowledgements.pop(view.name, None)) and (
+            current := previous.updated_for(view)
+        ) is not None:
+            self.acknowledgements[view.name] = current
+            update.acknowledged.CopyFrom(current.acknowledgement)
+        stored = self._objects.get(Ref("Group", "", view.name))
+        if stored is not None:
+            update.labels.update(stored.group.metadata.labels)
+            update.cause = stored.group.status.assignment.cause
+            update.version = stored.group.status.resources_version
+        if (since := self._changed_since(view, stored)) is not None:
+            update.since.FromMicroseconds(since)
+        for member in view.resources:
+            obj = self._objects.get(Ref(member.kind, view.name, member.name))
+            if obj is None:
+                continue
+            if member.kind == "VirtualIP":
+                update.addresses.append(obj.virtual_ip.spec.address.partition("/")[0])
+            body = resource_in(obj)
+            for node, replica in body.status.copies.items() if body is not None else ():
+                update.replication[f"{member.name}/{node}"] = self._replica_state(node, replica.state, member)
+            for reported in member.copies:  # for a directory, the primary knows more than each replica
+                age = f", {format_duration(reported.age)} old" if reported.age.seconds else ""
+                update.replication[f"{member.name}/{reported.node}"] = f"{reported.state}{age}"
+        return update
+
+    def _is_unobserved(self, node: api.NodeView) -> bool:
+        """Return whether the node's last reports may be outdated: it is lost, or no leader receives its reports."""
+        cluster = self._view[1]
+        return node.state == NodeState.LOST or (cluster.voters > 0 and not cluster.quorum)
+
+    def _replica_state(self, name: str, reported: str, resource_view: api.ResourceView) -> str:
+        """Return the state of a node's replica. The store keeps the last report, however old it is."""
+        node = self._nodes[name][1] if name in self._nodes else api.NodeView()
+        deposed = reported == "Primary" and name != resource_view.node and node.state == NodeState.NOT_READY
+        return "Unknown" if deposed or self._is_unobserved(node) else reported
+
+    def _changed_since(self, view: api.GroupView, stored: objects.Object | None) -> int | None:
+        """Return when the group stopped serving, or began to serve without a majority. None means not applicable."""
+        times = [self._changed_at[view.name]] if view.name in self._changed_at else []
+        if not view.active and stored is not None and stored.group.status.phase not in ("Running", "Degraded"):
+            times.append(stored.group.status.phase_since.ToMicroseconds())
+        return min(filter(None, times), default=None)
+
+    def _remove_missing(self, parts: dict[str, tuple[int, _Part]], present: set[str]) -> None:
+        for name in parts.keys() - present:
+            del parts[name]
+            self._next_revision()
+
+    def _next_revision(self) -> int:
+        self.revision += 1
+        return self.revision
+
+    # ------------------------------------------------------------ authorization
+    @property
+    def is_legacy(self) -> bool:
+        """Whether some member of the cluster does not support per-user permissions yet."""
+        levels = [obj.cluster.status.level for ref, obj in self._objects.items() if ref.kind == "Cluster"]
+        return not self.supports_users or any(current < cluster_level.kind_level("Access") for current in levels)
+
+    def rights(self, user_name: str, directory_groups: tuple[str, ...] = ()) -> Permissions:
+        """Return a user's permissions as the cluster computes them. In a legacy cluster, every user is a viewer."""
+        if self.is_legacy:
+            return Permissions(Role.VIEWER)
+        key = (user_name, directory_groups)
+        if key not in self._rights_cache:
+            accesses = [obj.access for ref, obj in self._objects.items() if ref.kind == "Access"]
+            groups = [obj.group for ref, obj in self._objects.items() if ref.kind == "Group"]
+            self._rights_cache[key] = compute_permissions((obj for obj in accesses if applies_to(obj, *key)), groups)
+        return self._rights_cache[key]
+
+    def relevant_groups(self, directory_groups: Iterable[str]) -> list[str]:
+        """Return the directory groups that have permissions in this cluster. A user may be in hundreds of others."""
+        accesses = [item.access for ref, item in self._objects.items() if ref.kind == "Access"]
+        return [item for item in directory_groups if any(applies_to(access, "", (item,)) for access in accesses)]
+
+    def unused_name(self, kind: str, base: str) -> str:
+        """Return a name for a new cluster-wide object of this kind: ``base``, with a number appended if it is taken."""
+        candidates = (f"{base}-{n}" if n > 1 else base for n in count(1))
+        return next(name for name in candidates if Ref(kind, "", name) not in self._objects)
+
+    # ------------------------------------------------------------ updates for a browser
+    def changes_since(self, sent: SentState, can_see: Callable[[pb.GroupNews], bool]) -> pb.ClusterNews | None:
+        """Return the changes that a browser has not received, and record them in ``sent``.
+
+        ``can_see`` selects the groups that the user may see. The result is None if the revision is unchanged.
+        """
+        if sent.revision == self.revision:
+            return None
+        update = pb.ClusterNews()
+        if sent.view != self._view[0] or sent.revision < 0:
+            update.view.CopyFrom(self._view[1])
+            sent.view = self._view[0]
+        visible = {name: part for name, part in self._groups.items() if can_see(part[1])}
+        redactor = Redactor(self.groups() if len(visible) < len(self._groups) else (), can_see)
+        update.nodes.extend(map(redactor.redact_node, _unsent_parts(self._nodes, sent.nodes, update.gone_nodes)))
+        update.groups.extend(_unsent_parts(visible, sent.groups, update.gone_groups))
+        unsent = [event for revision, event in self._events if revision > sent.event]
+        for event in unsent if sent.event else unsent[-INITIAL_EVENTS:]:
+            if _is_event_visible(event, visible) or can_see(pb.GroupNews()):
+                update.events.append(redactor.redact_event(event))
+        sent.event = sent.revision = self.revision
+        return update
+
+
+def _unsent_parts(
+    parts: Mapping[str, tuple[int, _Part]], sent: dict[str, int], removed: MutableSequence[str]
+) -> list[_Part]:
+    """Return the parts whose revision differs from ``sent``, and update ``sent``. Add deleted names to ``removed``."""
+    for name in sent.keys() - parts.keys():
+        del sent[name]
+        removed.append(name)
+    changed = [(name, revision, part) for name, (revision, part) in parts.items() if sent.get(name) != revision]
+    sent.update((name, revision) for name, revision, _ in changed)
+    return [part for _, _, part in changed]
+
+
+def _is_event_visible(event: objects.Event, visible_groups: dict[str, tuple[int, pb.GroupNews]]) -> bool:
+    """Return whether a user who sees only ``visible_groups`` may see the event."""
+    group = visibility_scope(event)
+    return group in visible_groups if group else event.reason in PUBLIC_REASONS

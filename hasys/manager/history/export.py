@@ -1,0 +1,104 @@
+"""Export events as CSV, XLSX or JSON. Text from users and programs is never interpreted as a spreadsheet formula."""
+
+from __future__ import annotations
+
+import csv
+import io
+import json
+from collections.abc import Callable, Iterator, Sequence
+from datetime import datetime, tzinfo
+
+import xlsxwriter
+
+from hasys.api.schema.convert import format_time
+from hasys.manager.history.event_store import StoredEvent
+from hasys.manager.history.search_terms import event_group
+from hasys.util.i18n import korean_catalog
+
+MEDIA_TYPES = {
+    "csv": "text/csv; charset=utf-8",
+    "xlsx": "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
+    "json": "application/json",
+}
+_HEADERS = {
+    "en": ("Time", "Grade", "Cluster", "Group", "Node", "Event", "Text", "Cause", "Who"),
+    "ko": ("시각", "등급", "클러스터", "그룹", "노드", "이벤트", "내용", "원인", "누가"),
+}
+_KOREAN_SEVERITIES = {"Normal": "알림", "Warning": "경고", "Critical": "심각"}
+_COLUMN_WIDTHS = (22, 10, 14, 14, 12, 20, 70, 40, 20)
+_FORMULA_PREFIXES = ("=", "+", "-", "@", "\t", "\r", "\n", "\uff1d", "\uff0b", "\uff0d", "\uff20")
+"""A spreadsheet evaluates a CSV cell that starts with one of these. The last four are the full-width forms."""
+
+
+def export_events(
+    file_format: str, events: Sequence[StoredEvent], cluster_name: Callable[[str], str], zone: tzinfo, language: str
+) -> bytes:
+    """Return the events as a file in ``file_format``, which is a key of ``MEDIA_TYPES``.
+
+    ``cluster_name`` maps a cluster ID to the name that is shown.
+    """
+    if file_format == "json":
+        return json.dumps(
+            [_to_json_object(stored, cluster_name) for stored in events], ensure_ascii=False, indent=1
+        ).encode()
+    locale = language if language in _HEADERS else "en"
+    headers = (f"{_HEADERS[locale][0]} ({zone})", *_HEADERS[locale][1:])
+    return (_to_csv if file_format == "csv" else _to_xlsx)(headers, _table_rows(events, cluster_name, zone, locale))
+
+
+def _table_rows(
+    events: Sequence[StoredEvent], cluster_name: Callable[[str], str], zone: tzinfo, language: str
+) -> Iterator[tuple[datetime, Sequence[str]]]:
+    translate: Callable[[str], str] = korean_catalog().translate if language == "ko" else str
+    for stored in events:
+        event = stored.event
+        time = datetime.fromtimestamp(event.time.ToMilliseconds() / 1000, zone).replace(tzinfo=None)
+        severity = _KOREAN_SEVERITIES.get(event.type, event.type) if language == "ko" else event.type
+        yield time, (
+            severity, cluster_name(stored.cluster), event_group(event), event.node, event.reason, translate(event.message),
+            translate(event.cause), event.actor,
+        )  # fmt: skip
+
+
+def _to_csv(headers: Sequence[str], rows: Iterator[tuple[datetime, Sequence[str]]]) -> bytes:
+    text = io.StringIO()
+    writer = csv.writer(text)
+    writer.writerow(headers)
+    for time, cells in rows:
+        writer.writerow((time.isoformat(" ", "milliseconds"), *map(_escape_formula, cells)))
+    return text.getvalue().encode("utf-8-sig")  # Excel needs the byte order mark to decode Korean text
+
+
+def _escape_formula(cell: str) -> str:
+    return f"'{cell}" if cell.startswith(_FORMULA_PREFIXES) else cell
+
+
+def _to_xlsx(headers: Sequence[str], rows: Iterator[tuple[datetime, Sequence[str]]]) -> bytes:
+    buffer = io.BytesIO()
+    with xlsxwriter.Workbook(buffer, {"constant_memory": True}) as workbook:
+        worksheet = workbook.add_worksheet("hasys")
+        bold, time_format = (
+            workbook.add_format({"bold": True}),
+            workbook.add_format({"num_format": "yyyy-mm-dd hh:mm:ss.000"}),
+        )
+        worksheet.freeze_panes(1, 0)
+        for column, (header, width) in enumerate(zip(headers, _COLUMN_WIDTHS, strict=True)):
+            worksheet.set_column(column, column, width)
+            worksheet.write_string(0, column, header, bold)
+        row = 0
+        for row, (time, cells) in enumerate(rows, start=1):
+            worksheet.write_datetime(row, 0, time, time_format)
+            for column, cell in enumerate(cells, start=1):
+                worksheet.write_string(row, column, cell)
+        worksheet.autofilter(0, 0, row, len(headers) - 1)
+    return buffer.getvalue()
+
+
+def _to_json_object(stored: StoredEvent, cluster_name: Callable[[str], str]) -> dict[str, object]:
+    event = stored.event
+    return {
+        "time": format_time(event.time), "type": event.type, "reason": event.reason, "cluster": cluster_name(stored.cluster),
+        "group": event_group(event), "node": event.node, "message": event.message, "cause": event.cause,
+        "actor": event.actor, "epoch": event.epoch, "number": event.metadata.name,
+        "regarding": {"kind": event.regarding.kind, "name": event.regarding.name},
+    }  # fmt: skip

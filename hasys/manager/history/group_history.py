@@ -1,0 +1,194 @@
+"""Reconstruct the moves and interruptions of groups from the stored events."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from hasys.api.schema.failover_timeline import (
+    LEAD_SECONDS,
+    START_REASONS,
+    TRAIL_SECONDS,
+    Timeline,
+    build_timeline,
+    related_events,
+)
+from hasys.manager.history.event_store import EventStore, StoredEvent, TimeSpan
+from hasys.manager.history.interruptions import (
+    NODE_DOWN_REASONS,
+    NODE_UP_REASON,
+    TRANSITION_REASONS,
+    AvailabilityRecord,
+    Interval,
+    compute_absences,
+    compute_availability,
+)
+from hasys.manager.history.moves import is_move_start
+from hasys.manager.history.observations import MAX_REPORT_LAG_MICROS
+from hasys.manager.history.restarts import CONTEXTUAL_REASONS
+from hasys.manager.history.search_terms import SearchQuery, SearchTerm, event_group, field_term
+from hasys.manager.outages.log import OutageLog
+from hasys.manager.outages.tracker import Period
+from hasys.model.farms import is_instance
+from hasys.model.records import RECOVERY_JUMP
+from hasys.v1 import objects_pb2 as pb
+
+_MAX_EVENTS = 200
+"""The maximum number of events that are read for one move, or for the absences of one node."""
+_PAGE_SIZE, _MAX_PAGES = 20, 50
+"""The limits of the backward search for the last event that shows whether a group served."""
+
+
+@dataclass(frozen=True, slots=True)
+class MoveRecord:
+    """One move of a group. ``id`` is the ID of the event that started it."""
+
+    id: int
+    cluster: str
+    timeline: Timeline
+
+
+class GroupHistory:
+    """Answers queries about moves and downtime from the event store and the outage log."""
+
+    def __init__(self, events: EventStore, outages: OutageLog | None = None) -> None:
+        self._events = events
+        self._outages = outages
+
+    async def _observed_periods(self, cluster: str, span: TimeSpan) -> dict[str, list[Period]]:
+        return {} if self._outages is None else await self._outages.periods(cluster, span)
+
+    async def moves(self, search: SearchQuery, span: TimeSpan, limit: int) -> list[MoveRecord]:
+        """Return up to ``limit`` matching moves that started within the span, newest first."""
+        start_search = replace(search, required=(*search.required, reason_terms(START_REASONS)))
+        starts = await self._events.find(start_search, span, limit)
+        return [await self._load_move(start) for start in starts]
+
+    async def _load_move(self, start: StoredEvent) -> MoveRecord:
+        cluster, group = start.cluster, event_group(start.event)
+        since = start.id - round(LEAD_SECONDS * 1e6)
+        nearby = await self._events.lifecycle_events(cluster, TimeSpan(since), group, _MAX_EVENTS)
+        events = [*await self._last_transitions(cluster, group, since), *(stored.event for stored in nearby)]
+        return MoveRecord(start.id, cluster, build_timeline(start.event, _trim_later_moves(start.event, events)))
+
+    async def _last_transitions(self, cluster: str, group: str, before: int) -> list[pb.Event]:
+        """Return the last events before the given time that show whether the group served. The list may be empty.
+
+        If two sites have recently run the group, the result has the last events of each.
+        """
+        transitions: list[pb.Event] = []
+        settled: set[int] = set()
+        for _ in range(_MAX_PAGES):
+            page = await self._events.lifecycle_events(
+                cluster, TimeSpan(0, before), group, _PAGE_SIZE, newest_first=True
+            )
+            for event in (stored.event for stored in page if stored.event.reason in TRANSITION_REASONS):
+                if (generation := event.epoch // RECOVERY_JUMP) not in settled:
+                    transitions.append(event)
+                if event.reason not in CONTEXTUAL_REASONS:
+                    settled.add(generation)
+            if settled or len(page) < _PAGE_SIZE:
+                break
+            before = page[-1].id
+        return transitions[::-1]
+
+    async def availability(
+        self,
+        cluster: str,
+        span: TimeSpan,
+        serving: dict[str, bool],
+        epochs: dict[str, int],
+        include: Callable[[str], bool],
+    ) -> dict[str, AvailabilityRecord]:
+        """Return the availability of each group for which ``include`` is true, including deleted groups.
+
+        ``serving`` and ``epochs`` give the current state of the groups that exist.
+        """
+        observed = await self._observed_periods(cluster, span)
+        by_group: dict[str, list[pb.Event]] = {group: [] for group in serving}
+        for stored in await self._events.lifecycle_events(cluster, _extend_span(span, observed)):
+            by_group.setdefault(event_group(stored.event), []).append(stored.event)
+        gaps = await self._events.gaps(cluster, TimeSpan(0, span.end))
+        records = {}
+        for group in sorted(group for group in by_group if group and include(group) and not is_instance(group)):
+            events = [*await self._last_transitions(cluster, group, span.begin), *by_group[group]]
+            records[group] = await asyncio.to_thread(
+                compute_availability,
+                events,
+                span,
+                gaps,
+                serving.get(group),
+                observed.get(group, ()),
+                epochs.get(group, 0),
+            )
+        return records
+
+    async def interruptions(
+        self, cluster: str, group: str, span: TimeSpan, serving: bool | None, epoch: int
+    ) -> Sequence[Interval]:
+        """Return the intervals in which a group did not serve. ``serving`` is its current state, or None if unknown."""
+        observed = await self._observed_periods(cluster, span)
+        lifecycle = await self._events.lifecycle_events(cluster, _extend_span(span, observed), group)
+        events = [*await self._last_transitions(cluster, group, span.begin), *(stored.event for stored in lifecycle)]
+        gaps = await self._events.gaps(cluster, TimeSpan(0, span.end))
+        result = await asyncio.to_thread(
+            compute_availability, events, span, gaps, serving, observed.get(group, ()), epoch
+        )
+        return result.interruptions
+
+    async def node_absences(self, cluster: str, node: str, span: TimeSpan) -> list[Interval]:
+        """Return the intervals in which a node was lost or stopped."""
+        search = SearchQuery(
+            (
+                reason_terms((*NODE_DOWN_REASONS, NODE_UP_REASON)),
+                (SearchTerm(field_term("cluster", cluster)),),
+                (SearchTerm(field_term("node", node)),),
+            )
+        )
+        before = await self._events.find(search, TimeSpan(0, span.begin), 1)
+        within = await self._events.find(search, span, _MAX_EVENTS, oldest_first=True)
+        return compute_absences([stored.event for stored in (*before, *within)], span)
+
+
+def _extend_span(span: TimeSpan, observed: Mapping[str, Sequence[Period]]) -> TimeSpan:
+    """Extend a span to the events that explain its outages. An outage can last into the next month."""
+    ends = [period.end + MAX_REPORT_LAG_MICROS for periods in observed.values() for period in periods]
+    return TimeSpan(span.begin, max([span.end, *ends]))
+
+
+def _trim_later_moves(start: pb.Event, events: list[pb.Event]) -> list[pb.Event]:
+    """Drop the events that belong to later moves.
+
+    The events of a move arrive no more than a minute after the start of the next move.
+    """
+    later = [event for event in events if is_move_start(event) and event.epoch > start.epoch]
+    if not later:
+        return events
+    end = later[0].time.ToMicroseconds() + round(TRAIL_SECONDS * 1e6)
+    return [event for event in events if event.time.ToMicroseconds() < end]
+
+
+def reason_terms(names: Iterable[str]) -> tuple[SearchTerm, ...]:
+    """Return the search terms that match an event with any of these reasons."""
+    return tuple(SearchTerm(field_term("reason", name)) for name in names)
+
+
+def group_terms(cluster: str, group: str) -> tuple[SearchTerm, ...]:
+    """Return the search terms for the events of one group. An empty ``group`` matches the events about no group."""
+    return (SearchTerm(field_term("seen", f"{cluster}/{group}")),)
+
+
+def assign_moves(results: Sequence[StoredEvent]) -> dict[int, str]:
+    """Map the ID of each event to the name of its move, if the move's starting event is among ``results`` too."""
+    groups: dict[tuple[str, str], list[StoredEvent]] = {}
+    for stored in reversed(results):
+        groups.setdefault((stored.cluster, event_group(stored.event)), []).append(stored)
+    move_names: dict[int, str] = {}
+    for (cluster, group), group_events in groups.items():
+        events = [stored.event for stored in group_events]
+        ids = {id(stored.event): stored.id for stored in group_events}
+        for start in filter(is_move_start, events):
+            name = f"{cluster}/{group}/{start.epoch}"
+            move_names.update((ids[id(event)], name) for event in (start, *related_events(start, events)))
+    return move_names

@@ -1,0 +1,245 @@
+"""Compute when and why a group did not serve, from its events and the manager's observations.
+
+The module does no I/O. Times are microseconds since 1970.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+
+from hasys.api.schema.failover_timeline import LEAD_SECONDS, Timeline
+from hasys.manager.history.event_store import TimeSpan
+from hasys.manager.history.moves import group_timelines, is_caused_by_failure, is_move_start, outage_range
+from hasys.manager.history.observations import reconcile
+from hasys.manager.history.restarts import INTERRUPTED, RESTORED, UP_REASONS, drop_ineffective_events
+from hasys.manager.history.split_brain import drop_masked_outages
+from hasys.manager.outages.tracker import GroupState, Period
+from hasys.v1 import objects_pb2 as pb
+
+FAILURE_REASONS = ("GroupFailed", "GroupBlocked")
+DOWN_REASONS = (*FAILURE_REASONS, INTERRUPTED, "GroupStopped", "GroupUnassigned")
+DELETED_REASON = "GroupDeleted"
+NODE_DOWN_REASONS, NODE_UP_REASON = ("NodeLost", "NodeStopped"), "NodeReady"
+"""The reasons of the events with which a node leaves and returns."""
+TRANSITION_REASONS = (
+    *UP_REASONS,
+    *DOWN_REASONS,
+    DELETED_REASON,
+    "GroupAssigned",
+    "FailoverStarted",
+    "MoveStarted",
+    "RestartOnNode",
+    "OathAdopted",
+)
+"""The reasons of the events that can change whether a group serves."""
+
+
+@dataclass(frozen=True, slots=True)
+class Interval:
+    """A time in which a group either served or did not. ``serving`` is None if the state is unknown."""
+
+    begin: int
+    end: int
+    serving: bool | None
+    cause: str = ""
+    planned: bool = False
+    """Whether a user requested the interruption."""
+
+    @property
+    def duration(self) -> int:
+        return self.end - self.begin
+
+
+@dataclass(frozen=True, slots=True)
+class AvailabilityRecord:
+    """The availability of one group in one span. ``known_time`` is the time in which its state is known."""
+
+    known_time: int
+    interruptions: tuple[Interval, ...]
+    unobserved_time: int = 0
+    """The time in which the group's state is unknown because events or observations are missing."""
+
+    @property
+    def downtime(self) -> int:
+        return sum(interval.duration for interval in self.interruptions)
+
+    @property
+    def planned_downtime(self) -> int:
+        return sum(interval.duration for interval in self.interruptions if interval.planned)
+
+
+def compute_availability(
+    events: Sequence[pb.Event],
+    span: TimeSpan,
+    gaps: Iterable[tuple[int, int]] = (),
+    serving_now: bool | None = None,
+    observed: Sequence[Period] = (),
+    current_epoch: int = 0,
+) -> AvailabilityRecord:
+    """Compute the availability of one group within ``span``.
+
+    - ``events`` are the group's events in time order, starting with the last transition before the span.
+    - ``gaps`` are the times for which events are missing.
+    - ``serving_now`` is the current state. It is used if the latest events contain no transition.
+    - ``observed`` covers the times in which the cluster could not record events.
+    - ``current_epoch`` is the group's current epoch, or 0 if that is unknown.
+    """
+    events = drop_masked_outages(drop_ineffective_events(events, _is_transition), _is_transition, current_epoch)
+    begin = min([span.begin, *(_event_time(event) for event in events[:1])])
+    intervals: list[Interval] = []
+    timelines = {timeline.epoch: timeline for timeline in group_timelines(events)}
+    segments = list(_split_at_gaps(TimeSpan(begin, span.end), gaps))
+    for segment in segments:
+        segment_events = [event for event in events if segment.begin <= _event_time(event) < segment.end]
+        initial = intervals[-1].serving if intervals else None
+        if not any(map(_is_transition, segment_events)) and segment is segments[-1] and serving_now is not None:
+            initial = serving_now
+        intervals += _intervals_from_events(segment_events, segment, initial, timelines)
+    intervals = _fill_gaps(intervals, TimeSpan(begin, span.end))
+    for period in reconcile(observed, events):
+        intervals = _overlay(intervals, period)
+    clipped = [
+        replace(item, begin=max(item.begin, span.begin), end=min(item.end, span.end))
+        for item in intervals
+        if item.end > span.begin
+    ]
+    return AvailabilityRecord(
+        sum(item.duration for item in clipped if item.serving is not None),
+        tuple(item for item in clipped if item.serving is False and item.duration > 0),
+        sum(item.duration for item in clipped if item.serving is None and item.cause),
+    )
+
+
+def _fill_gaps(intervals: Sequence[Interval], span: TimeSpan) -> list[Interval]:
+    """Fill the times for which events are missing, so that the result covers the whole span."""
+    result, position = [], span.begin
+    for interval in (*intervals, Interval(span.end, span.end, None)):
+        if interval.begin > position:
+            result.append(Interval(position, interval.begin, None, "events are missing"))
+        result.append(interval)
+        position = interval.end
+    return result
+
+
+def _overlay(intervals: Sequence[Interval], period: Period) -> list[Interval]:
+    """Apply an observed period to the intervals from the events. Downtime that the events explain keeps its cause."""
+    serving = {GroupState.UP: True, GroupState.DOWN: False, GroupState.UNKNOWN: None}[period.state]
+    result: list[Interval] = []
+    for interval in intervals:
+        begin, end = max(interval.begin, period.begin), min(interval.end, period.end)
+        parts = [interval]
+        if begin < end and (serving or interval.serving is not False):
+            parts = [
+                replace(interval, end=begin),
+                Interval(begin, end, serving, period.cause),
+                replace(interval, begin=end),
+            ]
+        for part in parts:
+            if part.duration <= 0:
+                continue
+            touches = period.begin <= part.begin <= period.end
+            if touches and result and _is_unplanned_downtime(result[-1]) and _is_unplanned_downtime(part):
+                result[-1] = replace(result[-1], end=part.end)
+            else:
+                result.append(part)
+    return result
+
+
+def _is_unplanned_downtime(interval: Interval) -> bool:
+    return interval.serving is False and not interval.planned
+
+
+def compute_absences(events: Iterable[pb.Event], span: TimeSpan) -> list[Interval]:
+    """Return the intervals in which a node was down. ``events`` are its departures and returns in time order."""
+    result: list[Interval] = []
+    absence: Interval | None = None
+    for event in events:
+        if event.reason in NODE_DOWN_REASONS:
+            absence = absence or Interval(
+                _event_time(event), span.end, False, event.cause, event.reason != NODE_DOWN_REASONS[0]
+            )
+        elif absence is not None:
+            result.append(replace(absence, end=_event_time(event)))
+            absence = None
+    return [
+        replace(interval, begin=max(interval.begin, span.begin))
+        for interval in (*result, *filter(None, [absence]))
+        if interval.end > span.begin
+    ]
+
+
+def _intervals_from_events(
+    events: Sequence[pb.Event], segment: TimeSpan, initial: bool | None, timelines: dict[int, Timeline]
+) -> list[Interval]:
+    """Split a gapless segment at the group's transitions. ``initial`` is the state if there are none."""
+    transitions = [event for event in events if _is_transition(event)]
+    current = Interval(segment.begin, segment.end, _state_before(transitions[0]) if transitions else initial)
+    result: list[Interval] = []
+
+    def switch(time: int, serving: bool | None, cause: str = "", *, planned: bool = False) -> None:
+        nonlocal current
+        time = max(time, current.begin)
+        result.append(replace(current, end=time))
+        current = Interval(time, segment.end, serving, cause, planned)
+
+    for event in transitions:
+        time = _event_time(event)
+        if event.reason in UP_REASONS or event.reason == "OathAdopted":
+            if not current.serving:
+                switch(time, serving=True)
+        elif event.reason == DELETED_REASON:
+            switch(time, None)
+        elif is_move_start(event):
+            timeline = timelines.get(event.epoch)
+            if current.serving and timeline is not None and (downtime := outage_range(timeline)) is not None:
+                is_planned = not is_caused_by_failure(timeline) and (timeline.kind == "move" or _is_user_action(event))
+                switch(
+                    timeline.start_ns // 1000 + round(downtime[0] * 1e6),
+                    serving=False,
+                    cause=event.cause,
+                    planned=is_planned,
+                )
+        elif current.serving or (current.planned and event.reason in FAILURE_REASONS):
+            began = _failure_start(events, time) if event.reason in FAILURE_REASONS and current.serving else time
+            switch(began, serving=False, cause=event.cause, planned=_is_user_action(event))
+    return [*result, current]
+
+
+def _is_transition(event: pb.Event) -> bool:
+    return event.reason in TRANSITION_REASONS and event.regarding.kind == "Group"
+
+
+def _state_before(event: pb.Event) -> bool | None:
+    """Infer from a group's first known transition whether it served until then. None means unknown."""
+    if event.reason in ("GroupAssigned", "GroupRunning", RESTORED):
+        return None
+    return event.reason != "OathAdopted" or None
+
+
+def _failure_start(events: Sequence[pb.Event], failed_at: int) -> int:
+    """Return the time of the first resource failure that led to the group's failure at ``failed_at``."""
+    times = (_event_time(event) for event in events if event.reason == "ResourceFailed")
+    return min((time for time in times if failed_at - LEAD_SECONDS * 1e6 <= time <= failed_at), default=failed_at)
+
+
+def _is_user_action(event: pb.Event) -> bool:
+    """Return whether a user caused the event, rather than a controller or an agent."""
+    return event.actor not in ("", "controller") and not event.actor.startswith("agent/")
+
+
+def _split_at_gaps(span: TimeSpan, gaps: Iterable[tuple[int, int]]) -> Iterable[TimeSpan]:
+    """Yield the parts of the span that lie outside of the gaps."""
+    begin = span.begin
+    for gap_begin, gap_end in sorted(gaps):
+        if gap_end <= begin or gap_begin >= span.end:
+            continue
+        if gap_begin > begin:
+            yield TimeSpan(begin, gap_begin)
+        begin = max(begin, gap_end)
+    if begin < span.end:
+        yield TimeSpan(begin, span.end)
+
+
+def _event_time(event: pb.Event) -> int:
+    return int(event.time.ToMicroseconds())

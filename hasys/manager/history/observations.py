@@ -1,0 +1,93 @@
+"""Correct the periods that the manager observed with the events that the cluster reported afterwards.
+
+The module does no I/O. Times are microseconds since 1970.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from hasys.api.schema.failover_timeline import SERVING_REASONS
+from hasys.manager.outages.tracker import NOT_OBSERVED, GroupState, Period
+from hasys.v1 import objects_pb2 as pb
+
+MAX_REPORT_LAG_MICROS = 10_000_000
+"""A group's start and the status that shows it are at most this far apart while the manager is connected."""
+_CHANGE_REASONS = frozenset({
+    "MoveStarted", "GroupUnassigned", "FailoverStarted", "RestartOnNode", "GuardFenced", "GroupPermitted",
+    "StartFailed", "ResourceStarted", "ResourceStopped", "ResourceFailed",
+})  # fmt: skip
+"""The reasons of the events that show a change in what a group runs."""
+_GRACEFUL_STOPS = (["MoveStarted", "ResourceStopped"], ["GroupUnassigned", "ResourceStopped"])
+"""The first two changes of a planned move, and of a stop."""
+
+
+def reconcile(periods: Sequence[Period], events: Sequence[pb.Event]) -> list[Period]:
+    """Return the periods of one group that count, with their exact ends. Both arguments are sorted by time."""
+    result: list[Period] = []
+    for episode in _split_episodes(periods):
+        if remaining := _trim_to_graceful_stop(episode, events):
+            result += _end_at_restart(remaining, events)
+    return result
+
+
+def _split_episodes(periods: Sequence[Period]) -> list[list[Period]]:
+    """Group the periods that follow each other without a gap."""
+    episodes: list[list[Period]] = []
+    for period in periods:
+        if episodes and episodes[-1][-1].end == period.begin:
+            episodes[-1].append(period)
+        else:
+            episodes.append([period])
+    return episodes
+
+
+def _trim_to_graceful_stop(episode: list[Period], events: Sequence[pb.Event]) -> list[Period]:
+    """Drop the provisional time before a graceful stop that found the group running.
+
+    The stop proves that the group was running only after a gap that is too short for a reboot.
+    """
+    begin = episode[0].begin
+    changes = [
+        item
+        for item in events
+        if item.reason in _CHANGE_REASONS and begin <= _event_time(item) <= begin + MAX_REPORT_LAG_MICROS
+    ][:2]
+    if [item.reason for item in changes] not in _GRACEFUL_STOPS:
+        return episode
+    stopped = _event_time(changes[1])
+    remaining = (replace(item, begin=max(item.begin, stopped)) if item.provisional else item for item in episode)
+    return [period for period in remaining if period.begin <= period.end]
+
+
+def _end_at_restart(episode: list[Period], events: Sequence[pb.Event]) -> list[Period]:
+    """End an episode at the event with which the group began to serve again."""
+    first, last = episode[0], episode[-1]
+    if not last.epoch:
+        return episode
+    reports = [_event_time(item) for item in events if item.reason in SERVING_REASONS and item.epoch == last.epoch]
+    candidates = [time for time in reports if first.begin <= time <= last.end + MAX_REPORT_LAG_MICROS]
+    # A report that precedes another permit describes a start that did not last, for example because of a reboot.
+    permits = (_event_time(item) for item in events if item.reason == "GroupPermitted" and item.epoch == last.epoch)
+    permitted = max((time for time in permits if time <= last.end), default=0)
+    reported = next((time for time in (*(time for time in candidates if time > permitted), *candidates)), None)
+    if reported is None:
+        return [period for period in episode if not period.provisional]
+    # A group that finishes starting without a majority is reported as running only when the majority is back. The
+    # events of its resources arrive just as late, but they carry the true times.
+    previous = max((time for time in reports if time < reported), default=0)
+    resources = (_event_time(item) for item in events if item.reason == "ResourceStarted" and item.epoch == last.epoch)
+    started = max((time for time in resources if previous < time <= reported), default=reported)
+    adjusted = [replace(item, end=started if item is last else min(item.end, started)) for item in episode]
+    if reported < last.end - MAX_REPORT_LAG_MICROS:
+        # The cluster started the group while the manager could not see it, so it may have worked all along.
+        adjusted = [
+            replace(item, state=GroupState.UNKNOWN, cause=NOT_OBSERVED) if item.provisional else item
+            for item in adjusted
+        ]
+    return [period for period in (*adjusted, Period(started, reported, GroupState.UP)) if period.begin < period.end]
+
+
+def _event_time(event: pb.Event) -> int:
+    return int(event.time.ToMicroseconds())

@@ -1,0 +1,39 @@
+"""The notification channels, one per module. They block, so each message is sent in its own thread."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Callable
+
+from hasys.manager.notifications.channels import apprise_services, heartbeat, mail, snmp_trap, syslog, webhook
+from hasys.manager.notifications.channels.common import SendError
+from hasys.manager.notifications.message_format import Message
+from hasys.manager.v1 import manager_pb2 as pb
+
+__all__ = ["SendError", "send"]
+
+_CHANNELS: dict[str, Callable[[pb.Contact, Message], str]] = {
+    "mail": mail.send,
+    "service": apprise_services.send,
+    "webhook": webhook.send,
+    "syslog": syslog.send,
+    "trap": snmp_trap.send,
+    "heartbeat": heartbeat.send,
+}
+
+
+def send(contact: pb.Contact, message: Message) -> str:
+    """Send a message through the contact's channel and return the server's response.
+
+    Raises :class:`SendError` with the server's rejection, or with the reason why there was no response.
+    """
+    try:
+        return _CHANNELS[contact.WhichOneof("way") or ""](contact, message)
+    except ssl.SSLCertVerificationError as error:
+        raise SendError(f"certificate refused: {error.verify_message}") from None
+    except TimeoutError:
+        raise SendError("no answer in time") from None
+    except OSError as error:
+        raise SendError(error.strerror or str(error) or type(error).__name__) from None
+    except ValueError as error:  # the channel cannot encode an address
+        raise SendError(str(error)) from None

@@ -1,0 +1,92 @@
+"""The channel for SMS, chat and other services, which uses the Apprise library."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from hasys.linux.syscalls import memfd_create
+from hasys.manager.ca_bundle import system_ca_bundle
+from hasys.manager.notifications.channels.common import SendError, format_response
+from hasys.manager.notifications.message_format import Message
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.errors import Refused
+
+logger = logging.getLogger("apprise")
+logger.setLevel(logging.INFO)
+logger.propagate = False  # the web interface shows each response
+_MIN_FULL_TEXT_LIMIT = 1000
+"""A service whose length limit is lower than this gets the brief text."""
+
+
+def send(contact: pb.Contact, message: Message) -> str:
+    service = _create_service(contact.service.url.value)
+    use_brief = service.body_maxlen < _MIN_FULL_TEXT_LIMIT
+    capture = _ThreadLogCapture()
+    logger.addHandler(capture)
+    try:
+        with _verify_argument(contact) as verify:
+            if service.verify_certificate:  # the services of Apprise pass this attribute on to requests
+                service.verify_certificate = verify
+            sent = service.notify(
+                body=message.brief if use_brief else message.text,
+                title="" if use_brief else message.subject,
+                notify_type={"Critical": "failure", "Warning": "warning"}.get(message.severity, "info"),
+                overflow="truncate",
+            )
+    finally:
+        logger.removeHandler(capture)
+    response = format_response(" ".join(capture.lines))
+    if not sent:
+        raise SendError(response or f"{service.service_name} did not take it")
+    return response or f"{service.service_name} took it"
+
+
+@contextmanager
+def _verify_argument(contact: pb.Contact) -> Iterator[str | bool]:
+    """Provide the ``verify`` argument of requests, which takes a CA only as a file."""
+    if not contact.authority:
+        yield system_ca_bundle()
+        return
+    with open(memfd_create("authority"), "w", encoding="utf-8") as file:  # a full disk must not block an alert
+        file.write(contact.authority)
+        file.flush()
+        yield f"/proc/self/fd/{file.fileno()}"
+
+
+class _ThreadLogCapture(logging.Handler):
+    """Captures the log records of the current thread, because Apprise reports a server's response only in its log.
+
+    Other threads send messages at the same time.
+    """
+
+    def __init__(self) -> None:
+        super().__init__(logging.INFO)
+        self.lines: list[str] = []
+        self._thread_id = threading.get_ident()
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if record.thread == self._thread_id:
+            self.lines.append(record.getMessage())
+
+
+def service_name(url: str) -> str:
+    """Return the name of the URL's service, the only part that may be shown. Raises ``Refused`` if it is unknown."""
+    return str(_create_service(url).service_name)
+
+
+def _create_service(url: str) -> Any:
+    """Create the Apprise plugin for a URL. Raises ``Refused`` if the service is unknown or the URL names a file."""
+    import apprise  # the import takes half a second, so it is deferred until a contact needs it
+
+    asset = apprise.AppriseAsset(app_id="hasys", app_desc="hasys", http_redirects=False, async_mode=False)
+    plugin = apprise.Apprise.instantiate(url, asset=asset)
+    if plugin is None:
+        raise Refused("url: Apprise does not know such a service: see https://appriseit.com/services")
+    if any(isinstance(value, apprise.AppriseAttachment) and len(value) for value in vars(plugin).values()):
+        raise Refused("url: it names a file: the manager sends no file of its machine anywhere")
+    plugin.redirects = False  # even if the URL enables them
+    return plugin

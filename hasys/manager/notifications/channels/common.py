@@ -1,0 +1,43 @@
+"""Definitions that all channels share: the timeout, errors, TLS, and the formatting of server responses."""
+
+from __future__ import annotations
+
+import ssl
+
+from hasys.model.errors import HasysError
+from hasys.model.log_format import one_line
+
+TIMEOUT_SECONDS = 20.0
+"""The timeout for each network operation of a delivery."""
+_MAX_RESPONSE_LENGTH = 300
+"""Server responses are truncated to this many characters."""
+
+
+class SendError(HasysError):
+    """A message was not delivered. The text is the server's response or the network error."""
+
+
+class PartialSendError(SendError):
+    """The server deferred some recipients of a mail. The next attempt must go only to those."""
+
+    def __init__(self, response: str, finished_recipients: frozenset[str]) -> None:
+        super().__init__(response)
+        self.finished_recipients = finished_recipients
+        """The addresses that the server accepted or rejected permanently."""
+
+
+def format_response(text: bytes | str) -> str:
+    """Return a server's response as one printable line of limited length."""
+    decoded = text.decode("utf-8", "replace") if isinstance(text, bytes) else text
+    return one_line(" ".join(decoded.split()))[:_MAX_RESPONSE_LENGTH]
+
+
+def create_tls_context(ca_pem: str) -> ssl.SSLContext:
+    """Return a context that verifies servers with ``ca_pem``, or with the machine's CAs if that is empty.
+
+    Raises ``SendError`` if ``ca_pem`` is not a certificate.
+    """
+    try:
+        return ssl.create_default_context(cadata=ca_pem or None)
+    except ssl.SSLError as error:
+        raise SendError(f"authority: that is no certificate in PEM form: {error.reason}") from None

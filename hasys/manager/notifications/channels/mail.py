@@ -1,0 +1,118 @@
+"""The mail channel, which sends messages through SMTP."""
+
+from __future__ import annotations
+
+import base64
+import smtplib
+import socket
+from datetime import UTC, datetime
+from email.headerregistry import Address
+from email.message import EmailMessage
+from email.policy import SMTP
+from email.utils import format_datetime, getaddresses
+
+from hasys.manager.notifications.channels.common import (
+    TIMEOUT_SECONDS,
+    PartialSendError,
+    SendError,
+    create_tls_context,
+    format_response,
+)
+from hasys.manager.notifications.message_format import Message
+from hasys.manager.v1 import manager_pb2 as pb
+
+DEFAULT_PORTS = {"starttls": 587, "tls": 465, "none": 25}
+
+
+class _RecordingSmtp(smtplib.SMTP):
+    """An SMTP client that records the server's response to the DATA command."""
+
+    data_response = b""
+
+    def data(self, msg: object) -> tuple[int, bytes]:
+        code, self.data_response = super().data(msg)  # type: ignore[arg-type]
+        return code, self.data_response
+
+
+class _RecordingSmtpSsl(_RecordingSmtp, smtplib.SMTP_SSL):
+    """A recording SMTP client that uses implicit TLS."""
+
+
+def send(contact: pb.Contact, message: Message) -> str:
+    """Send a mail to all recipients at once and return the server's response.
+
+    Raises ``PartialSendError`` if the server defers some recipients, for example by greylisting. A permanent rejection
+    of some recipients is part of the response.
+    """
+    channel = contact.mail
+    recipients = [
+        recipient.addr_spec
+        for recipient in _parse_addresses(channel.recipients)
+        if recipient.addr_spec not in message.finished_recipients
+    ]
+    if not recipients:
+        return "the remaining recipients were removed from the contact"
+    port = channel.port or DEFAULT_PORTS[channel.security]
+    local_host = socket.gethostname()
+    local_host = local_host if local_host and local_host.isascii() else "localhost"
+    context = None if channel.security == "none" else create_tls_context(contact.authority)
+    try:
+        if channel.security == "tls":
+            server: _RecordingSmtp = _RecordingSmtpSsl(
+                channel.server, port, local_host, timeout=TIMEOUT_SECONDS, context=context
+            )
+        else:
+            server = _RecordingSmtp(channel.server, port, local_host, timeout=TIMEOUT_SECONDS)
+        with server:
+            if channel.security == "starttls":
+                server.starttls(context=context)
+            if channel.user:
+                _login(server, channel.user, channel.password.value)
+            refused = server.send_message(build_email(contact, message), to_addrs=recipients)
+    except smtplib.SMTPRecipientsRefused as error:
+        raise SendError("; ".join(_format_rejections(error.recipients))) from None
+    except smtplib.SMTPResponseException as error:
+        raise SendError(f"{error.smtp_code} {format_response(error.smtp_error)}") from None
+    except smtplib.SMTPException as error:
+        raise SendError(format_response(str(error))) from None
+    response = "; ".join((format_response(server.data_response), *_format_rejections(refused)))
+    if deferred := {address for address, (code, _) in refused.items() if 400 <= code < 500}:
+        raise PartialSendError(response, message.finished_recipients | (set(recipients) - deferred))
+    return response
+
+
+def _login(server: smtplib.SMTP, user: str, password: str) -> None:
+    """Authenticate to the server. smtplib supports only ASCII, but AUTH PLAIN allows UTF-8 (RFC 4616)."""
+    if user.isascii() and password.isascii():
+        server.login(user, password)
+        return
+    server.ehlo_or_helo_if_needed()
+    credentials = base64.b64encode(f"\0{user}\0{password}".encode()).decode()
+    code, text = server.docmd("AUTH", f"PLAIN {credentials}")
+    if code != 235:
+        raise smtplib.SMTPAuthenticationError(code, text)
+
+
+def build_email(contact: pb.Contact, message: Message) -> EmailMessage:
+    """Build a plain-text mail. Its content cannot be interpreted as HTML, and every phone can display it."""
+    mail = EmailMessage(policy=SMTP)
+    mail["From"] = _parse_addresses([contact.mail.sender])
+    mail["To"] = _parse_addresses(contact.mail.recipients)
+    mail["Subject"] = message.subject
+    mail["Date"] = format_datetime(datetime.fromtimestamp(message.created, UTC))
+    mail["Message-ID"] = f"<{message.id}@hasys.invalid>"
+    mail["Auto-Submitted"] = "auto-generated"  # suppresses out-of-office replies
+    if message.severity == "Critical":
+        mail["Importance"] = "high"
+    mail.set_content(message.text, cte="quoted-printable" if message.text.isascii() else "base64")
+    return mail
+
+
+def _parse_addresses(texts: object) -> tuple[Address, ...]:
+    """Parse addresses such as ``Kim <kim@example.com>`` or ``kim@example.com``. Raises ``ValueError``."""
+    pairs = getaddresses([str(text) for text in texts])  # type: ignore[attr-defined]
+    return tuple(Address(name, addr_spec=address) for name, address in pairs)
+
+
+def _format_rejections(refused: dict[str, tuple[int, bytes]]) -> list[str]:
+    return [f"{address}: {code} {format_response(text)}" for address, (code, text) in refused.items()]

@@ -1,0 +1,164 @@
+"""Validate contacts and protect their secrets. A secret leaves the manager only for the server that it belongs to."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from email.headerregistry import Address
+from email.utils import getaddresses
+from pathlib import Path
+
+from cryptography.fernet import Fernet, InvalidToken
+from google.protobuf.message import Message
+
+from hasys.manager.notifications.channels import apprise_services, http_request
+from hasys.manager.notifications.channels.common import SendError, create_tls_context
+from hasys.manager.notifications.rules import check_time_zone, parse_minutes
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.errors import Refused
+from hasys.util.files import write_new
+
+_MAX_NAME_LENGTH, _MAX_RECIPIENTS, _MAX_ADDRESS_LENGTH = 64, 50, 2000
+"""The limits for a contact's name, for the recipients of a mail, and for each mail address."""
+
+
+# ------------------------------------------------------------ secrets
+def secret_fields(contact: pb.Contact) -> Iterator[tuple[str, pb.Secret]]:
+    """Yield the field name and the value of each secret of the contact's channel."""
+    kind = contact.WhichOneof("way")
+    channel: Message | None = getattr(contact, kind) if kind else None
+    for field in channel.DESCRIPTOR.fields if channel is not None else ():
+        if field.message_type is pb.Secret.DESCRIPTOR:
+            yield field.name, getattr(channel, field.name)
+
+
+def without_secrets(contact: pb.Contact) -> pb.Contact:
+    """Return a copy of the contact for the browser, which shows only whether each secret is set."""
+    masked = pb.Contact()
+    masked.CopyFrom(contact)
+    for _, secret in secret_fields(masked):
+        secret.known, secret.value = bool(secret.value), ""
+    return masked
+
+
+def restore_secrets(new: pb.Contact, old: pb.Contact | None) -> None:
+    """Copy the stored secrets that the browser left unchanged from ``old`` into ``new``.
+
+    Raises ``Refused`` if such a secret is not stored, or if it would be sent to another server.
+    """
+    same_channel = old is not None and old.WhichOneof("way") == new.WhichOneof("way")
+    stored = dict(secret_fields(old)) if old is not None and same_channel else {}
+    is_redirected = (
+        old is None
+        or any(name == "url" and secret.value for name, secret in secret_fields(new))
+        or _destination(new) != _destination(old)
+    )
+    for name, secret in secret_fields(new):
+        if secret.known and not secret.value:
+            if name not in stored or not stored[name].value:
+                raise Refused(f"{name}: give it: none is stored")
+            if is_redirected:
+                raise Refused(f"{name}: give it again: the one that is stored was given for another server")
+            secret.value = stored[name].value
+        secret.known = False
+
+
+def _destination(contact: pb.Contact) -> tuple[object, ...]:
+    """Return the settings that determine which server receives the secrets and how the connection is protected."""
+    channel = getattr(contact, contact.WhichOneof("way") or "")
+    return (*(getattr(channel, name, None) for name in ("server", "port", "security")), contact.authority)
+
+
+class Vault:
+    """Encrypts the secrets of contacts, so that a copy of the database alone does not reveal them."""
+
+    def __init__(self, path: Path) -> None:
+        """Load the key from ``path``. The key is created on the first start."""
+        if not path.exists():
+            write_new(path, Fernet.generate_key())
+        self._key = Fernet(path.read_bytes())
+
+    def encrypt_secrets(self, contact: pb.Contact) -> str:
+        return self._key.encrypt(
+            json.dumps({name: secret.value for name, secret in secret_fields(contact)}).encode()
+        ).decode()
+
+    def decrypt_secrets(self, contact: pb.Contact, ciphertext: str) -> None:
+        """Decrypt the secrets into the contact.
+
+        If they were encrypted with another key, they stay empty, and the error appears when the contact is used.
+        """
+        try:
+            values = json.loads(self._key.decrypt(ciphertext.encode()))
+        except InvalidToken:
+            return
+        for name, secret in secret_fields(contact):
+            secret.value, secret.known = values.get(name, ""), False
+
+
+# ------------------------------------------------------------ validation
+def check_contact(contact: pb.Contact) -> None:
+    """Validate a contact, and fill in the displayable parts of its secret URLs. Raises ``Refused``."""
+    if not contact.name.strip() or len(contact.name) > _MAX_NAME_LENGTH or not contact.name.isprintable():
+        raise Refused(f"name: give 1 to {_MAX_NAME_LENGTH} characters in one line")
+    if contact.language not in ("ko", "en"):
+        raise Refused("language: give ko or en")
+    check_time_zone(contact.time_zone)
+    if contact.daily:
+        parse_minutes(contact.daily)
+    if contact.page:
+        http_request.check_url(contact.page)
+    if contact.authority:
+        try:
+            create_tls_context(contact.authority)
+        except SendError as error:
+            raise Refused(str(error)) from None
+    match contact.WhichOneof("way"):
+        case "mail":
+            _check_mail(contact.mail)
+        case "service":
+            contact.service.name = apprise_services.service_name(contact.service.url.value)
+        case "webhook":
+            http_request.check_url(contact.webhook.url.value)
+            contact.webhook.host = http_request.url_origin(contact.webhook.url.value)
+        case "heartbeat":
+            http_request.check_url(contact.heartbeat.url.value)
+            contact.heartbeat.host = http_request.url_origin(contact.heartbeat.url.value)
+        case "syslog":
+            _check_server(contact.syslog.server, contact.syslog.port)
+            if contact.syslog.protocol not in ("udp", "tcp", "tls"):
+                raise Refused("protocol: give udp, tcp or tls")
+        case "trap":
+            _check_server(contact.trap.server, contact.trap.port)
+        case _:
+            raise Refused("way: say how this contact is told: mail, service, webhook, syslog, trap or heartbeat")
+
+
+def _check_mail(mail: pb.Mail) -> None:
+    _check_server(mail.server, mail.port)
+    if mail.security not in ("starttls", "tls", "none"):
+        raise Refused("security: give starttls, tls or none")
+    if mail.security == "none" and mail.user:
+        raise Refused("security: without TLS everybody on the way could read the password: give starttls or tls")
+    if not 1 <= len(mail.recipients) <= _MAX_RECIPIENTS:
+        raise Refused(f"recipients: give 1 to {_MAX_RECIPIENTS}")
+    for field, text in (("sender", mail.sender), *(("recipients", secret) for secret in mail.recipients)):
+        if not _is_mail_address(text):
+            raise Refused(f"{field}: {text[:80]!r} is no address: write NAME@HOST, or Kim <NAME@HOST>")
+
+
+def _is_mail_address(text: str) -> bool:
+    parsed = getaddresses([text])
+    if len(parsed) != 1 or not text.isprintable() or len(text) > _MAX_ADDRESS_LENGTH:
+        return False
+    try:
+        return bool(Address(parsed[0][0], addr_spec=parsed[0][1]).domain)
+    except (ValueError, IndexError):
+        return False
+
+
+def _check_server(server: str, port: int) -> None:
+    if not server or not server.isprintable() or any(character in server for character in " /@") or len(server) > 253:
+        raise Refused("server: give its name or address alone")
+    if port > 65535:
+        raise Refused("port: give 1 to 65535, or 0 for the usual one")

@@ -1,0 +1,373 @@
+"""The notification loop. Each pass determines which messages are due, persists that state, and then sends them."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import logging
+import time
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import replace
+from datetime import datetime, timedelta
+from functools import partial
+
+from hasys.manager.clusters import WatchedCluster
+from hasys.manager.notifications.channels import SendError, send
+from hasys.manager.notifications.channels.common import PartialSendError
+from hasys.manager.notifications.conditions import ConditionMonitor
+from hasys.manager.notifications.incidents import LATE_SECONDS
+from hasys.manager.notifications.message_format import Message, MessageFormatter
+from hasys.manager.notifications.outbox import (
+    DELIVERED,
+    DROPPED,
+    FAILED,
+    WAITING,
+    OutboxEntry,
+    SendDecision,
+    reset_backoff,
+)
+from hasys.manager.notifications.rules import get_time_zone, is_expired, parse_minutes, select_contacts
+from hasys.manager.notifications.send_threads import run_in_thread
+from hasys.manager.notifications.stale_incidents import current_state
+from hasys.manager.notifications.state import NotificationState, new_id
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.errors import Unavailable
+from hasys.model.records import Phase
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as objects
+
+log = logging.getLogger("hasys.manager")
+
+PASS_INTERVAL_SECONDS = 1.0
+"""The pause between two passes of the loop."""
+FLUSH_TIMEOUT_SECONDS = 3.0
+"""Messages are sent after this long even if the database has not stored them. It may be down with the cluster."""
+DELIVERY_RETENTION_SECONDS = 30 * 86400.0
+"""How long finished deliveries remain in the database."""
+_DAILY_GRACE_MINUTES = 4 * 60
+"""A daily report that was missed while the manager was down is still sent this long after its time."""
+
+_MIN_DAILY_INTERVAL_SECONDS = 12 * 3600.0
+"""The minimum interval between two daily reports, even if the wall clock is set back and forth."""
+
+SendFunction = Callable[[pb.Contact, Message], Awaitable[str]]
+
+
+async def send_in_thread(contact: pb.Contact, message: Message) -> str:
+    """Send a message through the contact's channel in a separate thread. Tests substitute another function."""
+    return await run_in_thread(lambda: send(contact, message))
+
+
+class Dispatcher:
+    """Turns cluster events and observed outages into messages and delivers them. Each process has one instance."""
+
+    def __init__(
+        self,
+        store: NotificationState,
+        clusters: Iterable[WatchedCluster],
+        clock: Callable[[], float] = time.time,
+        monotonic: Callable[[], float] = time.monotonic,
+        send: SendFunction = send_in_thread,
+        sender: str = "",
+    ) -> None:
+        """Create a dispatcher. ``sender`` is the member on which a fallback notifier runs, and is empty in the
+        manager.
+        """
+        self.decide: Callable[[OutboxEntry], SendDecision] = lambda entry: SendDecision.SEND
+        self.on_delivered: Callable[[Sequence[OutboxEntry]], None] = lambda entries: None
+        self.last_pass = monotonic()
+        """When the loop last completed a pass, on the monotonic clock."""
+        self._sender = sender
+        self.store = store
+        self.clock = clock
+        self._clusters = clusters
+        self._monotonic = monotonic
+        self._send = send
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._monitors: dict[str, ConditionMonitor] = {}
+        self._next_heartbeat: dict[str, float] = {}
+        self._last_daily_at: dict[str, float] = {}
+        """When each contact's last daily report was queued, on the monotonic clock."""
+        self.contact_errors: dict[str, str] = {}
+        """The reason why the last message to a contact failed, by contact ID."""
+        self._pruned_at = monotonic()
+        self._flush_failing = False
+        self._flush_task: asyncio.Future[None] | None = None
+
+    async def on_events(self, cluster: WatchedCluster, events: Sequence[objects.Event]) -> None:
+        """Aggregate new events of a cluster.
+
+        Errors are only logged, because they must not count as errors of the cluster.
+        """
+        try:
+            self.store.add_events(cluster.id, cluster.name, events, self.clock(), cluster.clock_skew)
+        except Exception:
+            log.exception("notifications: events of %s", cluster.name)
+
+    async def run(self) -> None:
+        """Run passes until cancelled."""
+        while True:
+            try:
+                await self.run_once()
+            except Exception:  # the loop must survive any error to report the next failure
+                log.exception("notifications")
+            await asyncio.sleep(PASS_INTERVAL_SECONDS)
+
+    async def run_once(self) -> None:
+        """Run one pass: queue what is due, persist the state, and start the deliveries."""
+        now = self.clock()
+        self._observe_clusters(now)
+        self._enqueue_due_incidents(now)
+        self._enqueue_daily_reports(now)
+        self._delete_expired_silences(now)
+        store = self.store
+        scan = store.outbox.scan(store.contacts, [*store.rules.values()], [*store.silences.values()], now)
+        for entry in scan.held:
+            store.save_entry(entry)
+        for entry in scan.dropped:
+            store.save_entry(entry, DROPPED, now)
+        sendable = {contact: self._select_sendable(entries, now) for contact, entries in scan.ready.items()}
+        ready = [(store.contacts[contact], entries) for contact, entries in sendable.items() if entries]
+        for _, entries in ready:
+            for entry in entries:
+                entry.sending = True
+        if self._flush_task is None or self._flush_task.done():
+            self._flush_task = self._start_task(self._flush())
+            await asyncio.wait([self._flush_task], timeout=FLUSH_TIMEOUT_SECONDS)
+        for contact, entries in ready:
+            self._start_task(self._deliver(contact, entries))
+        self._start_heartbeats()
+        self.last_pass = self._monotonic()
+        if self._monotonic() - self._pruned_at > 3600:
+            self._pruned_at = self._monotonic()
+            self._start_task(store.prune(now - DELIVERY_RETENTION_SECONDS))
+
+    async def wait_idle(self) -> None:
+        """Wait until all deliveries and other background tasks have finished."""
+        while self._tasks:
+            await asyncio.wait(set(self._tasks))
+
+    async def close(self) -> None:
+        """Cancel the running deliveries and persist the state.
+
+        They are sent again, with the same ID, after a restart.
+        """
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._flush()
+
+    async def send_test(self, contact: pb.Contact) -> tuple[bool, str]:
+        """Send a test message. Return whether it was accepted, and the server's response or the error."""
+        now = self.clock()
+        try:
+            response = await self._send(contact, MessageFormatter(contact, self._sender).test_message(new_id(now), now))
+        except SendError as error:
+            return False, str(error)
+        if contact.id in self.store.contacts:
+            self.on_contact_changed(contact.id)
+        return True, response
+
+    def on_contact_changed(self, contact_id: str) -> None:
+        """Clear the error of a contact that may have been fixed, and retry its waiting messages immediately."""
+        self.contact_errors.pop(contact_id, None)
+        self._next_heartbeat.pop(contact_id, None)
+        reset_backoff(entry for entry in self.store.outbox.entries.values() if entry.contact == contact_id)
+
+    # ------------------------------------------------------------ queueing
+    def _enqueue_due_incidents(self, now: float) -> None:
+        """Queue each due incident for its recipients, and delete the aggregators that are idle."""
+        states = {cluster.id: cluster.state for cluster in self._clusters}
+        rules = [*self.store.rules.values()]
+        for key, aggregator in list(self.store.aggregators.items()):
+            if aggregator.is_due(now):
+                incident = aggregator.incident
+                state = states.get(incident.cluster)
+                if state is not None and (update := state.group(incident.group)) is not None:
+                    incident.labels.update(update.labels)
+                incident.late = incident.late or now - aggregator.first > LATE_SECONDS
+                recipients = {
+                    contact_id for contact_id in select_contacts(rules, incident) if contact_id in self.store.contacts
+                }
+                due = aggregator.take(now, has_recipients=bool(recipients))
+                for contact in sorted(recipients):
+                    self.store.enqueue_incident(contact, due, now)
+                self.store.save_aggregator(key)
+            if aggregator.is_idle(now):
+                self.store.delete_aggregator(key)
+
+    def _observe_clusters(self, now: float) -> None:
+        """Raise and clear the alerts that follow from the observed state."""
+        store, clusters = self.store, {cluster.id: cluster for cluster in self._clusters}
+        for removed in store.cursors.keys() - clusters.keys():
+            store.delete_cluster(removed)
+            self._monitors.pop(removed, None)
+        for cluster in clusters.values():
+            store.ensure_cursor(cluster.id, now)
+            alerted = [
+                aggregator.incident.group
+                for (cluster_id, _), aggregator in store.aggregators.items()
+                if cluster_id == cluster.id
+            ]
+            monitor = self._monitors.setdefault(cluster.id, ConditionMonitor())
+            for event in monitor.evaluate(
+                cluster, alerted, partial(store.open_problems, cluster.id), self._monotonic()
+            ):
+                event.time.FromNanoseconds(int((now + cluster.clock_skew) * 1e9))
+                store.aggregate(cluster.id, cluster.name, event, 0.0, now)
+                store.save_cursor(cluster.id)
+
+    def _select_sendable(self, entries: Sequence[OutboxEntry], now: float) -> list[OutboxEntry]:
+        """Select the entries that this process sends now, and discard those that another process has sent.
+
+        Messages are held back for the few seconds in which it is unclear whether their cluster is still up.
+        """
+        undecided = {cluster.id for cluster in self._clusters if cluster.outages.is_undecided}
+        sendable = []
+        for entry in entries:
+            decision = SendDecision.WAIT if entry.incident.cluster in undecided else self.decide(entry)
+            if decision is SendDecision.SEND:
+                sendable.append(entry)
+            elif decision is SendDecision.DISCARD:
+                entry.detail = "already sent by another notifier"
+                self.store.save_entry(entry, DROPPED, now)
+        return sendable
+
+    def _with_current_state(self, incident: pb.Incident) -> pb.Incident:
+        """Copy a queued incident, and add the current state to the copy if the incident's headline is outdated."""
+        updated = pb.Incident()
+        updated.CopyFrom(incident)
+        for cluster in self._clusters:
+            if cluster.id == updated.cluster:
+                updated.current = current_state(
+                    updated, cluster, self.store.open_problems(updated.cluster, updated.group, updated.node)
+                )
+        return updated
+
+    def _enqueue_daily_reports(self, now: float) -> None:
+        for contact in list(self.store.contacts.values()):
+            day, monotonic = daily_report_date(contact, now), self._monotonic()
+            if (
+                monotonic - self._last_daily_at.get(contact.id, -_MIN_DAILY_INTERVAL_SECONDS)
+                < _MIN_DAILY_INTERVAL_SECONDS
+            ):
+                continue
+            if day and not contact.off and self.store.last_daily.get(contact.id) != day:
+                self._last_daily_at[contact.id] = monotonic
+                self.store.enqueue_daily(contact.id, day, now)
+
+    def _delete_expired_silences(self, now: float) -> None:
+        for silence in list(self.store.silences.values()):
+            if is_expired(silence, now):
+                self.store.delete_silence(silence.id)
+
+    # ------------------------------------------------------------ sending
+    async def _deliver(self, contact: pb.Contact, entries: Sequence[OutboxEntry]) -> None:
+        """Send the entries as one message and record the result. After any error they are retried until they expire."""
+        failure = ""
+        try:
+            skipped = frozenset.intersection(*(entry.finished_recipients for entry in entries))
+            response = await self._send(
+                contact, replace(self._build_message(contact, entries, self.clock()), finished_recipients=skipped)
+            )
+        except SendError as error:
+            failure = str(error)
+            if isinstance(error, PartialSendError):
+                for entry in entries:
+                    entry.finished_recipients |= error.finished_recipients
+        except Exception as error:
+            log.exception("notifications: message to %s", contact.name)
+            failure = f"the manager made a mistake: {error!r}"
+        now = self.clock()
+        for entry in entries:
+            if failure:
+                state, ended = (WAITING, None) if entry.record_failure(failure, now) else (FAILED, now)
+            else:
+                entry.attempts, entry.detail, state, ended = entry.attempts + 1, response, DELIVERED, now
+            self.store.save_entry(entry, state, ended)
+        if not failure:
+            self.on_delivered(entries)
+        self._set_contact_error(contact, failure)
+        await self._flush()
+
+    def _set_contact_error(self, contact: pb.Contact, failure: str) -> None:
+        """Record or clear the contact's delivery error, which the web interface shows."""
+        self.contact_errors.pop(contact.id, None)
+        if failure:
+            self.contact_errors[contact.id] = failure
+
+    def _build_message(self, contact: pb.Contact, entries: Sequence[OutboxEntry], now: float) -> Message:
+        """Format one message for the entries. The same entries yield the same message ID when they are sent again."""
+        message_id = hashlib.sha256(" ".join(sorted(entry.id for entry in entries)).encode()).hexdigest()[:32]
+        incidents = [self._with_current_state(entry.incident) for entry in entries if entry.incident.events]
+        if incidents:
+            return MessageFormatter(contact, self._sender).incident_message(incidents, message_id, now)
+        groups = [(cluster.name, view) for cluster in self._clusters for view in cluster.state.group_views()]
+        unhealthy = [(f"{name}/{view.name}", problem) for name, view in groups if (problem := _describe_problem(view))]
+        unreachable = [cluster.name for cluster in self._clusters if cluster.error or cluster.outages.is_lost]
+        return MessageFormatter(contact).daily_report(message_id, now, len(groups), unhealthy, unreachable)
+
+    def _start_heartbeats(self) -> None:
+        """Start the heartbeats that are due.
+
+        A heartbeat shows that the manager runs, not that the clusters are healthy.
+        """
+        now = self._monotonic()
+        for contact in self.store.contacts.values():
+            interval = 60.0 * (contact.heartbeat.minutes or 1)
+            if (
+                contact.WhichOneof("way") != "heartbeat"
+                or contact.off
+                or now < self._next_heartbeat.get(contact.id, 0.0)
+            ):
+                continue
+            self._next_heartbeat[contact.id] = now + interval
+            self._start_task(self._send_heartbeat(contact))
+
+    async def _send_heartbeat(self, contact: pb.Contact) -> None:
+        try:
+            await self._send(contact, MessageFormatter(contact).test_message("", self.clock()))
+            self._set_contact_error(contact, "")
+        except SendError as error:
+            self._set_contact_error(contact, str(error))
+
+    def _start_task(self, work: Awaitable[None]) -> asyncio.Future[None]:
+        task = asyncio.ensure_future(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._on_task_done)
+        return task
+
+    def _on_task_done(self, task: asyncio.Future[None]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            log.error("notifications: %r", error)
+
+    async def _flush(self) -> None:
+        """Persist the state. A database failure is only logged, so that notifications continue on a full disk."""
+        try:
+            await self.store.flush()
+            self._flush_failing = False
+        except Unavailable as error:
+            if not self._flush_failing:
+                log.error("notifications: %s", error)
+            self._flush_failing = True
+
+
+def daily_report_date(contact: pb.Contact, now: float) -> str:
+    """Return the date of the daily report that is due for this contact, or "" if none is due at this time."""
+    if not contact.daily:
+        return ""
+    local_time = datetime.fromtimestamp(now, get_time_zone(contact.time_zone))
+    minutes_late = local_time.hour * 60 + local_time.minute - parse_minutes(contact.daily)
+    return (
+        (local_time - timedelta(days=minutes_late < 0)).date().isoformat()
+        if minutes_late % (24 * 60) < _DAILY_GRACE_MINUTES
+        else ""
+    )
+
+
+def _describe_problem(view: api.GroupView) -> str:
+    """Describe why a group needs attention, or return "" if it does not."""
+    if view.phase != Phase.RUNNING and not view.stopped:
+        return f"{view.phase}: {view.reason}" if view.reason else view.phase
+    return view.alone

@@ -1,0 +1,265 @@
+"""Format notification messages in the language of their recipient. The caller passes the time.
+
+The subject is short enough for a phone. The body gives the cause, then the recommended action, then the events.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from urllib.parse import quote
+
+from hasys.manager.notifications import observed_events
+from hasys.manager.notifications.advice import advice_for, fill_placeholders
+from hasys.manager.notifications.incidents import completed_failover, leading_event, severity_rank
+from hasys.manager.notifications.rules import get_time_zone
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.events import Severity
+from hasys.model.log_format import one_line
+from hasys.util.i18n import korean_catalog
+from hasys.v1 import objects_pb2 as objects
+
+MAX_SUBJECT_LENGTH, MAX_LINE_LENGTH, MAX_BRIEF_LENGTH = 100, 500, 300
+"""The limits, in characters, for a subject, for a line of the body, and for the brief text of an SMS."""
+MAX_INCIDENTS, MAX_EVENTS = 20, 30
+"""The limits for one message. The web interface shows all incidents and events."""
+
+_TEMPLATES = {
+    "en": {
+        "Normal": "Info", "Warning": "Warning", "Critical": "Critical", "over": "OK",
+        "cause": "Cause", "do": "What to do", "events": "What happened, {zone} time",
+        "more": "{subject}, and {count} more", "others": "and {count} more: see the page",
+        "late": "This is not new: it happened earlier and is told only now.",
+        "moved": "{group} runs on {node} after a failover", "cluster": "Cluster",
+        "sender": "Sent by the fallback notifier on {node}.",
+        "sign": "Sign of life", "earlier": "{current} (earlier: {subject})",
+        "test": "hasys: a test message", "tested": "{name} is told in this way. Nothing has happened.",
+        "daily": "hasys watches: {groups} groups, {wrong} not well",
+        "well": "hasys watches: all {groups} groups are well",
+        "alive": "This message comes each day. If it does not, the manager is off, or its way to you.",
+        "unheard": "{name} is unreachable or has no majority",
+    },
+    "ko": {
+        "Normal": "알림", "Warning": "경고", "Critical": "심각", "over": "복구",
+        "cause": "원인", "do": "조치", "events": "경과({zone} 시각)",
+        "more": "{subject} 외 {count}건", "others": "외 {count}건은 관리 페이지에서 볼 수 있습니다",
+        "late": "지난 일을 이제 알립니다.",
+        "moved": "{group} 그룹이 장애 절체되어 {node} 노드에서 실행 중입니다", "cluster": "클러스터",
+        "sender": "{node} 노드의 예비 알림 서비스가 보낸 메시지입니다.",
+        "sign": "생존 신호", "earlier": "{current} (이전: {subject})",
+        "test": "hasys 시험 메시지", "tested": "{name} 연락처에는 이렇게 알립니다. 아무 일도 일어나지 않았습니다.",
+        "daily": "hasys 감시 중: 그룹 {groups}개 중 {wrong}개에 문제가 있습니다",
+        "well": "hasys 감시 중: 그룹 {groups}개 모두 정상",
+        "alive": "이 메시지는 매일 옵니다. 오지 않으면 관리 서버나 메시지 경로에 문제가 있는 것입니다.",
+        "unheard": "{name} 클러스터에 연결할 수 없거나 과반수가 없습니다",
+    },
+}  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """One formatted message to one contact."""
+
+    id: str
+    """A retry has the same ID, so the receiver can detect duplicates."""
+    created: float
+    severity: str
+    subject: str
+    text: str
+    brief: str
+    """The text for channels with a small length limit."""
+    incidents: tuple[pb.Incident, ...] = ()
+    finished_recipients: frozenset[str] = frozenset()
+    """The mail addresses for which an earlier attempt was final."""
+
+
+class MessageFormatter:
+    """Formats messages in the language and time zone of one contact."""
+
+    def __init__(self, contact: pb.Contact, sender: str = "") -> None:
+        """Create a formatter. ``sender`` is the member whose fallback notifier sends, or is empty for the manager."""
+        self._contact = contact
+        self._sender = sender
+        self._templates = _TEMPLATES["ko" if contact.language == "ko" else "en"]
+        self._zone = get_time_zone(contact.time_zone)
+
+    # ------------------------------------------------------------ messages
+    def incident_message(self, incidents: Sequence[pb.Incident], message_id: str, now: float) -> Message:
+        """Format a message about one or more incidents. The subject describes the most important one."""
+        ordered = sorted(incidents, key=_chronological_key)
+        worst = max(ordered, key=_importance)
+        subject = self.headline(worst)
+        if len(ordered) > 1:
+            subject = self._render("more", subject=truncate(subject, MAX_SUBJECT_LENGTH - 30), count=len(ordered) - 1)
+        label = (
+            self._templates["over"]
+            if _is_recovery(worst)
+            else self._templates.get(worst.grade, self._templates["Critical"])
+        )
+        text = [self._templates["late"], ""] if any(incident.late for incident in ordered) else []
+        sections = [
+            self._incident_section(incident, now, alone=len(ordered) == 1) for incident in ordered[:MAX_INCIDENTS]
+        ]
+        text += [line for section in sections for line in (*section, "")]
+        if len(ordered) > MAX_INCIDENTS:
+            text += [self._render("others", count=len(ordered) - MAX_INCIDENTS), ""]
+        link = self._page_link(worst if len(ordered) == 1 else None)
+        body = "\n".join((*text, *self._signature(), link)).strip() + "\n"
+        title = f"[{label}] {truncate(subject, MAX_SUBJECT_LENGTH)}"
+        brief = truncate(
+            f"{title} - {worst.cluster_name}\n{self._cause(worst)}".strip(), MAX_BRIEF_LENGTH - len(link) - 1
+        )
+        subject = f"{title} - {truncate(worst.cluster_name, 40)}"
+        return Message(message_id, now, worst.grade, subject, body, f"{brief}\n{link}".strip(), tuple(ordered))
+
+    def test_message(self, message_id: str, now: float) -> Message:
+        """Format the message that a user sends to test a contact."""
+        text = self._render("tested", name=self._contact.name)
+        return self._plain_message(message_id, now, self._templates["test"], [text, *self._signature()])
+
+    def daily_report(
+        self,
+        message_id: str,
+        now: float,
+        group_count: int,
+        unhealthy: Iterable[tuple[str, str]],
+        unreachable: Iterable[str],
+    ) -> Message:
+        """Format the daily report, which shows that the manager and the channel work.
+
+        ``unhealthy`` holds pairs of a group name and its problem. ``unreachable`` holds cluster names.
+        """
+        lines = [f"{name}: {self._translate(state)}" for name, state in unhealthy]
+        outages = [self._render("unheard", name=name) for name in unreachable]
+        subject = self._render("daily" if lines else "well", groups=group_count, wrong=len(lines))
+        if outages:
+            subject = f"{subject}; {outages[0]}"
+        return self._plain_message(
+            message_id, now, subject, [*outages, *lines[:MAX_EVENTS], "", self._templates["alive"]]
+        )
+
+    def _plain_message(self, message_id: str, now: float, subject: str, lines: list[str]) -> Message:
+        text = (
+            "\n".join((*(truncate(line, MAX_LINE_LENGTH) for line in lines), "", self._page_link(None))).strip() + "\n"
+        )
+        return Message(
+            message_id,
+            now,
+            str(Severity.NORMAL),
+            truncate(subject, MAX_SUBJECT_LENGTH),
+            text,
+            truncate(subject, MAX_BRIEF_LENGTH),
+        )
+
+    # ------------------------------------------------------------ message parts
+    def headline(self, incident: pb.Incident) -> str:
+        """Summarize an incident in one line. An incident without events is the daily report."""
+        events = incident.events
+        if not events:
+            return self._templates["sign"]
+        event = leading_event(incident)
+        text = self._event_text(event)
+        if event.reason == "GroupRunning" and completed_failover(incident) is not None:
+            text = self._render("moved", group=incident.group, node=event.node)
+        return (
+            self._render("earlier", current=self._translate(incident.current), subject=text)
+            if incident.current
+            else text
+        )
+
+    def _incident_section(self, incident: pb.Incident, now: float, *, alone: bool) -> list[str]:
+        """Return the lines about one incident: its cause, the recommended action and, if it is ``alone``, its
+        events.
+        """
+        problem = None if incident.current or _is_recovery(incident) else _first_problem(incident)
+        headline, cause = self.headline(incident), self._cause(incident)
+        lines = [headline if alone else f"{self._format_time(incident.events[0], now)}  {headline}"]
+        if cause and cause not in headline:
+            lines.append(f"{self._templates['cause']}: {cause}")
+        action = (
+            next((text for event in _events_by_importance(incident) if (text := advice_for(event))), "")
+            if problem
+            else ""
+        )
+        if action:
+            event = next(event for event in _events_by_importance(incident) if advice_for(event) == action)
+            lines.append(f"{self._templates['do']}: {fill_placeholders(self._translate(action), event)}")
+        if not alone:
+            return [truncate(line, MAX_LINE_LENGTH) for line in lines]
+        lines += ["", self._render("events", zone=self._contact.time_zone or "UTC") + ":"]
+        shown = incident.events[-MAX_EVENTS:]
+        omitted = incident.left_out + len(incident.events) - len(shown)
+        lines += [f"{self._format_time(event, now)}  {self._event_text(event)}" for event in shown]
+        if omitted:
+            lines.append(self._render("others", count=omitted))
+        lines += ["", f"{self._templates['cluster']}: {incident.cluster_name}"]
+        return [truncate(line, MAX_LINE_LENGTH) for line in lines]
+
+    def _signature(self) -> list[str]:
+        return [self._render("sender", node=self._sender)] if self._sender else []
+
+    def _cause(self, incident: pb.Incident) -> str:
+        """Return the cause of the incident, or "" if there is none."""
+        if (leading := leading_event(incident)).reason in observed_events.SEVERITIES:
+            return self._translate(leading.cause)
+        problem = _first_problem(incident)
+        return "" if problem is None else self._translate(problem.cause) or self._event_text(problem)
+
+    def _event_text(self, event: objects.Event) -> str:
+        return self._translate(event.message) or event.reason
+
+    def _translate(self, text: str) -> str:
+        """Translate a text of hasys for the contact, and reduce it to one line whatever users or programs put into
+        it.
+        """
+        return one_line(korean_catalog().translate(text) if self._contact.language == "ko" else text)
+
+    def _render(self, template: str, **values: object) -> str:
+        """Fill in the named template. Each value is reduced to one line."""
+        return self._templates[template].format(**{name: one_line(str(value)) for name, value in values.items()})
+
+    def _format_time(self, event: objects.Event, now: float) -> str:
+        time = datetime.fromtimestamp(event.time.ToNanoseconds() / 1e9, self._zone)
+        today = time.date() == datetime.fromtimestamp(now, self._zone).date()
+        return time.strftime("%H:%M:%S" if today else "%Y-%m-%d %H:%M:%S")
+
+    def _page_link(self, incident: pb.Incident | None) -> str:
+        page = self._contact.page.rstrip("/")
+        if not page or incident is None:
+            return page
+        group_path = f"/groups/{quote(incident.group, safe='')}" if incident.group else ""
+        return f"{page}/clusters/{quote(incident.cluster, safe='')}{group_path}"
+
+
+def truncate(text: str, limit: int) -> str:
+    return text if len(text) <= limit else text[: max(0, limit - 1)].rstrip() + "…"
+
+
+def _chronological_key(incident: pb.Incident) -> tuple[int, int]:
+    """Return the key that sorts incidents by their start. At equal times, a node precedes the groups that left it."""
+    return (incident.events[0].time.ToNanoseconds() if incident.events else 0, bool(incident.group))
+
+
+def _is_recovery(incident: pb.Incident) -> bool:
+    """Return whether the incident only reports the end of a problem that was notified earlier."""
+    if incident.current:
+        return False
+    if incident.events and leading_event(incident).reason in observed_events.RECOVERIES:
+        return True
+    return incident.over and incident.grade != Severity.NORMAL and _first_problem(incident) is None
+
+
+def _importance(incident: pb.Incident) -> tuple[int | bool, ...]:
+    """Order incidents for the subject: by severity, then open before ended, then a cluster outage before its groups."""
+    is_outage = leading_event(incident).reason in observed_events.SEVERITIES and not incident.group
+    is_open = not _is_recovery(incident) and not incident.current
+    return severity_rank(incident.grade), is_open, is_outage, not incident.over, bool(incident.group)
+
+
+def _first_problem(incident: pb.Incident) -> objects.Event | None:
+    return next((event for event in incident.events if event.type != Severity.NORMAL), None)
+
+
+def _events_by_importance(incident: pb.Incident) -> list[objects.Event]:
+    return [leading_event(incident), *sorted(incident.events, key=lambda event: -severity_rank(event.type))]

@@ -1,0 +1,112 @@
+"""Notification rules and silences, which select the recipients of an incident and the time.
+
+The caller passes the time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime, timedelta, tzinfo
+from functools import lru_cache
+from zoneinfo import ZoneInfo
+
+from hasys.manager.notifications.incidents import severity_rank
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.errors import Refused
+
+DAYS_PER_WEEK = 7
+
+
+def rule_matches(rule: pb.Rule, incident: pb.Incident) -> bool:
+    """Return whether the rule selects the incident, regardless of the rule's hours."""
+    if rule.off or severity_rank(incident.grade) < severity_rank(rule.grade):
+        return False
+    if rule.clusters and incident.cluster not in rule.clusters:
+        return False
+    if not rule.groups and not rule.labels:
+        return True
+    labels = {f"{key}={value}" for key, value in incident.labels.items()}
+    return bool(incident.group) and (incident.group in rule.groups or not labels.isdisjoint(rule.labels))
+
+
+def select_contacts(rules: Iterable[pb.Rule], incident: pb.Incident) -> set[str]:
+    """Return the IDs of the contacts that are notified of the incident, now or when their hours begin."""
+    return {contact for rule in rules if rule_matches(rule, incident) for contact in rule.contacts}
+
+
+def is_rule_active(rule: pb.Rule, now: float) -> bool:
+    """Return whether ``now`` is within the rule's hours.
+
+    The hours are local times in the rule's time zone, so they follow daylight saving time.
+    """
+    if not rule.HasField("hours"):
+        return True
+    hours = rule.hours
+    local_time = datetime.fromtimestamp(now, get_time_zone(hours.time_zone))
+    begin, end = parse_minutes(hours.begin or "00:00"), parse_minutes(hours.end or "24:00")
+    minute = local_time.hour * 60 + local_time.minute
+    if begin < end:
+        return begin <= minute < end and _is_active_day(hours.days, local_time)
+    return (minute >= begin and _is_active_day(hours.days, local_time)) or (
+        minute < end and _is_active_day(hours.days, local_time - timedelta(days=1))
+    )
+
+
+def _is_active_day(days: Sequence[int], local_time: datetime) -> bool:
+    return not days or local_time.isoweekday() in days
+
+
+def is_silenced(silences: Iterable[pb.SilenceEntry], incident: pb.Incident, now: float) -> bool:
+    """Return whether an active silence covers the incident."""
+    return any(
+        not is_expired(silence, now)
+        and silence.cluster in ("", incident.cluster)
+        and silence.group in ("", incident.group)
+        for silence in silences
+    )
+
+
+def is_expired(silence: pb.SilenceEntry, now: float) -> bool:
+    return silence.until.ToNanoseconds() / 1e9 <= now
+
+
+@lru_cache(maxsize=64)
+def get_time_zone(name: str) -> tzinfo:
+    """Return the named time zone, or UTC if this machine lacks it. A message at the wrong hour is better than none."""
+    try:
+        return ZoneInfo(name) if name else UTC
+    except (ValueError, OSError, KeyError):  # KeyError: the zone is not installed
+        return UTC
+
+
+def check_time_zone(name: str) -> None:
+    """Raise ``Refused`` if this machine does not know the time zone. An empty name is valid."""
+    if name and get_time_zone(name) is UTC:
+        raise Refused(f"time zone {name[:64]!r} is not known here: write it like Asia/Seoul")
+
+
+def parse_minutes(text: str) -> int:
+    """Convert a time such as ``08:00`` to minutes since midnight. Raises ``Refused``."""
+    hour, colon, minute = text.partition(":")
+    if colon and hour.isdecimal() and minute.isdecimal() and text.isascii() and len(minute) == 2 and len(hour) <= 2:
+        total = int(hour) * 60 + int(minute)
+        if total <= 24 * 60 and int(minute) < 60:
+            return total
+    raise Refused(f"{text[:16]!r} is no time: write it like 08:00")
+
+
+def check_rule(rule: pb.Rule) -> None:
+    """Raise ``Refused`` if the rule is invalid."""
+    if not rule.contacts:
+        raise Refused("contacts: name somebody who is told")
+    if rule.grade not in ("Normal", "Warning", "Critical"):
+        raise Refused("grade: give Normal, Warning or Critical")
+    if invalid := [label for label in rule.labels if "=" not in label]:
+        raise Refused(f"labels: {invalid[0][:64]!r}: write KEY=VALUE")
+    if rule.HasField("hours"):
+        check_time_zone(rule.hours.time_zone)
+        begin, end = parse_minutes(rule.hours.begin or "00:00"), parse_minutes(rule.hours.end or "24:00")
+        if begin == end:
+            raise Refused("hours: begin and end are the same: leave both out for the whole day")
+        if any(not 1 <= day <= DAYS_PER_WEEK for day in rule.hours.days):
+            raise Refused("hours: days are 1 (Monday) to 7 (Sunday)")

@@ -1,0 +1,48 @@
+"""Detect a queued incident whose headline is no longer true when its message is finally sent."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from hasys.manager.clusters import WatchedCluster
+from hasys.manager.notifications import observed_events
+from hasys.manager.notifications.conditions import describe_cluster, describe_group
+from hasys.manager.notifications.incidents import PROBLEM_REASONS, leading_event, problem_key
+from hasys.manager.outages.tracker import is_serving
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.events import Severity
+from hasys.v1 import objects_pb2 as objects
+
+RESOLVED = "resolved"
+_RUNNING_REASONS = (
+    "GroupRunning", "GroupDegraded", "RedundancyLost", "RedundancyBack", "OathAdopted", "MoveTurnedBack",
+    observed_events.GROUP_RECOVERED,
+)  # fmt: skip
+"""The reasons of the events which state that the group runs on the event's node."""
+
+
+def current_state(incident: pb.Incident, cluster: WatchedCluster, problems: Mapping[str, str]) -> str:
+    """Return the current state if it contradicts the incident's headline, or else an empty string.
+
+    ``problems`` are the open problems of the incident's group or node.
+    """
+    event = leading_event(incident)
+    if event.reason in PROBLEM_REASONS and problem_key(event) not in problems:
+        if incident.group and (cluster.outages.is_lost or cluster.state.group(incident.group) is not None):
+            return describe_group(cluster, incident.group)
+        return describe_cluster(cluster) if event.reason in observed_events.CLUSTER_ALERTS else RESOLVED
+    if event.reason in observed_events.SEVERITIES and event.reason not in observed_events.RECOVERIES:
+        return ""  # the condition monitor keeps its open alerts current
+    if cluster.outages.is_lost:
+        if incident.group:
+            return describe_group(cluster, incident.group)
+        return describe_cluster(cluster) if event.type == Severity.NORMAL else ""
+    return describe_group(cluster, incident.group) if _runs_elsewhere(event, cluster, incident.group) else ""
+
+
+def _runs_elsewhere(event: objects.Event, cluster: WatchedCluster, group: str) -> bool:
+    """Return whether the event places the group on a node on which it does not serve now."""
+    update = cluster.state.group(group)
+    if event.reason not in _RUNNING_REASONS or not event.node or update is None:
+        return False
+    return not is_serving(update.view) or (not update.view.seats and update.view.active != event.node)

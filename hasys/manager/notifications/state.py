@@ -1,0 +1,251 @@
+"""The state of the notification system: settings, open incidents and the outbox, in memory and in the database."""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, fields
+
+import sqlalchemy as sa
+
+from hasys.manager.database import Database
+from hasys.manager.database.tables import CONTACTS, DELIVERIES, EVENT_CURSORS, OPEN_INCIDENTS, RULES, SILENCES
+from hasys.manager.notifications.contacts import Vault, without_secrets
+from hasys.manager.notifications.incidents import IncidentAggregator, event_subject
+from hasys.manager.notifications.message_format import MessageFormatter
+from hasys.manager.notifications.outbox import WAITING, Outbox, OutboxEntry
+from hasys.manager.notifications.state_writer import StateWriter
+from hasys.manager.services.login import timestamp_from_seconds
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.events import Severity
+from hasys.v1 import objects_pb2 as objects
+
+_NO_EVENT_YET = 2**62
+"""The cursor of a newly added cluster. Its first event is recognized as new by its time alone."""
+_LOOKBACK_SECONDS = 60.0
+"""Events from this long before a cluster was added still cause notifications."""
+
+
+_AGGREGATOR_FIELDS = tuple(field.name for field in fields(IncidentAggregator) if field.name != "incident")
+
+
+@dataclass(slots=True)
+class EventCursor:
+    """The position up to which the events of a cluster have been processed."""
+
+    number: int
+    time: float
+    """The time of the latest event on the cluster's clock. Until there is one, the starting time on the local clock."""
+
+    def advance(self, event: objects.Event, clock_skew: float) -> bool:
+        """Move the cursor to the event if that event is new, and return whether it was.
+
+        A cluster that was restored from a backup reuses sequence numbers, so an event with a later time is new as well.
+        """
+        number, time = int(event.metadata.name[1:] or 0), event.time.ToNanoseconds() / 1e9
+        if number <= self.number and time <= (self.time + clock_skew if self.number == _NO_EVENT_YET else self.time):
+            return False
+        self.number, self.time = number, time if self.number == _NO_EVENT_YET else max(self.time, time)
+        return True
+
+
+class NotificationState:
+    """Holds the notification state. A change takes effect in memory at once, and ``flush`` persists it."""
+
+    def __init__(self, database: Database, vault: Vault) -> None:
+        self._database = database
+        self._vault = vault
+        self._writer = StateWriter(database)
+        self.flush = self._writer.flush
+        self.contacts: dict[str, pb.Contact] = {}
+        self.last_daily: dict[str, str] = {}
+        """The date of each contact's last daily report, in the contact's time zone."""
+        self.rules: dict[str, pb.Rule] = {}
+        self.silences: dict[str, pb.SilenceEntry] = {}
+        self.cursors: dict[str, EventCursor] = {}
+        self.aggregators: dict[tuple[str, str], IncidentAggregator] = {}
+        self.outbox = Outbox()
+
+    async def load(self) -> None:
+        """Load the state that the previous run left behind, even if that run crashed."""
+        tables = (CONTACTS, RULES, SILENCES, EVENT_CURSORS, OPEN_INCIDENTS, DELIVERIES)
+
+        def read(connection: sa.Connection) -> list[list[Mapping[str, object]]]:
+            filters = {DELIVERIES: DELIVERIES.c.state == WAITING}
+            return [
+                [row._mapping for row in connection.execute(sa.select(table).where(filters.get(table, sa.true())))]  # type: ignore[misc]
+                for table in tables
+            ]
+
+        contacts, rules, silences, cursors, incidents, deliveries = await self._database.transact(read)
+        for row in contacts:
+            contact = pb.Contact.FromString(_as_bytes(row["body"]))
+            self._vault.decrypt_secrets(contact, str(row["secrets"]))
+            self.contacts[contact.id], self.last_daily[contact.id] = contact, str(row["alive"])
+        self.rules = {rule.id: rule for rule in (pb.Rule.FromString(_as_bytes(row["body"])) for row in rules)}
+        entries = (pb.SilenceEntry.FromString(_as_bytes(row["body"])) for row in silences)
+        self.silences = {entry.id: entry for entry in entries}
+        for row in cursors:
+            self.cursors[str(row["cluster"])] = EventCursor(row["event"], row["time"])  # type: ignore[arg-type]
+        for row in incidents:
+            state = json.loads(str(row["state"]))
+            incident = pb.Incident.FromString(_as_bytes(row["incident"]))
+            self.aggregators[str(row["cluster"]), str(row["subject"])] = IncidentAggregator(incident, **state)
+        for row in deliveries:
+            delivery = pb.Delivery.FromString(_as_bytes(row["body"]))
+            self.outbox.entries[delivery.id] = OutboxEntry(
+                delivery.id, str(row["contact"]), delivery.created.ToNanoseconds() / 1e9,
+                pb.Incident.FromString(_as_bytes(row["incident"])), bool(row["hushed"]), delivery.attempts,
+                row["tried"], delivery.next.ToNanoseconds() / 1e9, delivery.answer,  # type: ignore[arg-type]
+                finished_recipients=frozenset(delivery.finished),
+            )  # fmt: skip
+
+    # ------------------------------------------------------------ settings
+    def put_contact(self, contact: pb.Contact) -> None:
+        self.contacts[contact.id] = contact
+        body = without_secrets(contact)
+        body.ClearField("trouble")
+        alive = self.last_daily.setdefault(contact.id, "")
+        self._writer.put(
+            CONTACTS,
+            id=contact.id,
+            body=body.SerializeToString(),
+            secrets=self._vault.encrypt_secrets(contact),
+            alive=alive,
+        )
+
+    def delete_contact(self, contact_id: str) -> None:
+        """Delete a contact, and every rule that has no other contact."""
+        del self.contacts[contact_id]
+        self._writer.delete(CONTACTS, contact_id)
+        for rule in [rule for rule in self.rules.values() if contact_id in rule.contacts]:
+            rule.contacts.remove(contact_id)
+            if rule.contacts:
+                self.put_rule(rule)
+            else:
+                self.delete_rule(rule.id)
+
+    def put_rule(self, rule: pb.Rule) -> None:
+        self.rules[rule.id] = rule
+        self._writer.put(RULES, id=rule.id, body=rule.SerializeToString())
+
+    def delete_rule(self, rule_id: str) -> None:
+        del self.rules[rule_id]
+        self._writer.delete(RULES, rule_id)
+
+    def put_silence(self, entry: pb.SilenceEntry) -> None:
+        self.silences[entry.id] = entry
+        self._writer.put(SILENCES, id=entry.id, body=entry.SerializeToString())
+
+    def delete_silence(self, silence_id: str) -> None:
+        del self.silences[silence_id]
+        self._writer.delete(SILENCES, silence_id)
+
+    # ------------------------------------------------------------ incidents
+    def add_events(
+        self, cluster: str, cluster_name: str, events: Iterable[objects.Event], now: float, clock_skew: float
+    ) -> None:
+        """Aggregate the new events of a cluster whose clock is ``clock_skew`` seconds ahead of the local one."""
+        cursor = self.ensure_cursor(cluster, now)
+        for event in events:
+            if cursor.advance(event, clock_skew):
+                self.aggregate(cluster, cluster_name, event, now + clock_skew - event.time.ToNanoseconds() / 1e9, now)
+        self.save_cursor(cluster)
+
+    def ensure_cursor(self, cluster: str, now: float) -> EventCursor:
+        """Return the cursor of a cluster. The cursor of a new cluster starts shortly before ``now``."""
+        return self.cursors.setdefault(cluster, EventCursor(_NO_EVENT_YET, now - _LOOKBACK_SECONDS))
+
+    def save_cursor(self, cluster: str) -> None:
+        cursor = self.cursors[cluster]
+        self._writer.put(EVENT_CURSORS, cluster=cluster, event=cursor.number, time=cursor.time)
+
+    def aggregate(self, cluster: str, cluster_name: str, event: objects.Event, age: float, now: float) -> None:
+        """Add an event that is ``age`` seconds old to the incident of its group or node."""
+        group, node = event_subject(event)
+        key = _aggregator_key(cluster, group, node)
+        if key not in self.aggregators:
+            self.aggregators[key] = IncidentAggregator(pb.Incident(cluster=cluster, group=group, node=node))
+        self.aggregators[key].incident.cluster_name = cluster_name
+        self.aggregators[key].add(event, age, now)
+        self.save_aggregator(key)
+
+    def open_problems(self, cluster: str, group: str, node: str = "") -> Mapping[str, str]:
+        """Return the open problems of a group or node, or of the cluster itself if both names are empty."""
+        aggregator = self.aggregators.get(_aggregator_key(cluster, group, node))
+        return aggregator.troubles if aggregator is not None else {}
+
+    def save_aggregator(self, key: tuple[str, str]) -> None:
+        aggregator = self.aggregators[key]
+        state = {name: getattr(aggregator, name) for name in _AGGREGATOR_FIELDS}
+        self._writer.put(
+            OPEN_INCIDENTS, cluster=key[0], subject=key[1], incident=aggregator.incident.SerializeToString(),
+            state=json.dumps(state),
+        )  # fmt: skip
+
+    def delete_aggregator(self, key: tuple[str, str]) -> None:
+        del self.aggregators[key]
+        self._writer.delete(OPEN_INCIDENTS, *key)
+
+    def delete_cluster(self, cluster: str) -> None:
+        """Delete the cursor and the open incidents of a cluster that is no longer watched."""
+        del self.cursors[cluster]
+        self._writer.delete(EVENT_CURSORS, cluster)
+        for key in [key for key in self.aggregators if key[0] == cluster]:
+            self.delete_aggregator(key)
+
+    # ------------------------------------------------------------ outbox
+    def enqueue_incident(self, contact: str, incident: pb.Incident, now: float) -> None:
+        self.save_entry(self.outbox.add(OutboxEntry(new_id(now), contact, now, incident)))
+
+    def enqueue_daily(self, contact: str, day: str, now: float) -> None:
+        """Queue the daily report of ``day`` for a contact."""
+        self.last_daily[contact] = day
+        self.put_contact(self.contacts[contact])
+        entry = OutboxEntry(new_id(now), contact, now, pb.Incident(grade=str(Severity.NORMAL)))
+        self.save_entry(self.outbox.add(entry))
+
+    def save_entry(self, entry: OutboxEntry, state: str = WAITING, ended: float | None = None) -> None:
+        """Record the delivery state of an outbox entry. A final state also removes the entry from the outbox."""
+        if state != WAITING:
+            del self.outbox.entries[entry.id]
+        contact = self.contacts.get(entry.contact)
+        subject = MessageFormatter(contact).headline(entry.incident) if contact else ""
+        body = pb.Delivery(
+            id=entry.id, contact=contact.name if contact else "", created=timestamp_from_seconds(entry.created), state=state,
+            subject=subject, grade=entry.incident.grade, attempts=entry.attempts, answer=entry.detail,
+            cluster=entry.incident.cluster, group=entry.incident.group, finished=sorted(entry.finished_recipients),
+            next=timestamp_from_seconds(entry.next_attempt) if entry.next_attempt else None, ended=timestamp_from_seconds(ended) if ended is not None else None,
+        )  # fmt: skip
+        self._writer.put(
+            DELIVERIES, id=entry.id, contact=entry.contact, state=state, body=body.SerializeToString(),
+            incident=entry.incident.SerializeToString(), tried=entry.first_attempt, hushed=entry.was_silenced,
+        )  # fmt: skip
+
+    async def deliveries(self, before: str, limit: int) -> list[pb.Delivery]:
+        """Return up to ``limit`` deliveries, newest first. Changes that have not been flushed yet are not included."""
+        query = sa.select(DELIVERIES.c.body).order_by(DELIVERIES.c.id.desc()).limit(limit)
+        if before:
+            query = query.where(DELIVERIES.c.id < before)
+        rows = await self._database.transact(lambda connection: connection.execute(query).scalars().all())
+        return [pb.Delivery.FromString(row) for row in rows]
+
+    async def prune(self, before: float) -> None:
+        """Delete the finished deliveries that were created before this time."""
+        is_expired = (DELIVERIES.c.state != WAITING) & (DELIVERIES.c.id < new_id(before))
+        await self._database.transact(lambda connection: connection.execute(sa.delete(DELIVERIES).where(is_expired)))
+
+
+def _aggregator_key(cluster: str, group: str, node: str) -> tuple[str, str]:
+    return cluster, f"group {group}" if group else f"node {node}"
+
+
+def new_id(now: float) -> str:
+    """Return an ID that sorts by time and cannot be guessed."""
+    return f"{int(now * 1000):012x}{secrets.token_hex(8)}"
+
+
+def _as_bytes(value: object) -> bytes:
+    assert isinstance(value, bytes)
+    return value

@@ -1,0 +1,86 @@
+"""Dispatch RPCs to the manager's services: the identity of the requester, access levels and the method table."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from dataclasses import dataclass
+from enum import Enum
+from typing import Any
+
+from google.protobuf.message import Message
+from google.protobuf.message_factory import GetMessageClass
+
+from hasys.api.schema.errors import Denied
+from hasys.manager.auth.accounts import User
+from hasys.manager.auth.sessions import NotAuthenticated, Session
+from hasys.manager.v1 import manager_pb2
+
+
+class AccessLevel(Enum):
+    """The authentication that an RPC requires."""
+
+    ANONYMOUS = "anybody"
+    USER = "whoever has logged in"
+    ADMINISTRATOR = "administrators of the manager"
+
+
+@dataclass(slots=True)
+class Requester:
+    """The browser or program that sent a request, with its user and session if it is logged in."""
+
+    address: str
+    user_agent: str = ""
+    user: User | None = None
+    session: Session | None = None
+    cookie_secret: str | None = None
+    """The session secret to set as a cookie in the response. "" deletes the cookie, and None leaves it unchanged."""
+
+    @property
+    def name(self) -> str:
+        """The name of the logged-in user. Raises :class:`NotAuthenticated` if there is none."""
+        return self.current_user.name
+
+    @property
+    def current_user(self) -> User:
+        """The logged-in user. Raises :class:`NotAuthenticated` if there is none."""
+        if self.user is None:
+            raise NotAuthenticated("log in first")
+        return self.user
+
+    def authorize(self, level: AccessLevel) -> None:
+        """Raise ``Denied`` unless the requester has the given access level."""
+        if level is not AccessLevel.ANONYMOUS and self.current_user.locked:
+            raise NotAuthenticated("this account is locked: ask an administrator")
+        if level is AccessLevel.ADMINISTRATOR and not self.current_user.administrator:
+            raise Denied("that is for administrators of the manager")
+
+
+@dataclass(frozen=True, slots=True)
+class RpcMethod:
+    """One RPC: the type of its request, the access level that it requires, and its handler."""
+
+    request_type: type[Message]
+    access: AccessLevel
+    handler: Callable[[Any, Requester], Awaitable[Message]]
+
+
+def service_methods(service: object, access: AccessLevel, **overrides: AccessLevel) -> Iterator[tuple[str, RpcMethod]]:
+    """Yield the path and the method of each RPC of a service.
+
+    The class of ``service`` must have the name of a service in manager.proto, and its methods must have the names of
+    the RPCs in snake case. ``overrides`` sets another access level for individual methods.
+    """
+    descriptor = manager_pb2.DESCRIPTOR.services_by_name[type(service).__name__]
+    for rpc in descriptor.methods:
+        name = re.sub(r"\B([A-Z])", r"_\1", rpc.name).lower()
+        handler = getattr(service, name)
+        yield (
+            f"{descriptor.full_name}/{rpc.name}",
+            RpcMethod(GetMessageClass(rpc.input_type), overrides.get(name, access), handler),
+        )
+
+
+def build_method_table(*services: Iterable[tuple[str, RpcMethod]]) -> dict[str, RpcMethod]:
+    """Merge the methods of several services into one table, keyed by request path."""
+    return {path: method for service in services for path, method in service}

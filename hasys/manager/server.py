@@ -1,0 +1,233 @@
+"""The manager process: assemble its components and run the HTTPS server."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import socket
+import time
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from importlib.resources import files
+from pathlib import Path
+
+import uvicorn
+
+from hasys.linux.sd_notify import READY, Notifier, inherited_fds
+from hasys.manager.acknowledgements import AcknowledgementStore
+from hasys.manager.auth.accounts import AccountStore
+from hasys.manager.auth.sessions import SessionStore
+from hasys.manager.auth.sso import SingleSignOn
+from hasys.manager.certificate import CertificateReloader
+from hasys.manager.clusters import ClusterRegistry
+from hasys.manager.data_directory import DataDirectory
+from hasys.manager.database import Database
+from hasys.manager.demo import GUEST_USER, Demo, create_guest_user
+from hasys.manager.history.event_store import EventStore
+from hasys.manager.history.node_metrics import NodeMetricsStore
+from hasys.manager.history.recorder import EventRecorder
+from hasys.manager.history.retention import RetentionPolicy
+from hasys.manager.live_updates import group_filter
+from hasys.manager.notifications.contacts import Vault
+from hasys.manager.notifications.dispatcher import Dispatcher
+from hasys.manager.notifications.state import NotificationState
+from hasys.manager.notifier.coordinator import MANAGER_SENDER, Coordinator
+from hasys.manager.notifier.registry import NotifierRegistry
+from hasys.manager.notifier.service import Notifiers
+from hasys.manager.outages.log import OutageLog
+from hasys.manager.routes import Routes
+from hasys.manager.rpc_dispatch import AccessLevel, Requester, build_method_table, service_methods
+from hasys.manager.services import clusters as services
+from hasys.manager.services.acknowledgements import Acknowledgements
+from hasys.manager.services.history import Past
+from hasys.manager.services.login import Door, Own
+from hasys.manager.services.manifests import Manifests
+from hasys.manager.services.modules import Modules
+from hasys.manager.services.node_metrics import Figures
+from hasys.manager.services.notifications import Notifications
+from hasys.manager.services.users import People
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.errors import Refused, Unavailable
+from hasys.util.files import replace_file
+
+DEFAULT_PORT = 7443
+OPERATOR_ROLES = ("Operator", "Editor", "Administrator")
+"""The roles that may move a group."""
+
+
+@dataclass(frozen=True, slots=True)
+class ManagerSettings:
+    """The options of ``hasys manager run``."""
+
+    data_dir: DataDirectory
+    address: str = "0.0.0.0"  # noqa: S104  # users connect from other machines
+    port: int = DEFAULT_PORT
+    database: str = ""
+    """The database URL. Empty selects the SQLite file in the data directory."""
+    certificate: tuple[Path, Path] | None = None
+    """The paths of the TLS certificate and its key. None selects a self-signed certificate."""
+    proxy: str = ""
+    """The address of a reverse proxy on another machine that is trusted to report the addresses of clients."""
+
+    @property
+    def url(self) -> str:
+        """The URL at which users reach the web interface."""
+        is_wildcard = self.address in ("0.0.0.0", "::")  # noqa: S104
+        host = socket.gethostname() if is_wildcard else f"[{self.address}]" if ":" in self.address else self.address
+        return f"https://{host}:{self.port}"
+
+
+class Manager:
+    """Creates the components of the manager and connects them."""
+
+    def __init__(
+        self, settings: ManagerSettings, database: Database, vault: Vault, descriptors: Mapping[str, int]
+    ) -> None:
+        sign_on = SingleSignOn(settings.data_dir.sign_on_file)
+        self.accounts = AccountStore(database, time.time, time.monotonic, sign_on.authenticate)
+        self.sessions = SessionStore(database, time.time, time.monotonic)
+        self.clusters = ClusterRegistry(settings.data_dir.clusters, time.time)
+        events, retention = EventStore(database), RetentionPolicy(database)
+        self._outages = OutageLog(database, self.clusters)
+        self.clusters.on_follow = self._outages.restore
+        self._recorder = EventRecorder(events, retention, self.clusters, time.time, self._outages)
+        self._metrics = NodeMetricsStore(database, self.clusters, time.time)
+        self._notifications = NotificationState(database, vault)
+        self._dispatcher = Dispatcher(self._notifications, self.clusters)
+        self.clusters.on_events += [self._recorder.on_events, self._dispatcher.on_events]
+        coordinator = Coordinator(MANAGER_SENDER, self._dispatcher, self.clusters, time.monotonic)
+        self._acknowledgements = AcknowledgementStore(database, self.clusters, time.time)
+        self._demo = Demo(descriptors["demo"], self.clusters.notify_change) if "demo" in descriptors else None
+        guest = (GUEST_USER, os.environ.get("HASYS_DEMO", "")) if self._demo is not None else ("", "")
+        accounts, sessions, clusters = self.accounts, self.sessions, self.clusters
+        can_operate = partial(_can_operate, clusters)
+        self.methods = build_method_table(
+            service_methods(Door(accounts, sessions, sign_on, guest), AccessLevel.ANONYMOUS),
+            service_methods(Notifiers(NotifierRegistry(settings.data_dir), coordinator, self._notifications, clusters), AccessLevel.ANONYMOUS),
+            service_methods(Own(accounts, sessions), AccessLevel.USER),
+            service_methods(People(accounts, sessions, clusters, sign_on), AccessLevel.ADMINISTRATOR),
+            service_methods(services.Clusters(clusters, accounts), AccessLevel.ADMINISTRATOR, list=AccessLevel.USER),
+            service_methods(Manifests(), AccessLevel.USER),
+            service_methods(Modules(), AccessLevel.USER),
+            service_methods(
+                Past(
+                    events, retention, clusters, accounts, group_filter, self._acknowledgements.get, self._outages,
+                    self._recorder.is_behind,
+                ),
+                AccessLevel.USER, keep=AccessLevel.ADMINISTRATOR,
+            ),
+            service_methods(Acknowledgements(self._acknowledgements, events, clusters, accounts), AccessLevel.USER),
+            service_methods(Figures(self._metrics, events, clusters, time.time, group_filter, self._outages), AccessLevel.USER),
+            service_methods(
+                Notifications(self._dispatcher, clusters, accounts, group_filter, can_operate), AccessLevel.ADMINISTRATOR,
+                silences=AccessLevel.USER, silence=AccessLevel.USER, end_silence=AccessLevel.USER,
+            ),
+            service_methods(self._demo, AccessLevel.USER) if self._demo is not None else (),
+        )  # fmt: skip
+
+    def annotate_live(self, message: pb.Live) -> None:
+        """Add the recorder's error and the state of the demo to a live message."""
+        message.trouble = self._recorder.error
+        if self._demo is not None:
+            message.stage.CopyFrom(self._demo.stage)
+
+    @asynccontextmanager
+    async def running(self, *extra_tasks: Callable[[], Coroutine[None, None, None]]) -> AsyncIterator[None]:
+        """Load the stored state, and run the background tasks and ``extra_tasks`` for the duration of the context."""
+        await self.sessions.load()
+        await self._notifications.load()
+        await self._outages.load()
+        await self._acknowledgements.load()
+        await self.clusters.load()  # before the dispatcher starts, which drops the alerts of unknown clusters
+        loops = {
+            "clusters": self.clusters.run, "events": self._recorder.run, "notifications": self._dispatcher.run,
+            "acknowledgements": self._acknowledgements.run, "figures": self._metrics.run, "outages": self._outages.run,
+        }  # fmt: skip
+        if self._demo is not None:
+            await create_guest_user(self.accounts)
+            loops["demo"] = self._demo.follow
+        tasks = [asyncio.create_task(run(), name=name) for name, run in loops.items()]
+        tasks += [asyncio.create_task(run()) for run in extra_tasks]
+        try:
+            yield
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+            await self._dispatcher.close()
+            with suppress(Unavailable):
+                await self._outages.save()
+                await self._metrics.save()
+            await self.clusters.close()
+
+
+async def serve(settings: ManagerSettings, announce: Callable[[str], None]) -> None:
+    """Run the manager until a signal ends it. ``announce`` prints the URL for the user. Raises ``Refused``."""
+    settings.data_dir.create()
+    tls_files = settings.certificate or settings.data_dir.default_certificate()
+    descriptors = inherited_fds()
+    listener = socket.socket(fileno=descriptors["page"]) if "page" in descriptors else _listen(settings)
+    database = await asyncio.to_thread(Database, settings.database or settings.data_dir.database_url)
+    vault = await asyncio.to_thread(Vault, settings.data_dir.path / "notifications.key")
+    manager = Manager(settings, database, vault, descriptors)
+    static_dir = Path(str(files("hasys.manager") / "page"))
+    routes = Routes(
+        manager.accounts,
+        manager.sessions,
+        manager.clusters,
+        manager.methods,
+        time.time,
+        static_dir,
+        manager.annotate_live,
+    )
+    config = uvicorn.Config(
+        routes.create_app(), log_config=None, access_log=False, server_header=False, lifespan="off",
+        ssl_certfile=str(tls_files[0]), ssl_keyfile=str(tls_files[1]), timeout_graceful_shutdown=1,
+        forwarded_allow_ips=["127.0.0.1", "::1", *filter(None, (settings.proxy,))],
+    )  # fmt: skip
+    logging.getLogger("uvicorn.error").setLevel(logging.WARNING)  # do not log every browser connection
+    logging.getLogger("uvicorn.error").addFilter(lambda record: not record.getMessage().startswith("Cancel "))
+    config.load()
+    assert config.ssl is not None
+    reloader = CertificateReloader(config.ssl, tls_files, self_signed=settings.certificate is None)
+    try:
+        async with manager.running(reloader.run):
+            replace_file(settings.data_dir.url_file, f"{settings.url}\n".encode())
+            announce(f"hasys manager: {settings.url}")
+            if token := await manager.accounts.create_bootstrap_link():
+                announce(f"The first administrator enters here, once: {settings.url}/enter#{token}")
+            Notifier.from_environment().send(READY)
+            await uvicorn.Server(config).serve(sockets=[listener])
+    finally:
+        database.close()
+
+
+async def _can_operate(clusters: ClusterRegistry, requester: Requester, cluster: str, group: str) -> bool:
+    """Query the cluster whether the requester may operate a group.
+
+    A cluster without per-user permissions reports no role. Every user then has the permissions of the manager.
+    """
+    status = await clusters.find(cluster).client_for(requester.current_user).status(group)
+    return any(view.name == group and view.role in ("", *OPERATOR_ROLES) for view in status.groups)
+
+
+def _listen(settings: ManagerSettings) -> socket.socket:
+    """Return the listening socket.
+
+    It is opened early, so that a port conflict stops the startup. Raises ``Refused``.
+    """
+    family = socket.AF_INET6 if ":" in settings.address else socket.AF_INET
+    listener = socket.socket(family, socket.SOCK_STREAM)
+    listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    try:
+        listener.bind((settings.address, settings.port))
+        listener.listen()  # clients that connect during startup wait instead of being refused
+    except OSError as error:
+        listener.close()
+        raise Refused(
+            f"cannot listen on {settings.address} port {settings.port}: {error.strerror}: see --listen"
+        ) from None
+    return listener

@@ -1,0 +1,266 @@
+"""The ``Past`` service: event search and export, moves, availability reports and the retention setting."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from datetime import datetime, tzinfo
+from functools import partial
+
+from hasys.api.schema.errors import Invalid
+from hasys.manager.auth.accounts import AccountStore
+from hasys.manager.clusters import ClusterRegistry, WatchedCluster
+from hasys.manager.history.event_store import ALL_TIME, EventStore, StoredEvent, TimeSpan
+from hasys.manager.history.export import MEDIA_TYPES, export_events
+from hasys.manager.history.group_history import GroupHistory, assign_moves, group_terms, reason_terms
+from hasys.manager.history.responses import availability_message, move_message, timestamp_from_micros
+from hasys.manager.history.retention import RetentionPolicy
+from hasys.manager.history.search_query import parse_query
+from hasys.manager.history.search_terms import PUBLIC_REASONS, SearchQuery, SearchTerm, field_term
+from hasys.manager.live_updates import GroupFilter
+from hasys.manager.notifications.advice import advice_for
+from hasys.manager.notifications.rules import check_time_zone, get_time_zone
+from hasys.manager.outages.log import OutageLog
+from hasys.manager.redaction import Redactor
+from hasys.manager.rpc_dispatch import Requester
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.events import Severity
+from hasys.model.records import Phase
+
+DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE = 100, 1_000
+"""The number of events in one response."""
+MOVES_PAGE_SIZE = 50
+MAX_EXPORTED_EVENTS = 100_000
+MAX_BARS = 60
+"""The maximum number of bars in the event histogram."""
+_MICROS_PER_SECOND = 10**6
+_BAR_WIDTHS = tuple(
+    _MICROS_PER_SECOND * s for s in (1, 5, 15, 60, 300, 900, 3600, 10_800, 21_600, 43_200, 86_400, 604_800, 2_592_000)
+)
+_MONTH_PATTERN = re.compile(r"(20\d\d)-(0[1-9]|1[0-2])")
+SERVING_PHASES = (Phase.RUNNING.value, Phase.DEGRADED.value)
+"""The phases in which clients can use a group."""
+
+
+class Past:
+    """Serves the event history. Users get the events of the groups that they may see, and those about no group."""
+
+    def __init__(
+        self,
+        events: EventStore,
+        retention: RetentionPolicy,
+        clusters: ClusterRegistry,
+        accounts: AccountStore,
+        filter_for: Callable[[Requester], GroupFilter],
+        get_acknowledgement: Callable[[int], pb.Acknowledgement | None] = lambda event: None,
+        outages: OutageLog | None = None,
+        is_behind: Callable[[str], bool] = lambda cluster: False,
+    ) -> None:
+        """Create the service. ``is_behind`` returns whether events of a cluster are still waiting for the database."""
+        self._is_behind = is_behind
+        self._get_acknowledgement = get_acknowledgement
+        self._events = events
+        self._history = GroupHistory(events, outages)
+        self._retention = retention
+        self._clusters = clusters
+        self._accounts = accounts
+        self._filter_for = filter_for
+
+    # ------------------------------------------------------------ events
+    async def events(self, request: pb.EventsRequest, requester: Requester) -> pb.EventsResponse:
+        """Return one page of matching events, newest first, and on request their histogram."""
+        search, span = self._build_search(request, requester)
+        limit = min(request.limit or DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE)
+        page = TimeSpan(span.begin, min(span.end, _parse_cursor(request.after)))
+        results = self._redact(await self._events.find(search, page, limit + 1), requester)
+        response = pb.EventsResponse(after=str(results[limit - 1].id) if len(results) > limit else "")
+        move_names = assign_moves(results[:limit])
+        for stored in results[:limit]:
+            response.events.add(
+                cluster=stored.cluster, event=stored.event, gap=stored.gap_start is not None, move=move_names.get(stored.id, ""),
+                advice=advice_for(stored.event), acknowledged=self._get_acknowledgement(stored.id),
+            )  # fmt: skip
+        if request.counts:
+            response.bars.extend(await self._histogram(search, span))
+        return response
+
+    async def _histogram(self, search: SearchQuery, span: TimeSpan) -> list[pb.Bar]:
+        end = min(span.end, round(self._accounts.now() * 1e6) + _MICROS_PER_SECOND)
+        begin = span.begin
+        if not begin:
+            oldest = await self._events.find(search, span, 1, oldest_first=True)
+            begin = oldest[0].id if oldest else end
+        width = next(
+            (candidate for candidate in _BAR_WIDTHS if candidate * MAX_BARS >= end - begin),
+            (end - begin) // MAX_BARS + 1,
+        )
+        if not span.begin:
+            begin -= begin % width
+        counts = await self._events.histogram(search, TimeSpan(begin, end), width)
+        return [
+            pb.Bar(
+                begin=timestamp_from_micros(start), end=timestamp_from_micros(min(start + width, end)), normal=counts[Severity.NORMAL].get(index, 0),
+                warning=counts[Severity.WARNING].get(index, 0), critical=counts[Severity.CRITICAL].get(index, 0),
+            )
+            for index, start in enumerate(range(begin, end, width))
+        ]  # fmt: skip
+
+    async def export(self, request: pb.ExportRequest, requester: Requester) -> pb.File:
+        """Return the matching events as a file."""
+        if request.format not in MEDIA_TYPES:
+            raise Invalid((), f"format: give {', '.join(MEDIA_TYPES)}")
+        time_zone = _parse_time_zone(request.time_zone)
+        search, span = self._build_search(request.search, requester)
+        results = self._redact(await self._events.find(search, span, MAX_EXPORTED_EVENTS), requester)
+        data = await asyncio.to_thread(
+            export_events, request.format, results, self._cluster_name, time_zone, request.language
+        )
+        day = datetime.fromtimestamp(self._accounts.now(), time_zone)
+        return pb.File(name=f"hasys-{day:%Y-%m-%d}.{request.format}", type=MEDIA_TYPES[request.format], data=data)
+
+    # ------------------------------------------------------------ moves and availability
+    async def moves(self, request: pb.MovesRequest, requester: Requester) -> pb.MovesResponse:
+        """Return one page of moves, newest first."""
+        required = self._visibility_terms(requester)
+        if request.cluster and request.group:
+            required.append(group_terms(request.cluster, request.group))
+        elif request.cluster or request.group:
+            field, value = ("cluster", request.cluster) if request.cluster else ("group", request.group)
+            required.append((SearchTerm(field_term(field, value)),))
+        records = await self._history.moves(
+            SearchQuery(tuple(required)), TimeSpan(0, _parse_cursor(request.after)), MOVES_PAGE_SIZE + 1
+        )
+        after = str(records[MOVES_PAGE_SIZE - 1].id) if len(records) > MOVES_PAGE_SIZE else ""
+        return pb.MovesResponse(moves=map(move_message, records[:MOVES_PAGE_SIZE]), after=after)
+
+    async def availability(self, request: pb.AvailabilityRequest, requester: Requester) -> pb.AvailabilityResponse:
+        """Return the availability of each visible group in one calendar month."""
+        month = _parse_month(request.month, _parse_time_zone(request.time_zone))
+        now = round(self._accounts.now() * 1e6)
+        can_see = self._filter_for(requester)
+        clusters = [item for item in self._clusters if request.cluster in ("", item.id)]
+        coverage = await self._events.coverage([item.id for item in clusters])
+        response = pb.AvailabilityResponse(month=request.month)
+        spans = []
+        for cluster in clusters:
+            first, last = coverage.get(cluster.id, (now, now))
+            if not self._is_behind(cluster.id):
+                last = max(last, cluster.outages.observed_until)
+            span = TimeSpan(max(month.begin, first), min(month.end, max(now, cluster.outages.observed_until), last))
+            if span.begin >= span.end:
+                continue
+            spans.append(span)
+            existing = {update.view.name: update for update in cluster.state.groups()}
+            serving = {name: last_known_serving(cluster, update) for name, update in existing.items()}
+            epochs = {name: update.view.epoch for name, update in existing.items()}
+            include = partial(_can_see_group, can_see, cluster, existing)
+            records = await self._history.availability(cluster.id, span, serving, epochs, include)
+            response.groups.extend(availability_message(cluster.id, name, item) for name, item in records.items())
+        if spans:
+            getattr(response, "from").CopyFrom(timestamp_from_micros(min(span.begin for span in spans)))
+            response.until.CopyFrom(timestamp_from_micros(max(span.end for span in spans)))
+        return response
+
+    # ------------------------------------------------------------ retention
+    async def kept(self, request: pb.KeptRequest, requester: Requester) -> pb.KeptResponse:
+        """Return the retention period and the size of the event store."""
+        count, size, first = await self._events.statistics()
+        since = None if first is None else timestamp_from_micros(first)
+        return pb.KeptResponse(days=await self._retention.days(), events=count, bytes=size, since=since)
+
+    async def keep(self, request: pb.KeepRequest, requester: Requester) -> pb.KeptResponse:
+        """Set the retention period."""
+        await self._retention.set_days(request.days)
+        await self._accounts.audit(requester.name, f"events are kept for {request.days} days", requester.address)
+        return await self.kept(pb.KeptRequest(), requester)
+
+    # ------------------------------------------------------------ authorization
+    def _build_search(self, request: pb.EventsRequest, requester: Requester) -> tuple[SearchQuery, TimeSpan]:
+        """Return the search and the span of a request, restricted to the events that the requester may see."""
+        query = parse_query(
+            request.text, lambda name: [cluster.id for cluster in self._clusters if name in (cluster.id, cluster.name)]
+        )
+        begin = getattr(request, "from").ToMicroseconds() if request.HasField("from") else 0
+        end = request.until.ToMicroseconds() if request.HasField("until") else ALL_TIME.end
+        return SearchQuery((*query.required, *self._visibility_terms(requester)), query.excluded), TimeSpan(
+            max(0, begin), end
+        )
+
+    def _visibility_terms(self, requester: Requester) -> list[tuple[SearchTerm, ...]]:
+        """Return the required terms that restrict a search to visible events.
+
+        A user who sees every group needs none.
+        """
+        can_see = self._filter_for(requester)
+        by_cluster = {cluster.id: self._visible_terms(cluster, can_see) for cluster in self._clusters}
+        if all(sees_all for sees_all, _ in by_cluster.values()):
+            return []
+        visible = tuple(term for _, terms in by_cluster.values() for term in terms)
+        about_no_group = {term for cluster in by_cluster for term in group_terms(cluster, "")}
+        of_groups = tuple(term for term in visible if term not in about_no_group)
+        # the empty scope matches no event
+        return [visible or (SearchTerm(field_term("seen", "")),), (*of_groups, *reason_terms(PUBLIC_REASONS))]
+
+    def _redact(self, results: Sequence[StoredEvent], requester: Requester) -> list[StoredEvent]:
+        can_see = self._filter_for(requester)
+        redactors = {item.id: Redactor(item.state.groups(), partial(can_see, item)) for item in self._clusters}
+        return [
+            replace(item, event=redactors[item.cluster].redact_event(item.event)) if item.cluster in redactors else item
+            for item in results
+        ]
+
+    def _visible_terms(self, cluster: WatchedCluster, can_see: GroupFilter) -> tuple[bool, list[SearchTerm]]:
+        """Return whether the user sees the whole cluster, and the terms that match the events that the user may see."""
+        groups = cluster.state.groups()
+        visible = [update.view.name for update in groups if can_see(cluster, update)]
+        # the empty group stands for deleted groups
+        if len(visible) == len(groups) and can_see(cluster, pb.GroupNews()):
+            return True, [SearchTerm(field_term("cluster", cluster.id))]
+        return False, [term for name in ("", *visible) if visible for term in group_terms(cluster.id, name)]
+
+    def _cluster_name(self, cluster_id: str) -> str:
+        return next((cluster.name for cluster in self._clusters if cluster.id == cluster_id), cluster_id)
+
+
+def last_known_serving(cluster: WatchedCluster, update: pb.GroupNews) -> bool:
+    """Return whether the group served when the cluster last had a majority. Observed outages are added separately."""
+    tracked = cluster.outages.groups.get(update.view.name)
+    return update.view.phase in SERVING_PHASES if tracked is None else tracked.serving
+
+
+def _can_see_group(
+    can_see: GroupFilter, cluster: WatchedCluster, existing: Mapping[str, pb.GroupNews], group: str
+) -> bool:
+    """Return whether the user may see a group. A deleted group is visible only to users who see all groups."""
+    return can_see(cluster, existing.get(group, pb.GroupNews()))
+
+
+def _parse_time_zone(name: str) -> tzinfo:
+    """Return the named time zone.
+
+    Raises ``Refused`` if it is unknown, because a report in another zone would mislead.
+    """
+    check_time_zone(name)
+    return get_time_zone(name)
+
+
+def _parse_month(text: str, time_zone: tzinfo) -> TimeSpan:
+    """Return the span of a month such as ``2026-12`` in the given time zone. Raises ``Invalid``."""
+    match = _MONTH_PATTERN.fullmatch(text)
+    if match is None:
+        raise Invalid((), "month: write it like 2026-12")
+    year, month = int(match[1]), int(match[2])
+    bounds = (
+        datetime(year, month, 1, tzinfo=time_zone),
+        datetime(year + month // 12, month % 12 + 1, 1, tzinfo=time_zone),
+    )
+    return TimeSpan(*(int(bound.timestamp()) * _MICROS_PER_SECOND for bound in bounds))
+
+
+def _parse_cursor(after: str) -> int:
+    """Return the event ID below which the next page starts. Raises ``Invalid``."""
+    if after and not (after.isascii() and after.isdecimal() and len(after) < 19):
+        raise Invalid((), "after: give what the last answer had there")
+    return int(after) if after else ALL_TIME.end

@@ -1,0 +1,162 @@
+"""The ``Door`` service for login and logout, and the ``Own`` service for a user's own account."""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from hasys import __version__
+from hasys.api.schema.errors import Denied
+from hasys.manager.auth.accounts import AccountStore, User
+from hasys.manager.auth.sessions import MAX_AGE_SECONDS, SSO_MAX_AGE_SECONDS, Session, SessionStore
+from hasys.manager.auth.sso import SingleSignOn
+from hasys.manager.rpc_dispatch import Requester
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.errors import Refused
+
+_LANGUAGES, _THEMES = ("", "ko", "en"), ("", "light", "dark")
+
+
+def csrf_token(session: Session) -> str:
+    """Return the token that the web interface sends with each RPC.
+
+    Another site cannot know the token, because it cannot read the manager's responses.
+    """
+    return hashlib.sha256(f"token {session.digest}".encode()).hexdigest()[:32]
+
+
+def visitor_message(user: User | None, session: Session | None, *, unused: bool = False) -> pb.Visitor:
+    """Describe the current user to the web interface. ``unused`` means that the manager has no accounts yet."""
+    if user is None or user.locked or session is None:
+        return pb.Visitor(version=__version__, unused=unused)
+    preferences = pb.Preferences(language=user.language, theme=user.theme, time_zone=user.time_zone)
+    return pb.Visitor(
+        name=user.name, administrator=user.administrator, preferences=preferences, token=csrf_token(session),
+        version=__version__,
+    )  # fmt: skip
+
+
+class Door:
+    """The login service. Its methods need no session."""
+
+    def __init__(
+        self, accounts: AccountStore, sessions: SessionStore, sign_on: SingleSignOn, guest: tuple[str, str] = ("", "")
+    ) -> None:
+        """Create the service. ``guest`` is the user name and token of a reusable link that logs in without a
+        password.
+        """
+        self._accounts = accounts
+        self._sessions = sessions
+        self._sign_on = sign_on
+        self._guest_user, self._guest_token = guest
+
+    async def look(self, request: pb.LookRequest, requester: Requester) -> pb.Visitor:
+        """Return the current user, if any, and the title of the single sign-on button."""
+        unused = requester.user is None and not await self._accounts.list_users()
+        response = visitor_message(requester.user, requester.session, unused=unused)
+        response.sign_on = self._sign_on.title
+        return response
+
+    async def login(self, request: pb.LoginRequest, requester: Requester) -> pb.Visitor:
+        """Log in with a user name and password."""
+        return await self._start_session(
+            await self._accounts.login(request.name, request.password, requester.address), requester
+        )
+
+    async def enter(self, request: pb.EnterRequest, requester: Requester) -> pb.Visitor:
+        """Log in with a link. A one-time link sets a new password and ends all earlier sessions of the user."""
+        if self._guest_token and hmac.compare_digest(request.token.encode(), self._guest_token.encode()):
+            return await self._start_session(await self._accounts.find(self._guest_user), requester)
+        user = await self._accounts.redeem_link(request.token, request.name, request.password)
+        await self._sessions.revoke(user.name)
+        await self._accounts.audit(user.name, "set a password by a link", requester.address)
+        return await self._start_session(user, requester)
+
+    async def sign_on(self, request: pb.SignOnRequest, requester: Requester) -> pb.SignOnResponse:
+        """Start an OpenID Connect login and return the provider's authorization URL."""
+        url, state = await self._sign_on.provider().begin_login(request.back)
+        return pb.SignOnResponse(url=url, state=state)
+
+    async def signed(self, request: pb.SignedRequest, requester: Requester) -> pb.Visitor:
+        """Complete an OpenID Connect login with the code that the provider returned."""
+        if request.error:
+            raise Denied(f"the other login refused: {request.error[:200]}")
+        identity = await self._sign_on.provider().finish_login(request.state, request.kept, request.code)
+        user = await self._accounts.admit_external(identity)
+        self._sign_on.warnings.pop(user.name, None)
+        if identity.warning:
+            self._sign_on.warnings[user.name] = identity.warning
+            await self._accounts.audit(user.name, identity.warning, requester.address)
+        return await self._start_session(user, requester)
+
+    async def logout(self, request: pb.LogoutRequest, requester: Requester) -> pb.Visitor:
+        if requester.session is not None:
+            current = requester.session.digest
+            await self._sessions.revoke(requester.session.user_name, lambda session: session.digest == current)
+        requester.cookie_secret = ""
+        return await self.look(pb.LookRequest(), Requester(requester.address))
+
+    async def _start_session(self, user: User, requester: Requester) -> pb.Visitor:
+        """Start a session. The browser's previous session is ended, so that its secret is no longer valid."""
+        requester.cookie_secret = await self._sessions.create(
+            user.name,
+            requester.address,
+            requester.user_agent,
+            SSO_MAX_AGE_SECONDS if user.passwordless else MAX_AGE_SECONDS,
+        )
+        if (previous := requester.session) is not None:
+            await self._sessions.revoke(previous.user_name, lambda session: session.digest == previous.digest)
+        return visitor_message(user, await self._sessions.authenticate(requester.cookie_secret))
+
+
+class Own:
+    """The service with which logged-in users manage their own password, preferences and sessions."""
+
+    def __init__(self, accounts: AccountStore, sessions: SessionStore) -> None:
+        self._accounts = accounts
+        self._sessions = sessions
+
+    async def change_password(self, request: pb.ChangePasswordRequest, requester: Requester) -> pb.Visitor:
+        await self._accounts.change_password(requester.name, request.old, request.new, requester.address)
+        await self._end_other_sessions(requester)
+        return visitor_message(requester.user, requester.session)
+
+    async def set(self, request: pb.Preferences, requester: Requester) -> pb.Visitor:
+        """Store the user's preferences."""
+        if request.language not in _LANGUAGES or request.theme not in _THEMES or len(request.time_zone) > 64:
+            raise Refused("language: ko or en; theme: light or dark; empty: as the browser has it")
+        await self._accounts.set_preferences(requester.name, request.language, request.theme, request.time_zone)
+        return visitor_message(await self._accounts.find(requester.name), requester.session)
+
+    async def list_sessions(self, request: pb.ListSessionsRequest, requester: Requester) -> pb.ListSessionsResponse:
+        current = requester.session.digest if requester.session else ""
+        return pb.ListSessionsResponse(
+            sessions=[
+                pb.Session(
+                    id=session.id, created=timestamp_from_seconds(session.created), seen=timestamp_from_seconds(session.last_used), address=session.address, browser=session.user_agent,
+                    current=session.digest == current,
+                )
+                for session in self._sessions.list_for_user(requester.name)
+            ]
+        )  # fmt: skip
+
+    async def end_session(self, request: pb.EndSessionRequest, requester: Requester) -> pb.ListSessionsResponse:
+        """End one session of the user, or all other sessions if the request has no ID."""
+        if request.id:
+            await self._sessions.revoke(requester.name, lambda session: session.id == request.id)
+        else:
+            await self._end_other_sessions(requester)
+        return await self.list_sessions(pb.ListSessionsRequest(), requester)
+
+    async def _end_other_sessions(self, requester: Requester) -> None:
+        current = requester.session.digest if requester.session else ""
+        await self._sessions.revoke(requester.name, lambda session: session.digest != current)
+
+
+def timestamp_from_seconds(seconds: float) -> Timestamp:
+    """Convert seconds since 1970 to a protobuf timestamp with millisecond precision."""
+    timestamp = Timestamp()
+    timestamp.FromNanoseconds(int(seconds * 1e3) * 1_000_000)
+    return timestamp

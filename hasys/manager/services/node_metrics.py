@@ -1,0 +1,106 @@
+"""The ``Figures`` service, which returns node metrics together with the moves and interruptions of the same time."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from hasys.api.schema.access import Role
+from hasys.manager.clusters import WatchedCluster
+from hasys.manager.history import node_metrics
+from hasys.manager.history.event_store import EventStore, TimeSpan
+from hasys.manager.history.group_history import GroupHistory, MoveRecord, group_terms
+from hasys.manager.history.interruptions import Interval
+from hasys.manager.history.responses import (
+    duration_from_micros,
+    interruption_message,
+    move_message,
+    timestamp_from_micros,
+)
+from hasys.manager.history.search_terms import SearchQuery, SearchTerm, field_term
+from hasys.manager.live_updates import GroupFilter
+from hasys.manager.outages.log import OutageLog
+from hasys.manager.rpc_dispatch import Requester
+from hasys.manager.services.history import last_known_serving
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.errors import NotFound
+
+MIN_RANGE_SECONDS = 600
+MAX_MOVES = 100
+_MICROS_PER_SECOND = 10**6
+
+
+class Figures:
+    """Serves node metrics to every viewer of the cluster. Moves are included only for groups that the user sees."""
+
+    def __init__(
+        self,
+        metrics: node_metrics.NodeMetricsStore,
+        events: EventStore,
+        clusters: Iterable[WatchedCluster],
+        clock: Callable[[], float],
+        filter_for: Callable[[Requester], GroupFilter],
+        outages: OutageLog | None = None,
+    ) -> None:
+        self._metrics = metrics
+        self._history = GroupHistory(events, outages)
+        self._clusters = clusters
+        self._clock = clock
+        self._filter_for = filter_for
+
+    async def course(self, request: pb.CourseRequest, requester: Requester) -> pb.CourseResponse:
+        """Return the recent metrics of one node, or of the nodes of one group."""
+        cluster = next((item for item in self._clusters if item.id == request.cluster), None)
+        if cluster is None or cluster.rights(requester.current_user).highest_role < Role.VIEWER:
+            raise NotFound(f"this manager does not watch a cluster {request.cluster[:64]!r}")
+        end = int(self._clock() + cluster.clock_skew) + 1
+        begin = end - min(node_metrics.RETENTION_SECONDS, max(MIN_RANGE_SECONDS, request.last.seconds))
+        span = TimeSpan(begin * _MICROS_PER_SECOND, end * _MICROS_PER_SECOND)
+        if request.group:
+            nodes, moves, interruptions = await self._group_history(
+                cluster, request.group, span, self._filter_for(requester)
+            )
+        else:
+            nodes, moves, interruptions = await self._node_history(
+                cluster, request.node, span, self._filter_for(requester)
+            )
+        series = await self._metrics.series(cluster.id, nodes, begin, end)
+        return pb.CourseResponse(
+            step=duration_from_micros(series.step * _MICROS_PER_SECOND), moves=map(move_message, moves), interruptions=map(interruption_message, interruptions),
+            nodes=[
+                pb.NodeCourse(
+                    node=node, cpu=values[0], memory=values[1], received=values[2], sent=values[3], read=values[4],
+                    written=values[5],
+                )
+                for node, values in series.nodes.items()
+            ],
+            **{"from": timestamp_from_micros(series.begin * _MICROS_PER_SECOND)},
+        )  # fmt: skip
+
+    async def _group_history(
+        self, cluster: WatchedCluster, group: str, span: TimeSpan, can_see: GroupFilter
+    ) -> tuple[list[str], list[MoveRecord], list[Interval]]:
+        """Return the group's nodes, moves and interruptions. All are empty if the user may not see the group."""
+        update = cluster.state.group(group)
+        if not can_see(cluster, update or pb.GroupNews()):
+            return [], [], []
+        moves = await self._history.moves(SearchQuery((group_terms(cluster.id, group),)), span, MAX_MOVES)
+        view = update.view if update is not None else None
+        serving = None if update is None else last_known_serving(cluster, update)
+        interruptions = await self._history.interruptions(cluster.id, group, span, serving, view.epoch if view else 0)
+        nodes = {*view.nodes, *view.hindered} if view is not None else set[str]()
+        return sorted(nodes | {item.timeline.node for item in moves}), moves, list(interruptions)
+
+    async def _node_history(
+        self, cluster: WatchedCluster, node: str, span: TimeSpan, can_see: GroupFilter
+    ) -> tuple[list[str], list[MoveRecord], list[Interval]]:
+        """Return the node, the visible moves to or from it, and the intervals in which it was down."""
+        moves = await self._history.moves(
+            SearchQuery(((SearchTerm(field_term("cluster", cluster.id)),),)), span, MAX_MOVES
+        )
+        visible = [
+            item
+            for item in moves
+            if node in (item.timeline.node, item.timeline.previous)
+            and can_see(cluster, cluster.state.group(item.timeline.group) or pb.GroupNews())
+        ]
+        return [node], visible, await self._history.node_absences(cluster.id, node, span)

@@ -1,0 +1,100 @@
+"""The cluster level: a number that says which features every member supports, and that never decreases.
+
+All members must apply a command in the same way. If one member refused an unknown command while the others applied it,
+their states would diverge. The leader therefore appends nothing to the log, and a guard sends nothing to the leader,
+that needs a higher level than all members support. The current level is stored in the Cluster object. The leader raises
+it once the store of every member has reported support for it. An older member that joins later exits when it reads that
+change. See "A level for all" in docs/decisions.
+
+To add a kind, an operation type, a state machine rule or a part of the lease protocol, increment :data:`LEVEL`, record
+here that the feature needs the new level, and add a row to docs/reference/levels.md. Never assign an existing level to
+a new feature, because a deployed build of that level would receive data that it does not understand.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from hasys.model.errors import Refused
+
+LEVEL = 19
+"""The level that this version supports."""
+BASE_LEVEL = 1
+"""The level of a version that does not report one."""
+
+_KIND_LEVELS = {
+    "Fencing": 2, "ReplicatedVolume": 2, "PostgreSQL": 4, "Access": 7, "Manager": 7, "ReplicatedDirectory": 9,
+    "ConfigFile": 9, "Share": 9, "LoadBalancer": 10, "DnsName": 15,
+}  # fmt: skip
+_OPERATION_LEVELS = {"Fence": 2, "RestartProcess": 2, "Stop": 6, "Start": 6, "Cancel": 8, "Restart": 10}
+
+DEGRADED_RESOURCES = 19
+"""A running resource can report that it is degraded."""
+DESTINATIONS = 18
+"""A planned move records its destination in the group, and the replicas there are brought in sync before the stop."""
+CONFIG_FILE_CHECKS = 17
+"""A ConfigFile can have a ``check_supported``."""
+DRILLS = 16
+"""A group records its last drill."""
+SITE_SWITCHOVER = 15
+"""The cluster can switch over to another site, and a group can be stopped for a limited time."""
+ASYNC_REPLICATION = 14
+"""Replicas of directories at a remote site receive changes in asynchronous batches."""
+SITE_TAKEOVER = 13
+"""A site can take over, which ends the log of the previous site."""
+FARM_STICKY_CHANGES = 12
+"""The ``farm.sticky`` setting of a stopped farm can change."""
+SITES = 11
+"""Members can be at a remote site, and a group's node can be restricted to manual takeover."""
+FARMS = 10
+"""Groups can have the mode Farm and can depend on other groups. Grants and keep-alives carry buckets."""
+SCHEDULED_OPERATIONS = 8
+"""Operations can have a start time or an end time."""
+PREFERENCES = 5
+"""Monitors can watch a database replica and can prefer a node."""
+GROUP_SIZE_LIMIT = 2
+"""The state machine limits the number of members of a group."""
+DISK_FAILED = 2
+"""Keep-alives can report that the node's store exited because of a disk failure."""
+GROUPS_IN_USE = 3
+"""Keep-alives can report which groups still run or are mounted on the node."""
+PROBES = 3
+"""Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
+
+
+def kind_level(kind: str) -> int:
+    """Return the level required to store objects of this kind."""
+    return _KIND_LEVELS.get(kind, BASE_LEVEL)
+
+
+def operation_level(operation_type: str) -> int:
+    """Return the level required to request operations of this type."""
+    return _OPERATION_LEVELS.get(operation_type, BASE_LEVEL)
+
+
+def common_level(levels: Iterable[int]) -> int:
+    """Return the highest level that all of the members with these levels support.
+
+    Older members report 0, which counts as :data:`BASE_LEVEL`. Without members, return this version's level.
+    """
+    return min((level or BASE_LEVEL for level in levels), default=LEVEL)
+
+
+def check_supported(required: int) -> None:
+    """Raise ``Refused`` if the cluster requires a higher level than this version supports.
+
+    The member must stop at that point, because later log entries may use features that it does not know.
+    """
+    if required > LEVEL:
+        raise Refused(
+            f"this version understands level {LEVEL}, the cluster needs {required}: "
+            "install the version of the other members here"
+        )
+
+
+def unsupported_message(feature: str, level: int) -> str:
+    """Return the message that tells a user that a feature is unavailable until the upgrade is complete."""
+    return (
+        f"{feature} needs every member to run a version that knows it (level {level}): "
+        "finish the upgrade first, see 'hasys docs upgrade'"
+    )

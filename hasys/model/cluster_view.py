@@ -1,0 +1,477 @@
+"""The input of a placement decision: an immutable snapshot of the cluster, without clocks, sockets or protobuf.
+
+The store's controllers build the view from the replicated objects and the leader's lease state. Test scenarios build it
+from text. All times are in seconds on the leader's monotonic clock, and ``None`` means "never under this leader".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from enum import StrEnum
+
+from hasys.model.directory_replicas import Notes
+from hasys.model.monitor_findings import Finding, MonitorAction
+from hasys.model.networks import InterfaceFault, LostNetworks
+from hasys.model.operation_requests import Operation as Operation
+from hasys.model.operation_requests import OperationType as OperationType
+from hasys.model.records import Assignment, FencingRecord, GroupRecord, NodeRecord, Phase
+from hasys.model.timing import Timing
+
+
+class Role(StrEnum):
+    """The role of a member."""
+
+    VOTER = "Voter"
+    WITNESS = "Witness"
+    OBSERVER = "Observer"
+
+
+MOVE_BLOCKED_MARKER = "a move would fail: "
+"""In the status message of a running disk resource, this marker precedes the reason why the disk cannot move."""
+
+
+class ResourceState(StrEnum):
+    """The states of a resource, as they appear in the API."""
+
+    STOPPED = "Stopped"
+    STARTING = "Starting"
+    RUNNING = "Running"
+    STOPPING = "Stopping"
+    FAILED = "Failed"
+    UNKNOWN = "Unknown"
+
+
+@dataclass(frozen=True, slots=True)
+class Fencing:
+    """The configuration for powering off a node through a fence agent."""
+
+    agent: str
+    delay: float = 5.0
+    """The number of seconds that the node must have been lost before it is fenced."""
+    nodes: tuple[str, ...] = ()
+    """The nodes that may run the fence agent. If this is empty, any other node may."""
+    record: FencingRecord = field(default_factory=FencingRecord)
+
+
+@dataclass(frozen=True, slots=True)
+class NodeObservation:
+    """What this leader has observed about a node, mostly from the latest keep-alive of its guard."""
+
+    heard: float | None = None
+    """The time at which the last authenticated keep-alive arrived."""
+    confirmed: float | None = None
+    """The time of the last keep-alive that named a recent grant, which proves that the node receives from the leader.
+
+    A node with a recent ``heard`` but no recent ``confirmed`` can send but not receive.
+    """
+    armed: bool = False
+    """Whether the guard can fence, which requires an installed address filter and usable cgroups."""
+    agent_alive: bool = False
+    message: str = ""
+    """The guard's explanation of why it is not armed, or of why it last fenced."""
+    boot_id: str = ""
+    """The boot ID of the guard that is currently reachable."""
+    last_boot: str = ""
+    """The boot ID of the guard that was last seen, possibly by an earlier leader.
+
+    A node that is off last ran this boot.
+    """
+    released: Mapping[str, int] = field(default_factory=dict)
+    """For each group, the epoch up to which this guard will never act again."""
+    in_use: frozenset[str] = frozenset()
+    """The groups that still had a process or a mount on the node, according to the guard's last report."""
+    serving: frozenset[str] = frozenset()
+    """The farm instances whose application serves clients on the node, according to the guard."""
+    connected_to: frozenset[str] = frozenset()
+    """The farm instances that still have client connections although new clients go to other nodes."""
+    open: Mapping[str, int] = field(default_factory=dict)
+    """The buckets that may be open on the node, by farm instance."""
+    networks: tuple[InterfaceFault, ...] = ()
+    """The faulty interfaces that the node reports."""
+    networks_since: float | None = None
+    """The time at which the reported interface faults last changed under this leader."""
+    watchdog: float = 0.0
+    """The timeout in seconds of the armed watchdog that the guard reports, or 0 if there is none."""
+    stays_up: bool = False
+    """Whether the node keeps running when it can neither reach a leader nor release a disk."""
+    disk_failed: bool = False
+    """Whether the node reports that its store's disk rejects writes. ``message`` gives the reason."""
+    connected: bool = True
+    """Whether the node's store responds to the leader's store. True if the node has no store.
+
+    This is the only information available about a witness.
+    """
+    needed: bool = False
+    """Whether the voters that respond and can reach each other would lose their majority without this node."""
+    cut: tuple[str, ...] | None = None
+    """The addresses of the node's store that the leader's store cannot reach while it can reach another.
+
+    None if unknown.
+    """
+    unable: Mapping[str, str] = field(default_factory=dict)
+    """For each group, what the node lacks to run it, according to its agent.
+
+    This is a hint and does not block placement.
+    """
+    told: bool = True
+    """Whether the agent has reported to this leader what the node lacks, if anything."""
+    follows: bool = True
+    """Whether the agent has acknowledged the node's current state in the store, so that it would notice an
+    assignment.
+    """
+    state_since: float | None = None
+    """The time at which this leader first saw the recorded state. None if the state predates this leader."""
+    connected_since: float | None = None
+    """The time at which ``connected`` or ``needed`` last changed. None if neither has changed under this leader."""
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """A member of the cluster, with its stored record and the leader's observations."""
+
+    name: str
+    role: Role = Role.VOTER
+    record: NodeRecord = field(default_factory=NodeRecord)
+    seen: NodeObservation = field(default_factory=NodeObservation)
+    fencing: Fencing | None = None
+    site: str = ""
+    """The node's site. Empty for the first site."""
+    copies: bool = False
+    """Whether the node replicates the log without a vote, regardless of its role."""
+
+    @property
+    def runs_groups(self) -> bool:
+        return self.role is not Role.WITNESS
+
+    @property
+    def is_leaving(self) -> bool:
+        """Whether the node accepts no groups and hands over those that it has."""
+        return self.record.drained or bool(self.record.shutdown_boot_id)
+
+    def with_change_times(self, previous: Node, now: float) -> Node:
+        """Return the node with its change times carried over from ``previous``, or set to ``now`` where it differs."""
+        seen, before = self.seen, previous.seen
+        unchanged = (seen.connected, seen.needed) == (before.connected, before.needed)
+        state_since = before.state_since if self.record.state is previous.record.state else now
+        seen = replace(seen, state_since=state_since, connected_since=before.connected_since if unchanged else now)
+        return replace(self, seen=seen)
+
+
+@dataclass(frozen=True, slots=True)
+class Candidate:
+    """A node that may run a group. Candidates are ranked by highest priority, then by name."""
+
+    node: str
+    priority: int = 0
+    weight: int = 1
+    """For a farm, the node's share of the clients relative to the other nodes."""
+    takeover: bool | None = None
+    """Whether the group may move here automatically. None means that it may if the node is at the primary site."""
+
+
+@dataclass(frozen=True, slots=True)
+class Resource:
+    """A resource, as its agent last reported it."""
+
+    kind: str
+    name: str
+    node: str = ""
+    epoch: int = 0
+    state: ResourceState = ResourceState.UNKNOWN
+    message: str = ""
+    essential: bool = True
+    """If False, a failure degrades the group but does not move it (``onStartFailure: Continue``)."""
+    version: int = 0
+    """The log index of the last change, including changes of the status."""
+    deleting: bool = False
+    boot: int = 0
+    """The ``boot_hash`` of the node at the time of the report, or 0 if it was not reported."""
+    degraded: bool = False
+    """Whether the resource runs but may not be serving clients. ``message`` gives the reason."""
+
+    @property
+    def key(self) -> str:
+        return f"{self.kind}/{self.name}"
+
+
+@dataclass(frozen=True, slots=True)
+class FailoverLimit:
+    """A limit on automatic failovers that keeps a group from flapping between nodes. Times are in seconds."""
+
+    failovers: int
+    within: float
+    quiet: float
+    """The time from the last failover until the group may fail over automatically again."""
+
+
+@dataclass(frozen=True, slots=True)
+class DirectoryReplica:
+    """A node's last report about its replica of a group's directories."""
+
+    incarnation: str = ""
+    """Empty if the replica is unusable."""
+    notes: Notes | None = None
+    """The replica metadata, or None if there is no replica yet."""
+    has_files: bool = False
+    """Whether the directories contain files although there is no replica yet."""
+    is_writing: bool = False
+    """Whether the application writes to this replica."""
+    remote_followers: frozenset[str] = frozenset()
+    """For the primary, the nodes at remote sites whose replicas follow it and can catch up quickly."""
+    lagging: frozenset[str] = frozenset()
+    """The nodes in ``remote_followers`` that are too far behind to catch up during a graceful stop."""
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseReplica:
+    """A node's last report about its replica of a PostgreSQL database."""
+
+    state: str = ""
+    message: str = ""
+
+
+MAX_FAULT_TIMES = 8
+"""The number of entries kept in :attr:`GroupObservation.fault_times`."""
+
+
+@dataclass(frozen=True, slots=True)
+class GroupObservation:
+    """The state of a group that only this leader knows and that is not stored."""
+
+    may_hold: frozenset[str] = frozenset()
+    """The nodes that may still hold the group.
+
+    They have not confirmed a release, and either their last grant may still be valid or resources may have outlived it.
+    """
+    claims: Mapping[str, int] = field(default_factory=dict)
+    """The epoch of the quorum override under which each node holds the group.
+
+    This leader sustains these overrides for now.
+    """
+    oaths: frozenset[str] = frozenset()
+    """The nodes with a quorum override that no leader limits.
+
+    No other node may hold the group until these nodes are reachable or confirmed to be fenced.
+    """
+    epoch_since: float | None = None
+    """The time at which this leader first saw the current epoch."""
+    phase_since: float | None = None
+    """The time at which this leader first saw the current phase."""
+    attempt_version: int = 0
+    """The log index at which the current attempt was first seen, or 0 if unknown.
+
+    Older failures belong to earlier attempts.
+    """
+    failovers: Mapping[int, float] = field(default_factory=dict)
+    """The time at which this leader first saw each failover that counts toward the limit, by epoch.
+
+    A failover without an entry predates this leader.
+    """
+    turned_away: Mapping[str, float] = field(default_factory=dict)
+    """For a farm, the time at which this leader first saw that a node which had clients should have none, by node."""
+    fault_times: tuple[float, ...] = ()
+    """For a farm instance, the times at which this leader saw monitors start to fail on its node."""
+    healthy_since: float | None = None
+    """The time at which those monitors last recovered.
+
+    None if they are failing or have not recovered under this leader.
+    """
+
+
+@dataclass(frozen=True, slots=True)
+class Group:
+    """A group, with its spec, the reports of its nodes, its stored record and the leader's observations."""
+
+    name: str
+    candidates: tuple[Candidate, ...] = ()
+    manual: bool = False
+    farm: bool = False
+    owner: str = ""
+    """For a farm instance, the name of its farm. An instance has exactly one node, which never changes."""
+    drain: float = 60.0
+    """For a farm and its instances, the seconds that existing connections get to finish when a node leaves."""
+    needs: tuple[str, ...] = ()
+    stop_timeout: float = 60.0
+    limit: FailoverLimit | None = None
+    failback: float | None = None
+    """The quiet period in seconds after which the group returns to a preferred node. None disables failback."""
+    reboots: bool = False
+    """Whether a node is rebooted after the group has failed over from it."""
+    interfaces: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    """The interfaces that the group's addresses use, by node."""
+    lost_networks: LostNetworks = LostNetworks.ANY
+    needs_gateway: bool = True
+    """Whether a node that cannot reach its gateway ranks below one that can."""
+    deleting: bool = False
+    resources: tuple[Resource, ...] = ()
+    findings: tuple[Finding, ...] = ()
+    """The monitors that have failed."""
+    closed: Mapping[str, str] = field(default_factory=dict)
+    """The unmet preconditions on each node. A node without an entry meets all preconditions."""
+    record: GroupRecord = field(default_factory=GroupRecord)
+    forgotten: frozenset[str] = frozenset()
+    """The names in ``record.copies`` whose resource no longer exists."""
+    has_directories: bool = False
+    """Whether the group has replicated directories."""
+    copied: Mapping[str, DirectoryReplica] = field(default_factory=dict)
+    """The replica of those directories on each node. Nodes that have not reported yet are missing."""
+    first_copy: str = ""
+    """The node whose files are authoritative if no replica exists yet."""
+    seen: GroupObservation = field(default_factory=GroupObservation)
+    replicas: Mapping[str, Mapping[str, DatabaseReplica]] = field(default_factory=dict)
+    """The PostgreSQL replicas, by resource name and then by node."""
+
+    @property
+    def has_data(self) -> bool:
+        """Whether the group has replicated data of any kind."""
+        return self.has_directories or any(name not in self.forgotten for name in self.record.copies)
+
+    def outdated_reason(self, node: str) -> str:
+        """Return why the data on ``node`` may lack acknowledged writes, or "" if it is complete."""
+        return self.record.outdated_reason(node, self.forgotten)
+
+    def with_change_times(self, previous: Group, now: float, version: int) -> Group:
+        """Return the group with the observations of ``previous``, updated for what has changed since.
+
+        Changes are dated ``now``, at the log index ``version``.
+        """
+        seen, record, before = previous.seen, self.record, previous.record
+        if record is not before:
+            moved = record.assignment.epoch != before.assignment.epoch
+            retried = record.assignment.attempt != before.assignment.attempt
+            failover_times = {epoch: time for epoch, time in seen.failovers.items() if epoch in record.failovers}
+            seen = replace(
+                seen,
+                epoch_since=now if moved else seen.epoch_since,
+                phase_since=seen.phase_since if record.phase is before.phase else now,
+                attempt_version=0 if moved else version if retried else seen.attempt_version,
+                failovers=failover_times | {epoch: now for epoch in record.failovers if epoch not in before.failovers},
+            )
+            if record.shares != before.shares:
+                emptied = {node: now for node in before.shares if before.shares[node]} | dict(seen.turned_away)
+                seen = replace(
+                    seen, turned_away={node: t for node, t in emptied.items() if not record.shares.get(node)}
+                )
+        if self.owner and self.is_faulted is not previous.is_faulted:
+            fault_times = (*seen.fault_times[1 - MAX_FAULT_TIMES :], now) if self.is_faulted else seen.fault_times
+            seen = replace(seen, fault_times=fault_times, healthy_since=None if self.is_faulted else now)
+        return replace(self, seen=seen)
+
+    @property
+    def assignment(self) -> Assignment:
+        return self.record.assignment
+
+    @property
+    def phase(self) -> Phase:
+        return self.record.phase
+
+    @property
+    def is_faulted(self) -> bool:
+        """For a farm instance, whether a monitor with the action Failover or Stop has failed on its node."""
+        return any(f.action in (MonitorAction.FAILOVER, MonitorAction.STOP) for f in self.findings)
+
+    @property
+    def is_moving(self) -> bool:
+        """Whether a planned move is in progress, with the previous holder still stopping gracefully."""
+        assignment = self.assignment
+        return (
+            bool(assignment.previous_node)
+            and not assignment.revoked
+            and assignment.previous_node != assignment.node
+            and assignment.previous_node in self.seen.may_hold
+        )
+
+    @property
+    def override_holder(self) -> str:
+        """The node that holds the group under a quorum override, or "" if there is none.
+
+        The group is assigned to that node once all nodes have been heard from. Until then, the assignment is the one
+        from before the override.
+        """
+        assignment = self.assignment
+        claims = {
+            node: epoch
+            for node, epoch in self.seen.claims.items()
+            if not (node == assignment.node and assignment.epoch > epoch)
+        }
+        node = min(claims, key=lambda n: (n != assignment.node, n), default="")
+        return "" if self.candidate(node) is None or self.deleting else node
+
+    @property
+    def disk_in_use(self) -> str:
+        """The reason why a disk would stay busy even after processes are killed, which prevents a graceful move.
+
+        Empty if there is no such reason.
+        """
+        splits = (r.message.partition(MOVE_BLOCKED_MARKER) for r in self.resources if self.is_current(r))
+        return "; ".join(reason for _, marker, reason in splits if marker)
+
+    def candidate(self, node: str) -> Candidate | None:
+        return next((c for c in self.candidates if c.node == node), None)
+
+    def monitor_failures(self, node: str, action: MonitorAction = MonitorAction.FAILOVER) -> str:
+        """Describe the failed monitors with this action that count against the node, or return ""."""
+        return "; ".join(f"monitor {f.monitor}: {f.message or 'failed'}" for f in self.findings_against(node, action))
+
+    def findings_against(self, node: str, action: MonitorAction = MonitorAction.FAILOVER) -> list[Finding]:
+        """Return the findings with this action that currently count against the node."""
+        assignment = self.assignment
+        epoch = assignment.epoch if node == assignment.node else 0
+        return [f for f in self.findings if f.node == node and f.action is action and f.epoch in (0, epoch)]
+
+    def is_current(self, resource: Resource) -> bool:
+        """Return whether the resource's last report is for the current epoch and, if it failed, the current attempt."""
+        assignment = self.assignment
+        earlier_attempt = resource.state is ResourceState.FAILED and resource.version < self.seen.attempt_version
+        return resource.node == assignment.node and resource.epoch == assignment.epoch and not earlier_attempt
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterView:
+    """The complete input of :func:`hasys.placement.decide`."""
+
+    timing: Timing
+    leader_since: float
+    """The time from which this leader has had proof of its leadership."""
+    silent_since: float
+    """The time after which no earlier leader issued a grant."""
+    now: float
+    """The time of this snapshot."""
+    wall_time: float = 0.0
+    """The same time on the leader's wall clock, in seconds since 1970. It is used only for times that users
+    scheduled.
+    """
+    cold: bool = False
+    """Whether this leader has never seen another leader.
+
+    The cluster is then starting, and an absent node proves little.
+    """
+    nodes: Mapping[str, Node] = field(default_factory=dict)
+    groups: Mapping[str, Group] = field(default_factory=dict)
+    operations: tuple[Operation, ...] = ()
+    """The unfinished operations, oldest first."""
+    by_tokens: bool = False
+    """Whether the cluster has two nodes and no third voter, and so uses ownership tokens.
+
+    The leader then moves no group merely because a node is unreachable (docs/two-nodes.md).
+    """
+    farms: bool = True
+    """Whether every member supports groups of mode Farm."""
+    prepares_moves: bool = True
+    """Whether every member supports recording the destination of a planned move."""
+    primary_site: str = ""
+    """The site to whose nodes groups move automatically."""
+    met_later_site: bool = False
+    """Whether another site has declared a takeover although this one still leads.
+
+    That site is competing or has yielded.
+    """
+    awaited_members: tuple[str, ...] = ()
+    """The members at other sites that must respond before a group that could also run there may start."""
+    two_node_takeover: bool = False
+    """Whether the survivor of two nodes takes over without a leader, as under the policies arbiter and
+    alone-allowed.
+    """
+    changing_instances: frozenset[str] = frozenset()
+    """The farm instances that a change is about to stop. Their clients are moved to other nodes first."""

@@ -1,0 +1,275 @@
+"""Parse and validate a module's definition.
+
+The whole module is read before use, and all errors are reported together.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+import yaml
+
+from hasys.api.schema.formats import check_label
+from hasys.api.schema.manifest_hints import suggest_name
+from hasys.config.reading import read_yaml
+from hasys.model.errors import Refused
+from hasys.modules.parameter_types import PARSERS, Value
+
+MODULE_FILE, OBJECTS_FILE, TEST_FILE, SCRIPTS_PREFIX = "module.yaml", "objects.yaml", "test.yaml", "scripts/"
+BUILTIN_VARIABLES = ("group", "nodes", "here", "module")
+"""The variables that every module can use in addition to its parameters: the group's name, its nodes, the first of
+those nodes, and the module from which the group was created.
+"""
+_NAME_PATTERN = re.compile(r"[a-z][a-z0-9-]{0,40}")
+_VERSION_PATTERN = re.compile(r"[0-9A-Za-z][0-9A-Za-z.+~-]{0,40}")
+_ALLOWED_FIELDS = {
+    "module": {"name", "version", "title", "about", "needs", "parameters", "notes", "proven", "include", "prepare"},
+    "parameter": {"name", "type", "title", "help", "default", "find", "of", "when", "optional"},
+    "need": {"test", "else", "when"},
+    "step": {"run", "when"},
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Parameter:
+    """One parameter of a module."""
+
+    name: str
+    type: str
+    title: Mapping[str, str]
+    """The prompt, by language."""
+    help: Mapping[str, str] = field(default_factory=dict)
+    default: str = ""
+    choices: tuple[str, ...] = ()
+    """The allowed values of a parameter of type ``choice``."""
+    find: tuple[str, ...] = ()
+    """A command that prints the value when it runs on the server where the module is being installed."""
+    when: Mapping[str, str] = field(default_factory=dict)
+    """The values that other parameters must have for this parameter to apply."""
+    optional: bool = False
+    """Whether the value may be empty."""
+
+    def parse(self, text: str) -> Value:
+        """Parse a value. Raises ``Refused`` with the problem and the expected format."""
+        if not text and self.optional:
+            return ""
+        if not text:
+            raise Refused("an answer is needed")
+        if self.type != "choice":
+            return PARSERS[self.type](text)
+        if text not in self.choices:
+            raise Refused(f"{text[:40]!r} is none of {', '.join(self.choices)}")
+        return text
+
+
+@dataclass(frozen=True, slots=True)
+class Requirement:
+    """A command that must succeed on every node before anything changes, and the message to show if it fails."""
+
+    test: tuple[str, ...]
+    message: str
+    when: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class PrepareStep:
+    """A command that runs on every node just before the objects are applied. ``<name>`` stands for a parameter."""
+
+    run: tuple[str, ...]
+    when: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class Module:
+    """A parsed module, merged with the parts that it includes."""
+
+    name: str
+    version: str
+    title: Mapping[str, str]
+    about: Mapping[str, str]
+    parameters: tuple[Parameter, ...]
+    requirements: tuple[Requirement, ...]
+    prepare: tuple[PrepareStep, ...]
+    notes: Mapping[str, str]
+    """The text to show after the installation, by language. It can contain placeholders."""
+    proven: bool
+    """Whether the hasys project has tested the module with the real software.
+
+    If not, it was written from that software's documentation.
+    """
+    files: Mapping[str, str]
+    """The text of each file, by name."""
+
+
+def is_condition_met(when: Mapping[str, str], values: Mapping[str, str]) -> bool:
+    """Return whether the parameter values satisfy a ``when`` condition.
+
+    Alternatives are separated by commas, and ``*`` matches any value that is not empty.
+    """
+    actual = {name: values.get(name, "") for name in when}
+    return all(
+        actual[name] in accepted.split(",") or (accepted == "*" and actual[name]) for name, accepted in when.items()
+    )
+
+
+def parse_module(
+    files: Mapping[str, str], source: str, find_part: Callable[[str], Module | None] = lambda name: None
+) -> Module:
+    """Parse a module from the texts of its files. Raises ``Refused`` with all errors.
+
+    ``source`` names the module in messages. ``find_part`` looks up the modules that it includes, whose parameters and
+    objects follow its own.
+    """
+    for name in (MODULE_FILE, OBJECTS_FILE):
+        if name not in files:
+            raise Refused(f"{source} is no module: {name} is missing; 'hasys module new' makes an example")
+    try:
+        document = read_yaml(files[MODULE_FILE])
+    except yaml.YAMLError as e:
+        raise Refused(f"{source}/{MODULE_FILE}: {' '.join(str(e).split())}") from None
+    parser = _ModuleParser(find_part)
+    module = parser.parse_module(document, files)
+    if parser.errors:
+        raise Refused("\n".join(f"{source}/{MODULE_FILE}: {fault}" for fault in parser.errors))
+    return module
+
+
+class _ModuleParser:
+    """Parses ``parse_module.yaml``, collecting all errors in ``errors`` instead of stopping at the first."""
+
+    def __init__(self, find_part: Callable[[str], Module | None]) -> None:
+        self.errors: list[str] = []
+        self._find_part = find_part
+
+    def parse_module(self, raw: object, files: Mapping[str, str]) -> Module:
+        fields = self.expect_mapping(raw, "", "module")
+        name = self.expect_match(fields, "name", _NAME_PATTERN, "small letters, digits and '-'")
+        version = self.expect_match(fields, "version", _VERSION_PATTERN, 'like "1.0"')
+        included = [
+            part for key in self.expect_list(fields.get("include", []), "include") if (part := self.load_part(str(key)))
+        ]
+        parameters = tuple(self.parse_parameters(fields.get("parameters", [])))
+        own = {parameter.name for parameter in parameters}  # these override included parameters
+        parameters += tuple(
+            inherited for part in included for inherited in part.parameters if inherited.name not in own
+        )
+        names = {parameter.name for parameter in parameters}
+        requirements = tuple(self.parse_requirements(fields.get("needs", []), names))
+        requirements += tuple(requirement for part in included for requirement in part.requirements)
+        steps = tuple(self.parse_steps(fields.get("prepare", []), names)) + tuple(
+            s for part in included for s in part.prepare
+        )
+        files = {name: text for part in included for name, text in part.files.items()} | dict(files)
+        files[OBJECTS_FILE] = "---\n".join([files[OBJECTS_FILE], *(part.files[OBJECTS_FILE] for part in included)])
+        for parameter in parameters:
+            self.check_condition(parameter.when, f"parameters: {parameter.name}: when", names)
+        title, about, notes = (self.parse_localized(fields, key) for key in ("title", "about", "notes"))
+        proven = fields.get("proven") is True
+        return Module(name, version, title, about, parameters, requirements, steps, notes, proven, files)
+
+    def load_part(self, name: str) -> Module | None:
+        part = self._find_part(name)
+        if part is None:
+            self.errors.append(f"include: there is no part {name!r}")
+        return part
+
+    def parse_parameters(self, raw: object) -> Iterator[Parameter]:
+        seen: set[str] = set()
+        for n, item in enumerate(self.expect_list(raw, "parameters")):
+            location = f"parameters[{n}]"
+            fields = self.expect_mapping(item, location, "parameter")
+            name, kind = str(fields.get("name", "")), str(fields.get("type", "text"))
+            location = f"parameters: {name}" if name else location
+            if check_label(name) or name in seen or name in BUILTIN_VARIABLES:
+                self.errors.append(
+                    f"{location}: name: {'given twice or built in' if name else 'is missing'}: choose another"
+                )
+            seen.add(name)
+            choices = tuple(map(str, self.expect_list(fields.get("of", []), f"{location}: of")))
+            if kind != "choice" and kind not in PARSERS:
+                self.errors.append(
+                    f"{location}: type {kind[:40]!r} is unknown{suggest_name(kind, (*PARSERS, 'choice'))}"
+                )
+                kind = "text"
+            if (kind == "choice") != bool(choices):
+                self.errors.append(f"{location}: a choice, and nothing else, has 'of' with its answers")
+            parameter = Parameter(
+                name, kind, self.parse_localized(fields, "title"), self.parse_localized(fields, "help"), scalar_to_text(fields.get("default", "")), choices,
+                tuple(map(str, self.expect_list(fields.get("find", []), f"{location}: find"))),
+                self.parse_condition(fields, location), fields.get("optional") is True,
+            )  # fmt: skip
+            if parameter.default:
+                try:
+                    parameter.parse(parameter.default)
+                except Refused as e:
+                    self.errors.append(f"{location}: default: {e}")
+            yield parameter
+
+    def parse_requirements(self, raw: object, names: set[str]) -> Iterator[Requirement]:
+        for n, item in enumerate(self.expect_list(raw, "needs")):
+            location = f"needs[{n}]"
+            fields = self.expect_mapping(item, location, "need")
+            test = tuple(map(str, self.expect_list(fields.get("test", []), f"{location}: test")))
+            if not test or not fields.get("else"):
+                self.errors.append(
+                    f"{location}: 'test' is a command with its words, 'else' says what to do if it fails"
+                )
+            when = self.parse_condition(fields, location)
+            self.check_condition(when, f"{location}: when", names)
+            yield Requirement(test, str(fields.get("else", "")), when)
+
+    def parse_steps(self, raw: object, names: set[str]) -> Iterator[PrepareStep]:
+        for n, item in enumerate(self.expect_list(raw, "prepare")):
+            location = f"prepare[{n}]"
+            fields = self.expect_mapping(item, location, "step")
+            run = tuple(map(str, self.expect_list(fields.get("run", []), f"{location}: run")))
+            if not run:
+                self.errors.append(f"{location}: 'run' is a command with its words")
+            when = self.parse_condition(fields, location)
+            self.check_condition(when, f"{location}: when", names)
+            yield PrepareStep(run, when)
+
+    def check_condition(self, when: Mapping[str, str], location: str, names: set[str]) -> None:
+        self.errors += [f"{location}: there is no parameter {name!r}" for name in when if name not in names]
+
+    def expect_mapping(self, raw: object, location: str, section: str) -> Mapping[str, Any]:
+        if not isinstance(raw, dict):
+            self.errors.append(f"{location + ': ' if location else ''}fields with values are expected")
+            return {}
+        for name in raw:
+            if name not in _ALLOWED_FIELDS[section]:
+                suggestion = suggest_name(str(name), _ALLOWED_FIELDS[section])
+                self.errors.append(f"{location + ': ' if location else ''}{str(name)[:40]!r} is unknown{suggestion}")
+        return raw
+
+    def expect_list(self, raw: object, location: str) -> list[Any]:
+        if not isinstance(raw, list):
+            self.errors.append(f"{location}: a list is expected")
+            return []
+        return raw
+
+    def expect_match(self, fields: Mapping[str, Any], name: str, pattern: re.Pattern[str], example: str) -> str:
+        text = str(fields.get(name, ""))
+        if not pattern.fullmatch(text):
+            self.errors.append(f"{name}: {text[:40]!r}: {example} is expected")
+        return text
+
+    def parse_condition(self, fields: Mapping[str, Any], location: str) -> dict[str, str]:
+        raw = fields.get("when", {})
+        if not isinstance(raw, dict):
+            self.errors.append(f"{location}: when: names of parameters with their answers are expected")
+            return {}
+        return {str(name): scalar_to_text(value) for name, value in raw.items()}
+
+    def parse_localized(self, fields: Mapping[str, Any], name: str) -> dict[str, str]:
+        """Return a field's text by language. A plain string counts as English."""
+        raw = fields.get(name, "")
+        return {str(k): str(v) for k, v in raw.items()} if isinstance(raw, dict) else {"en": str(raw)} if raw else {}
+
+
+def scalar_to_text(value: object) -> str:
+    """Return a YAML scalar as a user would type it."""
+    return {True: "yes", False: "no"}[value] if isinstance(value, bool) else str(value)

@@ -1,0 +1,179 @@
+"""Substitute parameter values into the object templates of a module.
+
+The following placeholders can appear in a YAML value:
+
+- ``<name>`` is the value of a parameter. In quotes, it is that value as a string.
+- ``<file:check.sh>`` is the text of a script.
+- ``<escaped:name>`` is the value as systemd escapes it in the names of units and cgroups.
+
+An object with a ``when`` field is included only if the parameters have the given values.
+
+Substitution works on the source text, so the manifest keeps the author's comments and order. A value never expands to
+more than one YAML value, whatever the user entered.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NoReturn
+
+import yaml
+
+from hasys.api.schema.manifest_hints import suggest_name
+from hasys.model.errors import Refused
+from hasys.modules.definition import BUILTIN_VARIABLES, OBJECTS_FILE, SCRIPTS_PREFIX, Module, is_condition_met
+
+_PLACEHOLDER = re.compile(r"<((?:escaped:)?[a-z][a-z0-9-]*|file:[\w.-]+)>")
+_NEEDS_ESCAPE = re.compile(rb"[^A-Za-z0-9:_.]|^\.")
+"""The characters that systemd.unit(5) escapes in a component of a unit name."""
+_DOCUMENT_SEPARATOR = re.compile(r"^---[ \t]*(?:#.*)?\n", re.MULTILINE)
+
+
+def render_manifest(module: Module, answers: Mapping[str, str], group: str, nodes: Sequence[str]) -> str:
+    """Return the manifest for ``hasys apply``. ``answers`` must be complete and valid. Raises ``Refused``."""
+    values: dict[str, Any] = {
+        parameter.name: parameter.parse(answers[parameter.name])
+        for parameter in module.parameters
+        if parameter.name in answers
+    }
+    priorities = [{"name": node, "priority": 100 - 10 * n} for n, node in enumerate(nodes)]
+    origin = {"name": module.name, "version": module.version, "answers": dict(answers)}
+    values |= {"group": group, "nodes": priorities, "here": nodes[0], "module": origin}
+    return "---\n".join(_render_objects(module, values, answers))
+
+
+def substitute(text: str, values: Mapping[str, str]) -> str:
+    """Replace the placeholders in a message or a command argument. Unknown placeholders are left as they are."""
+    return _PLACEHOLDER.sub(lambda match: values.get(match[1], match[0]), text)
+
+
+def render_notes(module: Module, answers: Mapping[str, str], group: str) -> dict[str, str]:
+    """Return the notes to show after the installation, by language."""
+    return {
+        language: substitute(text, display_values(module, answers, group)) for language, text in module.notes.items()
+    }
+
+
+def display_values(module: Module, answers: Mapping[str, str], group: str) -> dict[str, str]:
+    """Return the group name and the parameter values as clients use them: addresses have no prefix length."""
+    addresses = {parameter.name for parameter in module.parameters if parameter.type == "address"}
+    return {"group": group} | {n: text.partition("/")[0] if n in addresses else text for n, text in answers.items()}
+
+
+def needs_new_volume(answers: Mapping[str, str]) -> bool:
+    """Return whether a volume must be created for the data, because the device is still a plain disk.
+
+    The parameters involved are those of the library's ``parts/storage``.
+    """
+    return answers.get("data") == "volume" and not answers["device"].startswith("/dev/drbd")
+
+
+def systemd_escape(text: str) -> str:
+    """Escape ``text`` as ``systemd-escape`` does."""
+    return _NEEDS_ESCAPE.sub(
+        lambda match: b"-" if match[0] == b"/" else b"\\x%02x" % match[0][0], text.encode()
+    ).decode()
+
+
+def _render_objects(module: Module, values: Mapping[str, Any], answers: Mapping[str, str]) -> Iterator[str]:
+    line = 0
+    for text in _DOCUMENT_SEPARATOR.split(module.files[OBJECTS_FILE]):
+        template = _ObjectTemplate(module, text, line, values)
+        line += text.count("\n") + 1
+        node = template.parse()
+        if node is not None:
+            condition = template.remove_field(node, "when")
+            if condition is None or is_condition_met(condition, answers):
+                template.substitute_values(node)
+                yield template.render()
+
+
+class _ObjectTemplate:
+    """One YAML document of the template, and the edits to apply to its text."""
+
+    def __init__(self, module: Module, text: str, first_line: int, values: Mapping[str, Any]) -> None:
+        self._module, self._text, self._first_line, self._values = module, text, first_line, values
+        self._edits: list[tuple[int, int, str]] = []
+
+    def parse(self) -> yaml.MappingNode | None:
+        """Return the document's root node, or None if the document contains only comments."""
+        try:
+            node = yaml.compose(self._text, Loader=yaml.SafeLoader)
+        except yaml.MarkedYAMLError as e:
+            mark = e.problem_mark or e.context_mark
+            return self.fail(mark.line if mark else 0, e.problem or "it is no YAML")
+        except (yaml.YAMLError, RecursionError) as e:
+            return self.fail(0, str(e))
+        if node is not None and not isinstance(node, yaml.MappingNode):
+            self.fail(node.start_mark.line, "an object is expected")
+        return node
+
+    def render(self) -> str:
+        parts, position = [], 0
+        for start, end, replacement in sorted(self._edits):
+            parts += [self._text[position:start], replacement]
+            position = end
+        return "".join([*parts, self._text[position:]])
+
+    def remove_field(self, node: yaml.MappingNode, name: str) -> dict[str, str] | None:
+        """Remove a top-level field that belongs to the template and not to the object, and return its value."""
+        for key, value in node.value:
+            if key.value == name:
+                if not isinstance(value, yaml.MappingNode) or node.flow_style:
+                    self.fail(
+                        value.start_mark.line, f"{name}: write it on a line of its own: {name}: {{parameter: answer}}"
+                    )
+                line_start = self._text.rfind("\n", 0, key.start_mark.index) + 1
+                self._edits.append(
+                    (line_start, self._text.find("\n", value.end_mark.index - 1) + 1 or len(self._text), "")
+                )
+                condition = {str(k.value): str(v.value) for k, v in value.value}
+                unknown = condition.keys() - {parameter.name for parameter in self._module.parameters}
+                if unknown:
+                    self.fail(value.start_mark.line, f"{name}: there is no parameter {min(unknown)!r}")
+                return condition
+        return None
+
+    def substitute_values(self, node: yaml.Node) -> None:
+        if isinstance(node, yaml.ScalarNode):
+            if _PLACEHOLDER.search(node.value):
+                newline = "\n" if node.style in ("|", ">") else ""
+                self._edits.append(
+                    (node.start_mark.index, node.end_mark.index, _to_flow_yaml(self._scalar_value(node)) + newline)
+                )
+            return
+        for child in node.value:
+            for item in child if isinstance(child, tuple) else (child,):
+                self.substitute_values(item)
+
+    def _scalar_value(self, node: yaml.ScalarNode) -> object:
+        full_match = _PLACEHOLDER.fullmatch(node.value)
+        if full_match:
+            value = self._resolve_placeholder(node, full_match[1])
+            return str(value) if node.style in ("'", '"') else value
+        return _PLACEHOLDER.sub(lambda match: str(self._resolve_placeholder(node, match[1])), node.value)
+
+    def _resolve_placeholder(self, node: yaml.ScalarNode, name: str) -> object:
+        if name.startswith("file:"):
+            script = self._module.files.get(SCRIPTS_PREFIX + name.removeprefix("file:"))
+            if script is None:
+                self.fail(node.start_mark.line, f"<{name}>: there is no {SCRIPTS_PREFIX}{name.removeprefix('file:')}")
+            return script
+        if name.startswith("escaped:"):
+            return systemd_escape(str(self._resolve_placeholder(node, name.removeprefix("escaped:"))))
+        if name in self._values:
+            return self._values[name]
+        names = [*BUILTIN_VARIABLES, *(parameter.name for parameter in self._module.parameters)]
+        if name in names:
+            return ""  # the parameter's condition does not hold
+        return self.fail(node.start_mark.line, f"there is no parameter <{name}>{suggest_name(name, names)}")
+
+    def fail(self, line: int, reason: str) -> NoReturn:
+        raise Refused(f"{self._module.name}/{OBJECTS_FILE}:{self._first_line + line + 1}: {' '.join(reason.split())}")
+
+
+def _to_flow_yaml(value: object) -> str:
+    """Return ``value`` as YAML that is valid anywhere, including inside a flow sequence."""
+    text = yaml.safe_dump([value], default_flow_style=True, width=1 << 30, allow_unicode=True, sort_keys=False)
+    return text.strip()[1:-1]

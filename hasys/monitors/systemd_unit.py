@@ -1,0 +1,102 @@
+"""Check whether a systemd unit is running, not started, crashed, hung, or restarting repeatedly."""
+
+from __future__ import annotations
+
+import anyio
+
+from hasys.model.errors import HasysError
+from hasys.monitors.base import Check, CheckResult
+from hasys.monitors.commands import MonitorCommandRunner
+from hasys.v1 import monitors_pb2 as mpb
+
+UNIT_PROPERTIES = "LoadState,ActiveState,SubState,Result,ConsistsOf"
+SYSTEMCTL_TIMEOUT_SECONDS = 2.0
+"""How long to wait for systemd. A hung systemd says nothing about the service."""
+RUNNING_STATES = ("active", "reloading", "refreshing", "activating")
+STOPPED_STATES = ("inactive", "deactivating", "maintenance")
+"""Values of ``ActiveState``. The only other value is ``failed`` (see ``unit_active_state_table`` in systemd's
+unit-def.c).
+
+A service in ``maintenance`` is stopped while its files are being cleaned.
+"""
+HUNG_RESULTS = ("watchdog", "timeout")
+"""The values of ``Result`` that mean that a service did not respond, start or stop in time."""
+
+
+class ServiceCheck(Check):
+    """Checks a unit with ``systemctl show``, which changes nothing."""
+
+    def __init__(self, spec: mpb.ServiceMonitor, runner: MonitorCommandRunner) -> None:
+        self._spec = spec
+        self._runner = runner
+
+    async def run(self) -> CheckResult:
+        unit = self._spec.unit
+        with anyio.move_on_after(SYSTEMCTL_TIMEOUT_SECONDS):
+            try:
+                (properties,) = await self._read_properties(unit)
+                result = self._evaluate_unit(unit, properties)
+                # A unit without a process of its own represents other units, as Debian's postgresql.service does.
+                subunits = [name for name in properties.get("ConsistsOf", "").split() if name.endswith(".service")]
+                if result.ok and properties.get("SubState") == "exited" and subunits:
+                    failures = map(self._detect_failure, subunits, await self._read_properties(*subunits))
+                    return next((failure for failure in failures if failure is not None and not failure.ok), result)
+                return result
+            except HasysError as e:  # for example, while systemd re-executes itself
+                return CheckResult(f"systemctl does not answer: {e}", inconclusive=True)
+        return CheckResult(f"systemd does not answer within {SYSTEMCTL_TIMEOUT_SECONDS:g} s", inconclusive=True)
+
+    async def _read_properties(self, *units: str) -> list[dict[str, str]]:
+        """Return the properties of each unit. Raises ``HasysError`` if ``systemctl`` fails."""
+        result = await self._runner.run(("systemctl", "show", "--property", UNIT_PROPERTIES, "--", *units))
+        if result.exit_code != 0:
+            raise HasysError(result.output.strip()[:200])
+        blocks = result.output.split("\n\n")
+        return [dict(line.split("=", 1) for line in block.splitlines() if "=" in line) for block in blocks]
+
+    def _detect_failure(self, unit: str, properties: dict[str, str]) -> CheckResult | None:
+        """Return the result for a service that exited without being stopped, or None if it did not."""
+        active_state, sub_state, result = (
+            properties.get("ActiveState", ""),
+            properties.get("SubState", ""),
+            properties.get("Result", ""),
+        )
+        if "auto-restart" in sub_state:
+            reaction = self._spec.hung if result in HUNG_RESULTS else self._spec.restarting
+            return self._failure_result(f"{unit} is started again by systemd ({result})", reaction)
+        if active_state == "failed" or (active_state == "deactivating" and result not in ("", "success")):
+            if result in HUNG_RESULTS:
+                return self._failure_result(f"{unit} hung ({result})", self._spec.hung)
+            return self._failure_result(f"{unit} crashed ({result})", self._spec.crashed)
+        return None
+
+    def _evaluate_unit(self, unit: str, properties: dict[str, str]) -> CheckResult:
+        active_state = properties.get("ActiveState", "")
+        if properties.get("LoadState") == "not-found":
+            return self._failure_result(f"{unit} does not exist", self._spec.not_started)
+        if properties.get("LoadState") == "masked" and active_state == "inactive":
+            return self._failure_result(f"{unit} is masked", self._spec.not_started)
+        if (failure := self._detect_failure(unit, properties)) is not None:
+            return failure
+        if active_state in RUNNING_STATES:
+            return CheckResult()
+        if active_state in STOPPED_STATES:
+            return self._failure_result(f"{unit} is not started", self._spec.not_started)
+        return self._failure_result(
+            f"{unit} is in an unknown state ({active_state or 'none'})", mpb.ServiceMonitor.AsMonitor
+        )
+
+    @staticmethod
+    def _failure_result(error: str, reaction: int) -> CheckResult:
+        """Return the result for ``error`` according to the ``ServiceMonitor`` reaction configured for it."""
+        if reaction == mpb.ServiceMonitor.Ignore:
+            return CheckResult(detail=error)
+        return CheckResult(error, action=_ACTIONS.get(reaction))
+
+
+_ACTIONS: dict[int, int] = {
+    mpb.ServiceMonitor.Alert: mpb.MonitorSpec.Alert,
+    mpb.ServiceMonitor.Restart: mpb.MonitorSpec.Restart,
+    mpb.ServiceMonitor.Failover: mpb.MonitorSpec.Failover,
+    mpb.ServiceMonitor.Stop: mpb.MonitorSpec.Stop,
+}

@@ -1,0 +1,130 @@
+"""The task that runs one monitor on one node: it runs the check, evaluates it, restarts, and reports.
+
+Checks start at multiples of their interval on a common clock. Monitors with the same interval therefore run at the same
+time and can share what they read, such as a single scan of /proc.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+
+import anyio
+
+from hasys.model.errors import HasysError
+from hasys.monitors.base import Check, CheckResult
+from hasys.monitors.evaluation import EvaluationPolicy, Evaluator, MonitorState, Verdict
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class CheckSchedule:
+    """The interval and timeout of a check, in seconds."""
+
+    interval: float
+    timeout: float
+
+
+@dataclass(frozen=True, slots=True)
+class MonitorCallbacks:
+    """The callbacks through which a :class:`MonitorTask` reports results and acts on them."""
+
+    on_verdict: Callable[[Verdict], None]
+    """Called with the verdict whenever it changes."""
+    record_event: Callable[[str, str], None]
+    """Records an event, given its reason and cause."""
+    on_first_success: Callable[[], None]
+    """Called after the first successful check."""
+    on_value: Callable[[float, str], None]
+    """Called with the latest measured value and its unit."""
+    restart: Callable[[], Awaitable[str]]
+    """Restarts the target on this node and returns a description of what was done. Raises ``HasysError`` on failure."""
+    is_starting: Callable[[], bool] = lambda: False
+    """Returns whether the target is still starting, like a database in recovery. Startup has its own timeout."""
+
+
+async def run_check(check: Check, timeout: float) -> CheckResult:
+    """Run a check once. A timeout or an exception is returned as a result with an error."""
+    try:
+        with anyio.fail_after(timeout):
+            return await check.run()
+    except TimeoutError:
+        return CheckResult(f"no answer within {timeout:g} s")
+    except HasysError as e:
+        return CheckResult(str(e))
+    except OSError as e:
+        return CheckResult(e.strerror or str(e))
+    except Exception as e:
+        log.exception("a monitor failed")
+        return CheckResult(f"internal error: {type(e).__name__}: {e}", inconclusive=True)
+
+
+class MonitorTask:
+    """Runs one check periodically and acts on its results."""
+
+    def __init__(
+        self, check: Check, policy: EvaluationPolicy, schedule: CheckSchedule, callbacks: MonitorCallbacks
+    ) -> None:
+        self._check = check
+        self._policy = policy
+        self._schedule = schedule
+        self._callbacks = callbacks
+        self._reported: Verdict | None = None
+        self.verdict = Verdict(MonitorState.WAITING)
+
+    async def run(self) -> None:
+        """Wait for the start delay, then run the check at its interval until cancelled."""
+        evaluator = Evaluator(self._policy, anyio.current_time())
+        self._report_verdict(evaluator.verdict)
+        await anyio.sleep(evaluator.remaining_start_delay(anyio.current_time()))
+        while True:
+            await anyio.sleep(self._seconds_until_next_check(anyio.current_time()))
+            result = await self._check_once()
+            if result.error and self._callbacks.is_starting():
+                continue
+            previous = evaluator.verdict
+            verdict = evaluator.evaluate(result, anyio.current_time())
+            self._record_transition(previous, verdict, result)
+            self._report_verdict(evaluator.verdict)
+            if verdict.restart_delay is not None:
+                await self._restart(evaluator, verdict)
+
+    def _seconds_until_next_check(self, now: float) -> float:
+        interval = self._schedule.interval
+        return interval - now % interval
+
+    async def _check_once(self) -> CheckResult:
+        result = await run_check(self._check, self._schedule.timeout)
+        if result.value is not None:
+            self._callbacks.on_value(result.value, result.unit)
+        return result
+
+    async def _restart(self, evaluator: Evaluator, verdict: Verdict) -> None:
+        """Make one restart attempt and record its outcome as an event."""
+        await anyio.sleep(verdict.restart_delay or 0.0)
+        attempt = f"restart {verdict.restarts} of {self._policy.restart_policy.retries}"
+        try:
+            outcome = await self._callbacks.restart()
+        except HasysError as e:
+            outcome = f"failed: {e}"
+        self._callbacks.record_event("MonitorRestart", f"{verdict.message}; {attempt}: {outcome}")
+        evaluator.record_restart(anyio.current_time())
+
+    def _record_transition(self, before: Verdict, after: Verdict, result: CheckResult) -> None:
+        if after.state is MonitorState.FAILED and before.state is not MonitorState.FAILED:
+            detail = f" ({result.detail})" if result.detail else ""
+            restarts = f" after {after.restarts} restarts" if after.restarts else ""
+            action = f"; {after.action.value}" if after.action is not None else ""
+            self._callbacks.record_event("MonitorFailed", f"{after.message}{detail}{restarts}{action}")
+        elif after.state is MonitorState.OK and before.state in (MonitorState.FAILED, MonitorState.RESTARTING):
+            self._callbacks.record_event("MonitorRecovered", "")
+        elif after.state is MonitorState.OK and before.state is MonitorState.WAITING:
+            self._callbacks.on_first_success()
+
+    def _report_verdict(self, verdict: Verdict) -> None:
+        self.verdict = verdict
+        if verdict != self._reported:
+            self._reported = verdict
+            self._callbacks.on_verdict(verdict)

@@ -1,0 +1,1 @@
+"""What runs on or administers one machine: the supervisor, installation, upgrades, joining and certificates."""

@@ -1,0 +1,244 @@
+"""Validate the members and settings of a new cluster before ``hasys init`` writes anything. This module does no I/O."""
+
+from __future__ import annotations
+
+import ipaddress
+import uuid
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+
+from hasys.config import (
+    API_PORT,
+    ARBITER,
+    DNS_LABEL,
+    LEASE_PORT,
+    POLICIES,
+    RAFT_PORT,
+    SMALL_CLUSTER_MEMBERS,
+    Member,
+    endpoint,
+)
+from hasys.model.errors import ConfigRefused
+from hasys.model.timing import PROFILES
+from hasys.node.etcd_settings import EtcdAccess
+
+RESERVED_NAMES = ("ca", "client")
+"""The directories that exist next to the member directories. No member can have one of these names."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterPlan:
+    """A validated description of a cluster whose files have not been written yet."""
+
+    cluster: str
+    cluster_id: str
+    members: tuple[Member, ...]
+    profile: str
+    policy: str = ""
+    """The policy of two nodes without a third voter. See ``hasys.config.POLICIES``."""
+    arbiter: str = ""
+    """The path of the disk for the ``arbiter`` policy, which is the same on both nodes."""
+    etcd: EtcdAccess | None = None
+    """The etcd that holds the cluster state, or None if the members hold it themselves."""
+
+    @property
+    def voters(self) -> tuple[Member, ...]:
+        return tuple(m for m in self.members if m.is_voter)
+
+
+def plan_cluster(
+    cluster: str,
+    members: Sequence[Member],
+    profile: str,
+    policy: str = "",
+    arbiter: str = "",
+    etcd: EtcdAccess | None = None,
+) -> ClusterPlan:
+    """Validate the members and settings of a new cluster, and return its plan with a new cluster ID.
+
+    Two voters without a third get the policy ``safe`` unless another one is given. Raises :class:`ConfigRefused` with a
+    one-line message that includes the fix.
+    """
+    check_label("--cluster", cluster)
+    if profile not in PROFILES:
+        raise ConfigRefused(f"--profile: {profile!r} is unknown: use one of {', '.join(PROFILES)}")
+    check_members(members)
+    if etcd is not None:  # Only the majority of etcd counts.
+        return ClusterPlan(cluster, str(uuid.uuid4()), tuple(members), profile, etcd=etcd)
+    _check_voters(members)
+    return ClusterPlan(
+        cluster,
+        str(uuid.uuid4()),
+        tuple(members),
+        profile,
+        _resolve_policy(members, policy),
+        check_arbiter(policy, arbiter),
+    )
+
+
+def parse_member(text: str, role: str, site: str = "") -> Member:
+    """Parse ``NAME=ADDR[:PORT][,ADDR2]``. The port is the API port; Raft and leases use the next two.
+
+    An IPv6 address with a port is written as ``[fd00::1]:7411``. Raises :class:`ConfigRefused`.
+    """
+    option = "--node" if role == "Voter" else f"--{role.lower()}"
+    name, equals, rest = text.partition("=")
+    if not equals or not rest:
+        raise ConfigRefused(f"{option}: {text!r}: write NAME=ADDR[:PORT][,ADDR2], as in n1=10.0.0.1,192.168.7.1")
+    check_label(option, name)
+    addresses, ports = [], set()
+    for part in rest.split(","):
+        address, port = _parse_address(f"{option} {name}", part.strip())
+        addresses.append(address)
+        if port is not None:
+            ports.add(port)
+    if len(set(addresses)) != len(addresses):
+        raise ConfigRefused(f"{option} {name}: the same address twice: give one per network")
+    if len(addresses) > 8:
+        raise ConfigRefused(f"{option} {name}: {len(addresses)} addresses: at most 8, one per network")
+    if len(ports) > 1:
+        raise ConfigRefused(
+            f"{option} {name}: two ports, {min(ports)} and {max(ports)}: a node has one, on every network"
+        )
+    api_port = ports.pop() if ports else API_PORT
+    member_ports = api_port, api_port + RAFT_PORT - API_PORT, api_port + LEASE_PORT - API_PORT
+    return Member(name, role, tuple(addresses), *member_ports, site, copies=bool(site) and role == "Observer")
+
+
+def assign_sites(members: Sequence[Member], sites: Sequence[str]) -> list[Member]:
+    """Return the members with their sites from the ``--site NAME=SITE`` options. Raises :class:`ConfigRefused`."""
+    site_by_name = {}
+    for text in sites:
+        name, equals, site = text.partition("=")
+        if not equals or name not in {member.name for member in members}:
+            raise ConfigRefused(f"--site: {text!r}: write NAME=SITE, with the NAME of a member, as in dr1=busan")
+        site_by_name[name] = check_label(f"--site {name}", site)
+    return [
+        replace(m, site=site_by_name[m.name], copies=m.role == "Observer") if m.name in site_by_name else m
+        for m in members
+    ]
+
+
+def api_endpoints(members: Iterable[Member]) -> list[str]:
+    """Return the API endpoints for a client: those of all stores on the first network, then those on the others."""
+    members = sorted((m for m in members if m.has_store), key=lambda m: m.copies)
+    network_count = max((len(m.addresses) for m in members), default=0)
+    return [m.api_endpoints[i] for i in range(network_count) for m in members if i < len(m.api_endpoints)]
+
+
+def _parse_address(option: str, text: str) -> tuple[str, int | None]:
+    host, port = text, None
+    if text.startswith("["):
+        host, bracket, tail = text[1:].partition("]")
+        if not bracket or (tail and not tail.startswith(":")):
+            raise ConfigRefused(f"{option}: {text!r}: write [IPV6]:PORT")
+        port = _parse_port(option, tail[1:]) if tail else None
+    elif text.count(":") == 1:
+        host, _, tail = text.partition(":")
+        port = _parse_port(option, tail)
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        raise ConfigRefused(
+            f"{option}: {host!r} is no IP address: names are not used, they need a working DNS"
+        ) from None
+    if address.is_unspecified or address.is_multicast:
+        raise ConfigRefused(f"{option}: {host} is no address of a machine")
+    return str(address), port
+
+
+def _parse_port(option: str, text: str) -> int:
+    highest = 65535 - (LEASE_PORT - API_PORT)
+    if not text.isascii() or not text.isdecimal() or not 1 <= int(text) <= highest:
+        raise ConfigRefused(f"{option}: {text!r} is no port: use 1 to {highest} (the next two are used as well)")
+    return int(text)
+
+
+def check_label(option: str, name: str) -> str:
+    """Return ``name`` if it is a DNS label. Otherwise raise :class:`ConfigRefused`, naming ``option`` as its source."""
+    if not DNS_LABEL.match(name):
+        raise ConfigRefused(f"{option}: {name!r} is no DNS label: use a-z, 0-9 and '-', at most 63 characters")
+    return name
+
+
+def check_members(members: Sequence[Member]) -> None:
+    """Check the number of members, and that their names and ports are unique. Raises :class:`ConfigRefused`."""
+    if len(members) > SMALL_CLUSTER_MEMBERS:
+        raise ConfigRefused(
+            f"{len(members)} members: at most {SMALL_CLUSTER_MEMBERS} at first; 'hasys member add' takes more"
+        )
+    _check_names(members)
+    _check_endpoints(members)
+
+
+def _check_names(members: Sequence[Member]) -> None:
+    seen: set[str] = set()
+    for member in members:
+        if member.name in RESERVED_NAMES:
+            raise ConfigRefused(f"{member.name!r} cannot be a node's name: it is the folder of something else")
+        if member.name in seen:
+            raise ConfigRefused(f"two members are named {member.name!r}: names are unique")
+        seen.add(member.name)
+
+
+def _check_endpoints(members: Sequence[Member]) -> None:
+    seen: dict[tuple[str, int], str] = {}
+    for member in members:
+        for address in member.addresses:
+            for port in (member.api_port, member.raft_port, member.lease_port):
+                other = seen.setdefault((address, port), member.name)
+                if other != member.name:
+                    raise ConfigRefused(
+                        f"{other} and {member.name} both use {endpoint(address, port)}: "
+                        f"give each its own address, or its own port (ADDR:PORT, three ports from PORT on)"
+                    )
+
+
+def _resolve_policy(members: Sequence[Member], policy: str) -> str:
+    """Validate the two-node policy and return it. The default is ``safe`` for two voters, and "" otherwise."""
+    has_two_voters = sum(m.is_voter for m in members) == 2
+    if policy and policy not in POLICIES:
+        raise ConfigRefused(f"--policy: {policy!r} is unknown: use one of {', '.join(POLICIES)}")
+    if policy and not has_two_voters:
+        raise ConfigRefused(f"--policy {policy}: it is for two nodes without a third voter: leave it out")
+    if has_two_voters and len(members) != 2:
+        raise ConfigRefused("two voters and an observer: add --witness NAME=ADDR, two nodes alone take no observer")
+    return (policy or "safe") if has_two_voters else ""
+
+
+def check_arbiter(policy: str, arbiter: str) -> str:
+    """Return the arbiter path after checking that it is absolute and is given exactly for the ``arbiter`` policy.
+
+    Raises :class:`ConfigRefused`.
+    """
+    if policy == ARBITER and not arbiter:
+        raise ConfigRefused("--policy arbiter needs a disk that both nodes write to: add --arbiter /dev/disk/by-id/...")
+    if arbiter and policy != ARBITER:
+        raise ConfigRefused(f"--arbiter {arbiter}: it is the disk of --policy arbiter: add that, or leave it out")
+    if arbiter and not arbiter.startswith("/"):
+        raise ConfigRefused(f"--arbiter {arbiter}: write the whole path, as in /dev/disk/by-id/...")
+    return arbiter
+
+
+def _check_voters(members: Sequence[Member]) -> None:
+    """Raise :class:`ConfigRefused` unless the number and placement of the voters make a useful quorum."""
+    voters = [m.name for m in members if m.is_voter]
+    remote_votes = Counter(m.site for m in members if m.is_voter and m.site)
+    if majority_sites := [site for site, count in remote_votes.items() if 2 * count > len(voters)]:
+        raise ConfigRefused(
+            f"most votes would stand at site {majority_sites[0]}: name the sites of the others, or make its members observers"
+        )
+    if not any(m.runs_groups for m in members):
+        raise ConfigRefused("no node: give at least one --node NAME=ADDR")
+    if not voters:
+        raise ConfigRefused("no voter: an observer does not vote, give at least one --node NAME=ADDR")
+    if len(voters) == 2 and any(m.role == "Witness" for m in members):
+        raise ConfigRefused(
+            "one node and a witness: losing either stops the node; add --node, or leave the witness out"
+        )
+    if len(voters) % 2 == 0 and len(voters) != 2:
+        raise ConfigRefused(
+            f"{len(voters)} voters survive no more losses than {len(voters) - 1}: "
+            "add --witness NAME=ADDR, or make one of them an --observer"
+        )

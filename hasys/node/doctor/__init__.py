@@ -1,0 +1,1 @@
+"""The checks of ``hasys doctor``. None of them changes the machine."""

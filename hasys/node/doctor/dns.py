@@ -1,0 +1,29 @@
+"""The check of ``hasys doctor`` that this node could update the DNS names of its groups after a failover."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import anyio
+
+from hasys.config import NodeConfig
+from hasys.node.doctor.host_checks import GOOD, WARN, Finding
+from hasys.reconciler import disk_cache
+from hasys.resources.dns_name.driver import preflight_error
+
+
+def check_dns_names(config: NodeConfig) -> Iterator[Finding]:
+    """Yield a finding for each DNS name of this node's groups, according to the agent's disk cache."""
+    cached = disk_cache.read(disk_cache.cache_path(config))
+    objects = [obj for obj, _ in cached.changes] if cached is not None else []
+    own_groups = {
+        obj.group.metadata.name
+        for obj in objects
+        if obj.HasField("group") and any(node.name == config.name for node in obj.group.spec.nodes)
+    }
+    for obj in objects:
+        if obj.HasField("dns_name") and obj.dns_name.metadata.group in own_groups and obj.dns_name.spec.servers:
+            spec = obj.dns_name.spec
+            problem = anyio.run(preflight_error, spec)
+            fix = "mend it before this node has to lead clients here: 'hasys docs reference/names'" if problem else ""
+            yield Finding(WARN if problem else GOOD, f"name {spec.name}", problem or "its server answers", fix)

@@ -1,0 +1,41 @@
+"""The check of ``hasys doctor`` that a remote replica has enough free space to catch up after a WAN outage."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+
+from hasys.config import NodeConfig
+from hasys.model.rates import format_bytes
+from hasys.node.doctor.host_checks import GOOD, WARN, Finding
+from hasys.reconciler import disk_cache
+from hasys.v1 import objects_pb2 as pb
+
+MIN_BATCH_FRACTION = 0.1
+"""The disk must have space for a batch of at least this fraction of its used space."""
+
+
+def check_batch_space(config: NodeConfig) -> Iterator[Finding]:
+    """Yield a finding for each replicated directory of which this node has an asynchronous replica.
+
+    The directories come from the agent's disk cache. A batch may fill half of the free space, because applying it needs
+    the other half.
+    """
+    cached = disk_cache.read(disk_cache.cache_path(config))
+    directories = [obj.replicated_directory for obj, _ in cached.changes] if cached is not None else []
+    for path in sorted(directory.spec.path for directory in directories if _is_remote_replica(directory, config.name)):
+        try:
+            usage = shutil.disk_usage(path)
+        except OSError as e:
+            yield Finding(WARN, f"room for {path}", str(e.strerror), "make the directory, or mount its disk")
+            continue
+        max_batch_bytes = usage.free / 2
+        is_low = max_batch_bytes < MIN_BATCH_FRACTION * usage.used
+        fix = "make room: after a long cut of the line this copy would stay as it is" if is_low else ""
+        yield Finding(
+            WARN if is_low else GOOD, f"room for {path}", f"a round may bring {format_bytes(max_batch_bytes)}", fix
+        )
+
+
+def _is_remote_replica(directory: pb.ReplicatedDirectory, node: str) -> bool:
+    return any(replica.directory.others[node].far for replica in directory.status.copies.values())

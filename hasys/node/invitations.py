@@ -1,0 +1,122 @@
+"""The list of join invitations, stored as ``invitations.json`` in the cluster directory of the inviting machine.
+
+The file is the source of truth: ``hasys invite`` writes it, and the join server reads it for each client. A lock on a
+hidden file next to it shows whether a join server is running.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+
+from hasys.api.join.token import JOIN_PORT
+from hasys.linux.procfs import boot_id
+from hasys.model.errors import ConfigRefused
+from hasys.util.files import replace_file
+
+MANAGER_SUFFIX = ".manager"
+"""The suffix of a directory that is prepared for a web manager. It is unambiguous because member names have no dot."""
+TOKEN_LIFETIME_SECONDS = 3600.0
+"""Time for which a join token is valid."""
+_MAX_INVITATIONS = 200
+"""The number of invitations that are retained, so that an expired token can be distinguished from an invalid one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Invitation:
+    """The state of one join token. The field names are JSON keys in ``invitations.json``."""
+
+    member: str
+    secret: str
+    ends: float
+    """The expiry time in seconds since boot, which changes of the wall clock do not affect."""
+    boot: str
+    """The ID of the boot that ``ends`` refers to. A reboot expires the token."""
+    taken_by: str = ""
+    """The random ID of the client that saved the files on its disk, or "" if the token is unused."""
+
+    def is_expired(self) -> bool:
+        return self.boot != boot_id() or uptime() >= self.ends
+
+    def is_usable(self) -> bool:
+        """Return whether the token is unused and has not expired."""
+        return not self.taken_by and not self.is_expired()
+
+
+@dataclass(frozen=True, slots=True)
+class InvitationList:
+    """All invitations, oldest first, and the port of the join server. The field names are JSON keys."""
+
+    port: int = JOIN_PORT
+    all: tuple[Invitation, ...] = ()
+
+    def with_invitation(self, member: str, secret: str) -> InvitationList:
+        """Return a list with a new invitation for ``member``, in which the member's earlier invitations are expired."""
+        earlier = tuple(replace(entry, ends=0.0) if entry.member == member else entry for entry in self.all)
+        new = Invitation(member, secret, uptime() + TOKEN_LIFETIME_SECONDS, boot_id())
+        return replace(self, all=(*earlier, new)[-_MAX_INVITATIONS:])
+
+    def with_used(self, secret: str, client_id: str) -> InvitationList:
+        """Return a list in which the invitation with ``secret`` is marked as used by the client ``client_id``."""
+        return replace(
+            self,
+            all=tuple(replace(entry, taken_by=client_id) if entry.secret == secret else entry for entry in self.all),
+        )
+
+
+def uptime() -> float:
+    """Return the seconds since boot, including time spent in suspend."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+def invitations_path(cluster_dir: Path) -> Path:
+    """Return the path of the invitations file. Its name cannot collide with that of a member directory."""
+    return cluster_dir / "invitations.json"
+
+
+def read(cluster_dir: Path) -> InvitationList:
+    """Read the invitations. A missing file means that there are none; a damaged file raises :class:`ConfigRefused`."""
+    file = invitations_path(cluster_dir)
+    try:
+        data = json.loads(file.read_text("utf-8"))
+        return InvitationList(int(data["port"]), tuple(Invitation(**entry) for entry in data["all"]))
+    except FileNotFoundError:
+        return InvitationList()
+    except (OSError, ValueError, KeyError, TypeError) as e:
+        raise ConfigRefused(f"{file}: cannot be read ({e}): remove it, then invite again") from None
+
+
+def write(cluster_dir: Path, invitations: InvitationList) -> None:
+    """Write the invitations atomically and durably. Raises ``OSError``."""
+    replace_file(invitations_path(cluster_dir), json.dumps(asdict(invitations), indent=1).encode() + b"\n")
+
+
+@contextmanager
+def locked(cluster_dir: Path) -> Iterator[None]:
+    """Hold an exclusive lock against concurrent changes of the invitations. Raises ``OSError``."""
+    fd = os.open(cluster_dir, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(fd)
+
+
+def acquire_server_lock(cluster_dir: Path) -> int | None:
+    """Take the join server's lock and return its descriptor, or None if a join server is already running.
+
+    The lock is held for as long as any process has the descriptor open.
+    """
+    fd = os.open(cluster_dir / ".door", os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        os.close(fd)
+        return None
+    return fd

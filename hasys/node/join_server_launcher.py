@@ -1,0 +1,143 @@
+"""Issue join tokens for prepared member directories, and start the join server that accepts them."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import socket
+import sys
+from collections.abc import Iterable, Sequence
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+
+import click
+
+from hasys.api.join import token as join_token
+from hasys.api.join.token import JoinToken
+from hasys.cli.language import echo
+from hasys.config import NodeConfig, endpoint
+from hasys.config.reading import load
+from hasys.linux import syscalls
+from hasys.model.errors import ConfigRefused, Refused
+from hasys.node import invitations
+from hasys.node.cluster_plan import api_endpoints
+from hasys.node.machine_identity import filter_local_addresses, load_local_members
+from hasys.node.member_directories import write_client_dir
+from hasys.node.pki import CertificateAuthority
+
+JOIN_PORT_OPTION = click.option(
+    "--door-port", type=click.IntRange(1, 65535), metavar="PORT",
+    help=f"Where the others come with their tokens. Default: {join_token.JOIN_PORT}.",
+)  # fmt: skip
+
+
+def print_tokens(tokens: Iterable[tuple[str, JoinToken]]) -> None:
+    """Print the ``hasys join`` command for each machine, on one line that fits into 80 columns."""
+    tokens = list(tokens)
+    width = max((len(name) for name, _ in tokens), default=0) + 1
+    echo("Type there, as root, within an hour:")
+    for name, token in tokens:
+        echo(f"  on {name + ':':{width}}  hasys join {token}")
+
+
+def invite_members(cluster_dir: Path, names: Sequence[str], port: int | None = None) -> list[tuple[str, JoinToken]]:
+    """Return a new join token for each named member, and ensure that a join server is running.
+
+    Raises ``HasysError`` or ``OSError``.
+    """
+    local_config = load_local_member(cluster_dir)
+    for name in names:
+        _prepare_member_dir(cluster_dir, name)
+    with invitations.locked(cluster_dir), ExitStack() as stack:
+        invitation_list = invitations.read(cluster_dir)
+        lock_fd = invitations.acquire_server_lock(cluster_dir)
+        if lock_fd is None:
+            if port not in (None, invitation_list.port):
+                raise Refused(f"the door is open already, at port {invitation_list.port}: leave --door-port out")
+        else:
+            stack.callback(os.close, lock_fd)
+            invitation_list = replace(invitation_list, port=port or invitation_list.port)
+            listeners = [
+                stack.enter_context(listener) for listener in _open_listeners(local_config, invitation_list.port)
+            ]
+        address = filter_local_addresses(local_config.me.addresses)[0]
+        tokens = [(name, join_token.create_token(address, invitation_list.port)) for name in names]
+        for name, token in tokens:
+            invitation_list = invitation_list.with_invitation(name, token.secret)
+        invitations.write(cluster_dir, invitation_list)
+        if lock_fd is not None:
+            _spawn_join_server(cluster_dir, lock_fd, listeners)
+    return tokens
+
+
+def load_local_member(cluster_dir: Path) -> NodeConfig:
+    """Return the configuration of the member in ``cluster_dir`` that runs on this machine, or raise
+    :class:`Refused`.
+    """
+    for config in load_local_members(cluster_dir.glob("*/node.yaml")):
+        return config
+    raise Refused(
+        f"this machine is no member of the cluster in {cluster_dir}: copy the folders, or do this on a member"
+    )
+
+
+def _prepare_member_dir(cluster_dir: Path, name: str) -> None:
+    """Check that a member's directory exists, and add an administrator's certificate if the member needs one.
+
+    A server that keeps the log and runs groups gets its own certificate for its administrators. The other members use
+    their node certificate, which allows only reading.
+    """
+    if name.endswith(invitations.MANAGER_SUFFIX):
+        return
+    if not (cluster_dir / name / "node.yaml").is_file():
+        raise Refused(f"{cluster_dir / name}: no folder for {name!r} lies here: give the name of a member")
+    config = load(cluster_dir / name)
+    client_dir, ca_dir = cluster_dir / name / "client", cluster_dir / "ca"
+    if client_dir.exists() or not (config.me.has_store and config.me.runs_groups) or not (ca_dir / "ca.key").exists():
+        return
+    staging_dir = cluster_dir / name / ".client"
+    shutil.rmtree(staging_dir, ignore_errors=True)
+    authority = CertificateAuthority.load(ca_dir)
+    admin = authority.issue_admin(f"admin-{name}"[:63])
+    write_client_dir(staging_dir, authority, admin, config.cluster, api_endpoints(config.members))
+    staging_dir.rename(client_dir)
+
+
+def _open_listeners(config: NodeConfig, port: int) -> list[socket.socket]:
+    """Return a listening socket for each address of this member that is present on the machine."""
+    listeners = []
+    for address in filter_local_addresses(config.me.addresses):
+        family = socket.AF_INET6 if ":" in address else socket.AF_INET
+        try:
+            listeners.append(socket.create_server((address, port), family=family, backlog=64))
+        except OSError as e:
+            for listener in listeners:
+                listener.close()
+            in_use = e.errno == errno.EADDRINUSE
+            advice = "choose another: 'hasys invite NAME --door-port PORT'" if in_use else "is it this machine's?"
+            raise ConfigRefused(f"{endpoint(address, port)}: {e.strerror}: {advice}") from None
+    return listeners
+
+
+def _spawn_join_server(cluster_dir: Path, lock_fd: int, listeners: Sequence[socket.socket]) -> int:
+    """Start the join server as a process that outlives this one, and return its pid."""
+    inherited_fds = [lock_fd, *(listener.fileno() for listener in listeners)]
+    for fd in inherited_fds:
+        os.set_inheritable(fd, True)
+    command = [
+        sys.executable,
+        "-P",
+        "-m",
+        "hasys.node.join_server",
+        str(cluster_dir.resolve()),
+        *map(str, inherited_fds),
+    ]
+    log_path = str(cluster_dir.resolve() / "door.log")
+    file_actions = [
+        (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
+        (os.POSIX_SPAWN_OPEN, 1, log_path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600),
+        (os.POSIX_SPAWN_DUP2, 1, 2),
+    ]
+    return syscalls.spawn(sys.executable, command, os.environ, file_actions=file_actions)

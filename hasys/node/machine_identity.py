@@ -1,0 +1,98 @@
+"""Verify that this machine is the one that a member directory belongs to.
+
+A copy of the directory on another machine would run the same member twice. A node connects to others only from its
+configured addresses, so at least one of them must be on this machine. Addresses can appear late (DHCP, a link that is
+down at boot), so a process waits for the first one instead of exiting.
+
+Once an address has been seen, the check is skipped until the next boot. The node is then responsible for whatever runs
+here, and must keep managing it even if the network is lost.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import socket
+import sys
+import time
+from collections.abc import Callable, Iterable
+from pathlib import Path
+
+from hasys.config import NodeConfig
+from hasys.config.reading import load
+from hasys.linux.netlink import RouteNetlink
+from hasys.linux.procfs import boot_id
+from hasys.util.files import replace_file
+
+POLL_SECONDS = 0.5
+"""Interval between two checks of this machine's addresses."""
+_MARKER_FILE = "at-home"
+"""The file that records the boot in which an address was seen.
+
+It is in the run directory, so that a copy of the member directory does not include it.
+"""
+
+
+def filter_local_addresses(addresses: Iterable[str]) -> list[str]:
+    """Return those of ``addresses`` that are on an interface of this machine, whether or not they are ready.
+
+    The addresses are read through netlink. A successful bind proves nothing, because ``ip_nonlocal_bind`` allows
+    binding any address.
+    """
+    parsed = {address: ipaddress.ip_address(address.partition("%")[0]) for address in addresses}
+    try:
+        with contextlib.closing(RouteNetlink()) as route:
+            local = {ipaddress.ip_address(entry.address) for entry in route.addresses()}
+    except OSError:  # A container may forbid netlink; fall back to binding.
+        return [address for address in parsed if _can_bind(address)]
+    return [address for address, value in parsed.items() if value in local or value.is_loopback]
+
+
+def load_local_members(files: Iterable[Path]) -> list[NodeConfig]:
+    """Load the node.yaml files and return the members that have an address on this machine.
+
+    Raises ``ConfigRefused``.
+    """
+    return [config for file in sorted(files) if filter_local_addresses((config := load(file)).me.addresses)]
+
+
+def _can_bind(address: str) -> bool:
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
+            probe.bind((address, 0))
+    except OSError:
+        return False
+    return True
+
+
+def wait_for_own_address(
+    config: NodeConfig,
+    log: Callable[[str], None] = lambda line: print(line, file=sys.stderr, flush=True),
+    find_local: Callable[[Iterable[str]], list[str]] = filter_local_addresses,
+    sleep: Callable[[float], None] = time.sleep,
+) -> None:
+    """Wait until this machine has one of the node's addresses, unless it has already had one since boot.
+
+    The reason for waiting is logged once.
+    """
+    marker, boot = config.run_dir / _MARKER_FILE, boot_id()
+    if marker.exists() and marker.read_text().strip() == boot:
+        return
+    logged = False
+    while not find_local(config.me.addresses):
+        if not logged:
+            log(describe_wrong_machine(config))
+            logged = True
+        sleep(POLL_SECONDS)
+    with contextlib.suppress(OSError):  # Without the marker, the next process checks again.
+        replace_file(marker, boot.encode())
+
+
+def describe_wrong_machine(config: NodeConfig) -> str:
+    """Return a message that explains why the node does not start on this machine and what the user can do."""
+    return (
+        f"{config.name} does not start: this machine has none of its addresses ({', '.join(config.me.addresses)}). "
+        f"If {config.path.parent} is a copy of another machine's folder, remove it here: two machines must not be "
+        f"{config.name}. If this is {config.name}, it starts as soon as one of them is on an interface; behind NAT, "
+        "name the address that the machine itself has"
+    )

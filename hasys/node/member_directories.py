@@ -1,0 +1,160 @@
+"""Write the directories of a new cluster: one for each member, one for the administrator and one for the CA."""
+
+from __future__ import annotations
+
+import secrets
+import shutil
+import tempfile
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import yaml
+
+from hasys.config import SMALL_CLUSTER_MEMBERS, Member
+from hasys.lease.wire import derive_key
+from hasys.model.errors import ConfigRefused
+from hasys.model.timing import PROFILES, format_seconds, timing_settings
+from hasys.node.cluster_plan import ClusterPlan, api_endpoints
+from hasys.node.pki import CertificateAuthority, IssuedCertificate
+from hasys.util.files import PUBLIC_MODE, write_new
+
+_SECRET_BYTES = 32
+
+_CA_README = """\
+This folder is the certificate authority of the cluster {cluster!r}.
+
+Whoever has ca.key can issue certificates that the cluster trusts. No node needs it: keep this folder off the servers,
+in a safe place. It is needed to renew certificates (they last two years), to issue new ones and to add members
+(lease.secret is what stores share):
+
+    hasys cert renew NODE_FOLDER --ca THIS_FOLDER
+    hasys cert issue NAME --ca THIS_FOLDER --out FOLDER
+    hasys member add NAME --address ADDR --ca THIS_FOLDER --out FOLDER
+"""
+
+
+def _directory_names(plan: ClusterPlan) -> list[str]:
+    return ["ca", "client", *(m.name for m in plan.members)]
+
+
+def check_not_written(plan: ClusterPlan, out: Path) -> None:
+    """Raise :class:`ConfigRefused` if one of the cluster's directories already exists below ``out``."""
+    for name in _directory_names(plan):
+        if (out / name).exists():
+            raise ConfigRefused(
+                f"{out / name} exists: nothing is overwritten, its keys may be in use; choose another --out"
+            )
+
+
+def write_cluster(plan: ClusterPlan, out: Path) -> None:
+    """Write all directories of the cluster below ``out``, or none.
+
+    Raise :class:`ConfigRefused` if one already exists.
+    """
+    check_not_written(plan, out)
+    names = _directory_names(plan)
+    out.mkdir(parents=True, exist_ok=True)
+    staging_dir = Path(tempfile.mkdtemp(prefix=".init-", dir=out))
+    try:
+        authority = CertificateAuthority.create(plan.cluster, plan.cluster_id)
+        lease_secret = secrets.token_bytes(_SECRET_BYTES)
+        _write_ca_dir(staging_dir / "ca", authority, plan, lease_secret)
+        _write_admin_dir(staging_dir / "client", authority, plan)
+        for member in plan.members:
+            write_member_dir(staging_dir / member.name, member, authority, plan, lease_secret)
+        for name in names:
+            (staging_dir / name).rename(out / name)
+    finally:
+        shutil.rmtree(staging_dir, ignore_errors=True)
+
+
+def _write_ca_dir(directory: Path, authority: CertificateAuthority, plan: ClusterPlan, lease_secret: bytes) -> None:
+    directory.mkdir(mode=0o700)
+    write_new(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
+    write_new(directory / "ca.key", authority.issued.key_pem)
+    write_new(directory / "lease.secret", lease_secret.hex() + "\n")
+    write_new(directory / "README", _CA_README.format(cluster=plan.cluster), PUBLIC_MODE)
+
+
+def _write_admin_dir(directory: Path, authority: CertificateAuthority, plan: ClusterPlan) -> None:
+    write_client_dir(directory, authority, authority.issue_admin("admin"), plan.cluster, api_endpoints(plan.members))
+
+
+def write_client_dir(
+    directory: Path, authority: CertificateAuthority, issued: IssuedCertificate, cluster: str, endpoints: Sequence[str]
+) -> None:
+    """Create a directory with client.yaml and the certificates and key that the file refers to."""
+    directory.mkdir(mode=0o755)
+    write_new(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
+    write_new(directory / "client.crt", issued.certificate_pem, PUBLIC_MODE)
+    write_new(directory / "client.key", issued.key_pem)
+    settings = {
+        "cluster": cluster,
+        "servers": list(endpoints),
+        "tls": {"ca": "ca.crt", "certificate": "client.crt", "key": "client.key"},
+    }
+    write_new(
+        directory / "client.yaml", _render_yaml("Client settings; any of the servers serves.", settings), PUBLIC_MODE
+    )
+
+
+def write_member_dir(
+    directory: Path, member: Member, authority: CertificateAuthority, plan: ClusterPlan, lease_secret: bytes
+) -> None:
+    """Create a member's directory with its node.yaml, a new certificate and its lease secrets."""
+    directory.mkdir(mode=0o755)
+    issued = authority.issue_node(member.name, member.addresses)
+    write_new(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
+    write_new(directory / "node.crt", issued.certificate_pem, PUBLIC_MODE)
+    write_new(directory / "node.key", issued.key_pem)
+    write_new(directory / "node.secret", derive_key(lease_secret, member.name).hex() + "\n")
+    if member.has_store:
+        write_new(directory / "lease.secret", lease_secret.hex() + "\n")
+    etcd = {"etcd": plan.etcd.write(directory)} if plan.etcd is not None and member.has_store else {}
+    settings = {
+        "cluster": plan.cluster,
+        "clusterId": plan.cluster_id,
+        "node": member.name,
+        "profile": plan.profile,
+        "timing": {key: format_seconds(value) for key, (_, value) in timing_settings(PROFILES[plan.profile]).items()},
+        **({"policy": plan.policy} if plan.policy else {}),
+        **({"arbiter": plan.arbiter} if plan.arbiter else {}),
+        "members": [_member_settings(m) for m in _listed_members(member, plan)],
+        "tls": {"ca": "ca.crt", "certificate": "node.crt", "key": "node.key"},
+        **({"leaseSecret": "lease.secret"} if member.has_store else {}),
+        "nodeSecret": "node.secret",
+        **etcd,
+    }
+    heading = "Who this node is. Paths are relative to this file; 'profile' and 'timing' only seed a new cluster."
+    write_new(directory / "node.yaml", _render_yaml(heading, settings), PUBLIC_MODE)
+
+
+def _listed_members(member: Member, plan: ClusterPlan) -> list[Member]:
+    """Return the members to list in a member's node.yaml.
+
+    In a large cluster, these are only the member itself and those that keep the log, through which it finds the others.
+    """
+    return [m for m in plan.members if len(plan.members) <= SMALL_CLUSTER_MEMBERS or m.has_store or m == member]
+
+
+def _member_settings(member: Member) -> dict[str, object]:
+    return {
+        "name": member.name,
+        "role": member.role,
+        "addresses": list(member.addresses),
+        "apiPort": member.api_port,
+        "raftPort": member.raft_port,
+        "leasePort": member.lease_port,
+        **({"site": member.site} if member.site else {}),
+        **({"copies": True} if member.copies else {}),
+    }
+
+
+def _render_yaml(heading: str, content: Mapping[str, object]) -> str:
+    return f"# {heading}\n" + yaml.safe_dump(content, sort_keys=False, default_flow_style=None, width=120)
+
+
+def start_command(member: Member, out: Path = Path()) -> str:
+    """Return the command that starts a member without systemd, given that its directory is below ``out``."""
+    verb = "witness" if member.role == "Witness" else "node"
+    return f"hasys {verb} run --config {out / member.name / 'node.yaml'}"

@@ -1,0 +1,62 @@
+"""The common entry point of a node's processes. It does not import click, so that the guard can start without it."""
+
+from __future__ import annotations
+
+import sys
+import traceback
+from collections.abc import Callable
+from pathlib import Path
+
+from hasys.cli import exit_codes
+from hasys.config import NodeConfig
+from hasys.config.reading import load
+from hasys.model.errors import HasysError
+from hasys.util.role_lock import RoleLock
+
+_ROLES_NEEDING_ADDRESS = ("store", "agent")
+"""The roles that act as the node in the cluster, and therefore wait for one of its addresses.
+
+The guard is not among them. It starts before the network, and on its own it only fences leftovers.
+"""
+
+
+def hasys_command(config: NodeConfig, *args: str) -> list[str]:
+    """Return the argv of a hasys command for this node. It depends on neither ``PATH`` nor the working directory."""
+    return [sys.executable, "-P", "-m", "hasys", *args, "--config", str(config.path)]
+
+
+def run_role(role: str, config: NodeConfig, run: Callable[[NodeConfig], object]) -> None:
+    """Take the role's lock and run its process until it is stopped.
+
+    An unexpected error is logged with its traceback.
+    """
+    RoleLock(config.run_dir, role).acquire()
+    if role in _ROLES_NEEDING_ADDRESS:
+        from hasys.node.machine_identity import wait_for_own_address
+
+        wait_for_own_address(config)
+    if role == ("store" if config.me.has_store else "agent"):
+        from hasys.node import certificate_renewal
+
+        certificate_renewal.start_watcher(config, hasys_command(config, "cert", "keep"))
+    try:
+        run(config)
+    except HasysError:
+        raise
+    except KeyboardInterrupt:
+        return
+    except Exception:
+        traceback.print_exc()
+        sys.exit(exit_codes.REFUSED)
+
+
+def run_guard(path: Path) -> None:
+    """Run the guard with the node.yaml at ``path``. On an error, exit in the same way as any other command."""
+    from hasys.guard.main import run
+
+    try:
+        run_role("guard", load(path), run)
+    except (HasysError, OSError) as error:
+        from hasys.cli.lazy_group import exit_with_error
+
+        exit_with_error(error)

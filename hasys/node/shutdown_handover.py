@@ -1,0 +1,156 @@
+"""Move a node's groups to other nodes before it shuts down, with a single drain operation that has a time limit."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+
+import click
+
+from hasys.api.schema.convert import seconds
+from hasys.api.schema.rules import seconds_of
+from hasys.cli.commands.operations import run_operation
+from hasys.cli.session import ClusterClient
+from hasys.config import NodeCommand, NodeConfig
+from hasys.guard import client as guard
+from hasys.model.errors import HasysError, Unavailable
+from hasys.node import systemd
+from hasys.v1 import objects_pb2 as pb
+
+DRAIN_REASON = "shutdown"
+"""A drain with this reason ends automatically when the node is back."""
+
+_CONNECT_TIMEOUT_SECONDS = 5.0
+"""Time limit for finding a server that knows which groups run on this node."""
+_TIMEOUT_MARGIN_SECONDS = 10.0
+"""Added to the longest stop timeout to allow for the start on the other node and for a lost datagram."""
+_POLL_SECONDS = 1.0
+"""Interval between two checks whether the cluster still has a majority."""
+
+
+def hand_over(config: NodeConfig) -> None:
+    """Drain this node within the longest stop timeout of its groups, then run its common stop command.
+
+    The results are printed to stderr. A failure is not raised, so that the shutdown continues.
+    """
+    try:
+        click.echo(f"hand-over: {asyncio.run(_drain_node(config))}", err=True)
+    except HasysError as error:
+        click.echo(f"hand-over: given up, stopping all the same: {error}", err=True)
+    if config.common_stop is not None:
+        click.echo(f"common stop: {_run_common_stop(config.common_stop)}", err=True)
+
+
+def _run_common_stop(stop_command: NodeCommand) -> str:
+    """Run the node's common stop command and return a description of the result."""
+    try:
+        result = subprocess.run(
+            stop_command.command, stdin=subprocess.DEVNULL, timeout=stop_command.timeout, check=False
+        )
+    except subprocess.TimeoutExpired:
+        return f"did not end within {stop_command.timeout:g} s"
+    except OSError as e:
+        return f"{stop_command.command[0]}: {e.strerror}"
+    return f"exit status {result.returncode}"
+
+
+async def _drain_node(config: NodeConfig) -> str:
+    """Drain the node and return a description of the result."""
+    async with _create_client(config) as cluster:
+        try:
+            async with asyncio.timeout(_CONNECT_TIMEOUT_SECONDS):
+                groups, stop_timeout = await _local_groups(cluster, config.name)
+        except TimeoutError:
+            raise Unavailable("no majority answers") from None
+        _extend_shutdown_timeout(
+            stop_timeout + _TIMEOUT_MARGIN_SECONDS + (config.common_stop.timeout if config.common_stop else 0.0)
+        )
+        spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=config.name, reason=DRAIN_REASON)
+        operation = await _drain_while_useful(cluster, config, spec, stop_timeout + _TIMEOUT_MARGIN_SECONDS)
+        result = operation.status.message or operation.status.state
+        return f"{', '.join(groups)}: {result}" if groups else "no group runs here"
+
+
+async def _drain_while_useful(
+    cluster: ClusterClient, config: NodeConfig, spec: pb.OperationSpec, timeout: float
+) -> pb.Operation:
+    """Run the drain to completion.
+
+    Raise ``Unavailable`` once it can no longer complete and has nothing left to stop.
+
+    When all nodes shut down together, the others may leave first and take the majority with them. No leader then
+    records the end of the operation.
+    """
+    drain = asyncio.create_task(run_operation(cluster, spec, timeout))
+    abandon = asyncio.create_task(_wait_until_idle_without_majority(cluster, config))
+    try:
+        await asyncio.wait((drain, abandon), return_when=asyncio.FIRST_COMPLETED)
+        if drain.done():
+            return drain.result()
+        abandon.result()
+        raise Unavailable("no majority answers")
+    finally:
+        drain.cancel()
+        abandon.cancel()
+        await asyncio.gather(drain, abandon, return_exceptions=True)
+
+
+async def _wait_until_idle_without_majority(cluster: ClusterClient, config: NodeConfig) -> None:
+    """Return when the majority has been gone for a while and the guard no longer lets any group run."""
+    clock = asyncio.get_running_loop().time
+    last_majority = clock()
+    while True:
+        await asyncio.sleep(_POLL_SECONDS)
+        if await _has_majority(cluster):
+            last_majority = clock()
+        elif clock() - last_majority >= _CONNECT_TIMEOUT_SECONDS and not await _may_run_groups(config):
+            return
+
+
+async def _has_majority(cluster: ClusterClient) -> bool:
+    try:
+        return (await cluster.status(timeout=_POLL_SECONDS)).cluster.quorum
+    except HasysError:
+        return False
+
+
+async def _may_run_groups(config: NodeConfig) -> bool:
+    """Return whether the guard still lets a group run on this node.
+
+    In a two-node cluster a lease outlives the majority, and a graceful stop that has begun must get its full time.
+    """
+    try:
+        async with guard.connect(config.guard_socket, timeout=_POLL_SECONDS) as client:
+            status = await client.status()
+    except HasysError:
+        return True
+    return any(group["permitted"] or group["remaining_ms"] for group in status["groups"])
+
+
+def _extend_shutdown_timeout(needed_seconds: float) -> None:
+    try:
+        systemd.extend_shutdown_timeout(needed_seconds)
+    except HasysError as error:
+        click.echo(f"hand-over: a shutdown may cut it after 30 min: {error}", err=True)
+
+
+def _create_client(config: NodeConfig) -> ClusterClient:
+    from hasys.api.client import Client, from_node_config
+
+    return Client(from_node_config(config))
+
+
+async def _local_groups(cluster: ClusterClient, node: str) -> tuple[list[str], float]:
+    """Return the groups that this node holds or is releasing, and their longest stop time in seconds."""
+    response = await cluster.list("Group")
+    groups = [o.group for o in response.objects]
+    local = [g for g in groups if node in (g.status.assignment.node, g.status.assignment.previous_node)]
+    longest = max(
+        ((seconds(g.spec.failover.stop_timeout) or 60.0) + _connection_drain_seconds(g) for g in local), default=0.0
+    )
+    return sorted(g.metadata.name for g in local), longest
+
+
+def _connection_drain_seconds(group: pb.Group) -> float:
+    """Return how long the clients of a farm instance may stay connected to this node, or 0 for any other group."""
+    return seconds_of(group.spec.farm, "drain") if group.metadata.owner else 0.0

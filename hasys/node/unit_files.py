@@ -1,0 +1,48 @@
+"""Write hasys's systemd unit files. They are rewritten at each upgrade, and manual edits are backed up first."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+from hasys.cli.language import echo
+from hasys.util.files import PUBLIC_MODE, replace_files
+
+_HEADER = re.compile(r"# Written by hasys \((\w+)\).*\n")
+
+
+def with_header(name: str, text: str) -> str:
+    """Return a unit's text with a header line that explains how to customize it and has a checksum to detect edits."""
+    text = _HEADER.sub("", text, count=1)
+    return f"# Written by hasys ({_checksum(text)}), anew at each upgrade: change it by 'systemctl edit {name}'\n{text}"
+
+
+def write_units(units: Mapping[str, str], unit_dir: Path, backup_dir: Path) -> None:
+    """Replace the given units, keyed by file name. Save any that were edited by hand in ``backup_dir``.
+
+    Raises ``OSError``.
+    """
+    files = {unit_dir / name: (text.encode(), PUBLIC_MODE) for name, text in units.items()}
+    for name, text in units.items():
+        existing = (unit_dir / name).read_text("utf-8") if (unit_dir / name).exists() else ""
+        if existing != text and _was_edited(existing):
+            files[backup_dir / f"{name}.changed"] = existing.encode(), PUBLIC_MODE
+    replace_files(files)
+    for path in files:
+        if path.parent == backup_dir:
+            name = path.name.removesuffix(".changed")
+            echo(
+                f"{name} is written anew; what was changed by hand is in {path}: 'systemctl edit {name}' keeps it",
+                err=True,
+            )
+
+
+def _was_edited(text: str) -> bool:
+    header = _HEADER.match(text)
+    return header is not None and header[1] != _checksum(text[header.end() :])
+
+
+def _checksum(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:12]

@@ -1,0 +1,1 @@
+"""The steps that provision, resize and repair a DRBD volume on this node."""

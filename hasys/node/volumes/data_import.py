@@ -1,0 +1,89 @@
+"""Copy the contents of a directory on this node to a new volume that will be mounted in its place."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+from pathlib import Path
+
+from hasys.model import mounts
+from hasys.model.errors import Refused
+from hasys.node.volumes import host as volumes_host
+from hasys.node.volumes import provisioning
+from hasys.node.volumes.plan import VolumePlan
+from hasys.util.files import sync_directory
+
+TEMP_MOUNT_PREFIX = "/run/hasys-volume-"
+"""The prefix of the path at which the volume is mounted during the copy."""
+COPY_MARKER = ".hasys-copying"
+"""A file that exists on the volume until the copy is complete.
+
+A volume that has files but no marker has been in use and is never overwritten.
+"""
+_LOST_AND_FOUND = "lost+found"
+"""Databases mistake this directory for one of their own. fsck(8) recreates it when necessary."""
+
+
+def disk_usage(directory: str) -> int:
+    """Return the disk usage of ``directory`` in bytes, or 0 if it does not exist.
+
+    Raises :class:`Refused` if another file system is mounted there.
+    """
+    mount = mounts.mount_at(
+        mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape")),
+        os.path.realpath(directory),
+    )
+    if mount is not None and mount.type != "autofs":
+        raise Refused(
+            f"{directory} is a disk of its own ({mount.source}), and the volume is to be mounted there:"
+            f" mount that disk elsewhere, also in /etc/fstab, and copy its files into {directory}"
+        )
+    if not os.path.isdir(directory):
+        return 0
+    return int(volumes_host.run("du", "-s", "-B1", directory, timeout=provisioning.LONG_TIMEOUT_SECONDS).split()[0])
+
+
+def import_directory(plan: VolumePlan, directory: str) -> bool:
+    """Copy ``directory`` to the volume, leaving the source unchanged. Return False if the volume already had files.
+
+    An interrupted copy starts again from the beginning. Raises :class:`Refused`.
+    """
+    current_mount = provisioning.find_mount_point(plan.device)
+    if current_mount.startswith(TEMP_MOUNT_PREFIX):
+        volumes_host.run("umount", current_mount)
+    elif current_mount:
+        raise Refused(f"{plan.device} is in use at {current_mount}")
+    volumes_host.run("drbdadm", "primary", plan.name)
+    mount_point = tempfile.mkdtemp(prefix=TEMP_MOUNT_PREFIX)
+    volumes_host.run("mount", "-t", plan.fs, plan.device, mount_point)
+    try:
+        return copy_unless_used(Path(mount_point), directory)
+    finally:
+        volumes_host.run("umount", mount_point, timeout=provisioning.LONG_TIMEOUT_SECONDS)
+        os.rmdir(mount_point)  # never recursively: it may still be mounted
+        provisioning.demote(plan)
+
+
+def copy_unless_used(mount_point: Path, directory: str) -> bool:
+    """Copy ``directory`` to the mounted volume and return True, or return False if the volume has been in use."""
+    marker = mount_point / COPY_MARKER
+    existing = [path for path in mount_point.iterdir() if path.name not in (COPY_MARKER, _LOST_AND_FOUND)]
+    if existing and not marker.exists():
+        return False
+    for path in mount_point.rglob("*"):
+        name = path.relative_to(mount_point)
+        if path != marker and not path.is_dir() and not os.path.lexists(Path(directory, name)):
+            raise Refused(f"{name} is on the volume but not in {directory}: move it back or delete it, and try again")
+    marker.touch()
+    sync_directory(mount_point)
+    for path in existing:
+        shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
+    if os.path.isdir(directory):
+        volumes_host.run("cp", "-a", f"{directory}/.", str(mount_point), timeout=provisioning.LONG_TIMEOUT_SECONDS)
+    if (mount_point / _LOST_AND_FOUND).is_dir() and not any((mount_point / _LOST_AND_FOUND).iterdir()):
+        (mount_point / _LOST_AND_FOUND).rmdir()
+    volumes_host.run("sync", "-f", str(mount_point), timeout=provisioning.LONG_TIMEOUT_SECONDS)
+    marker.unlink()
+    sync_directory(mount_point)
+    return True

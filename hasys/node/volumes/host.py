@@ -1,0 +1,182 @@
+"""Inspect this host before placing a replica on it: its DRBD version, the numbers in use, and its disks."""
+
+from __future__ import annotations
+
+import os
+import platform
+import re
+import shutil
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import anyio
+
+from hasys.linux import drbd
+from hasys.linux.disks import device as devices
+from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES, stable_name
+from hasys.model.drbd import Volume, major_version
+from hasys.model.errors import Refused
+from hasys.node.volumes.plan import FIRST_LOOP_NUMBER, VolumePlan, format_size, from_resource_file
+
+DRBD_CONFIG_DIR = Path("/etc/drbd.d")
+PROC_DRBD = Path("/proc/drbd")
+IMAGE_DIR = Path("/var/lib/hasys/volumes")
+"""The directory that holds the image files of file-backed volumes."""
+RESERVE_DIVISOR = 20
+"""When a large file is created, one twentieth of the file system must remain free."""
+COMMAND_TIMEOUT_SECONDS = 60.0
+"""The default timeout for a command that does not process much data."""
+POLL_SECONDS = 0.5
+_MINOR_PATTERN = re.compile(r"\bminor (\d+);")
+_PORT_PATTERN = re.compile(r"^\s*address\s.*:(\d+);", re.MULTILINE)
+_C_LOCALE_ENV = {**os.environ, "LC_ALL": "C"}
+
+
+def run(*command: str, timeout: float = COMMAND_TIMEOUT_SECONDS) -> str:
+    """Run a command and return its output. Raises :class:`Refused` with its last message if it fails."""
+    code, output = run_unchecked(*command, timeout=timeout)
+    if code:
+        raise Refused(f"{' '.join(command[:2])} failed: {last_message(output)}")
+    return output
+
+
+def run_unchecked(*command: str, timeout: float = COMMAND_TIMEOUT_SECONDS) -> tuple[int, str]:
+    """Run a command and return its exit status and output. Its input is empty, so every prompt is declined."""
+    try:
+        result = subprocess.run(
+            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=timeout,
+            text=True, errors="replace", check=False, cwd="/", env=_C_LOCALE_ENV,
+        )  # fmt: skip
+    except FileNotFoundError:
+        raise Refused(f"{command[0]} is not installed on this node") from None
+    except subprocess.TimeoutExpired:
+        raise Refused(f"{command[0]} did not end within {timeout:g} s") from None
+    return result.returncode, result.stdout
+
+
+def last_message(output: str) -> str:
+    """Return the last informative line of ``output``, skipping the line in which drbdadm repeats its command."""
+    lines = [line.strip() for line in output.splitlines() if line.strip()]
+    return next((line for line in reversed(lines) if not line.startswith("Command '")), "it does not say why")[:300]
+
+
+# ---------------------------------------------------------------- DRBD
+def drbd_version() -> int:
+    """Return the major version (8 or 9) of the kernel's DRBD, loading the module if necessary.
+
+    Raises :class:`Refused` with installation instructions if DRBD is missing.
+    """
+    if not shutil.which("drbdadm") and shutil.which("dnf"):
+        raise Refused("DRBD is missing: dnf install kmod-drbd9x drbd9x-utils (from elrepo.org)")
+    if not shutil.which("drbdadm"):
+        raise Refused("DRBD's tools are missing: apt install drbd-utils")
+    if not PROC_DRBD.exists() and run_unchecked("modprobe", "drbd")[0]:
+        kernel = platform.release()
+        if "ID=ubuntu" in Path("/etc/os-release").read_text():
+            raise Refused(f"the kernel {kernel} has no DRBD: apt install linux-modules-extra-{kernel}")
+        raise Refused(f"the kernel {kernel} has no DRBD: apt install linux-image-amd64, then reboot")
+    return major_version(PROC_DRBD.read_text())
+
+
+def numbers_in_use() -> tuple[list[int], list[int]]:
+    """Return the minor numbers and TCP ports that a new volume cannot use."""
+    config = run("drbdadm", "dump")
+    minors = {int(number) for number in _MINOR_PATTERN.findall(config)}
+    minors |= {int(path.name[4:]) for path in Path("/sys/block").glob("drbd[0-9]*")}
+    loops = Path("/sys/block").glob("loop[0-9]*")
+    minors |= {int(path.name[4:]) - FIRST_LOOP_NUMBER for path in loops if (path / "loop").exists()}
+    ports = {int(number) for number in _PORT_PATTERN.findall(config)} | set(_tcp_ports_in_use())
+    return sorted(n for n in minors if n >= 0), sorted(ports)
+
+
+def _tcp_ports_in_use() -> Iterator[int]:
+    for name in ("tcp", "tcp6"):
+        table = Path("/proc/net") / name
+        for line in table.read_text().splitlines()[1:] if table.exists() else ():
+            yield int(line.split()[1].rpartition(":")[2], 16)
+
+
+def read_plan(name: str) -> VolumePlan | None:
+    """Return the plan of the volume that hasys created under ``name``, or None if the name is unused.
+
+    Raises :class:`Refused` if a DRBD resource of that name was created by other means.
+    """
+    file = DRBD_CONFIG_DIR / f"{name}.res"
+    if file.exists():
+        plan = from_resource_file(file.read_text("utf-8", "replace"))
+        if plan is None:
+            raise Refused(f"{file} is there and not of hasys: choose another name for the volume")
+        return plan
+    if not run_unchecked("drbdadm", "sh-dev", name)[0]:
+        raise Refused(f"DRBD has a resource {name} already: choose another name for the volume")
+    return None
+
+
+def read_status(resource: str, device: str) -> Volume:
+    """Return the DRBD status of a volume. Raises :class:`hasys.linux.drbd.VolumeDown` or another ``HasysError``."""
+
+    async def run_command(argv: tuple[str, ...]) -> tuple[int | None, str]:
+        return run_unchecked(*argv)
+
+    return anyio.run(drbd.read_volume, resource, device, run_command, drbd.DrbdPaths())
+
+
+def poll(timeout: float) -> Iterator[None]:
+    """Yield once per iteration of a polling loop, until ``timeout`` seconds have passed."""
+    deadline = time.monotonic() + timeout
+    while time.monotonic() < deadline:
+        yield
+        time.sleep(POLL_SECONDS)
+
+
+# ---------------------------------------------------------------- disks
+def detect_contents(path: str) -> str:
+    """Return the signatures on a device, "data" if it starts with other non-zero bytes, or "" if it looks empty.
+
+    Raises :class:`Refused`.
+    """
+    signatures = run("wipefs", "--no-act", "--parsable", path)
+    kinds = sorted({line.split(",")[-1] for line in signatures.splitlines() if line and not line.startswith("#")})
+    if kinds:
+        return ", ".join(kinds)
+    with open(path, "rb") as disk:
+        return "data" if any(disk.read(EMPTY_PREFIX_BYTES)) else ""
+
+
+def check_free_disk(path: str) -> tuple[str, int]:
+    """Check that a device is unused and empty, and return its stable name and its size in bytes.
+
+    Raises :class:`Refused` with a description of the contents and the commands that erase them.
+    """
+    number = devices.number_of(path)
+    if not number:
+        raise Refused(f"{path} is no block device (lsblk shows them)")
+    try:
+        if devices.is_in_use(number):
+            raise Refused(f"{path} is in use (lsblk {path} shows by what): name a free one")
+        contents = detect_contents(path)
+    except OSError as e:
+        raise Refused(f"{path}: {e.strerror}") from None
+    if contents:
+        raise Refused(
+            f"{path} is not empty ({contents}); if nobody needs that, type there:"
+            f" wipefs -a {path} && head -c1M /dev/zero >{path}"
+        )
+    return stable_name(path, number), size_of(path)
+
+
+def size_of(path: str) -> int:
+    """Return the size of a device or file in bytes."""
+    with open(path, "rb") as disk:
+        return disk.seek(0, os.SEEK_END)
+
+
+def check_free_space(size: int, directory: Path) -> None:
+    """Raise :class:`Refused` if writing ``size`` bytes to ``directory`` would leave too little free space."""
+    existing = next(path for path in (directory, *directory.parents) if path.exists())
+    stats = os.statvfs(existing)
+    free = max(stats.f_bavail - stats.f_blocks // RESERVE_DIVISOR, 0) * stats.f_frsize
+    if size > free:
+        raise Refused(f"{directory} has room for {format_size(free)}, not for {format_size(size)}")

@@ -1,0 +1,151 @@
+"""Provision the replica of a volume on this node, and create the file system on the first replica.
+
+Every step can be repeated.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from hasys.linux.disks import device as devices
+from hasys.model.drbd import UP_TO_DATE, Volume
+from hasys.model.errors import Refused
+from hasys.node import systemd
+from hasys.node.volumes import host as volumes_host
+from hasys.node.volumes.plan import ReplicaPlan, VolumePlan, render_resource_file, render_unit, unit_name
+from hasys.util.files import PUBLIC_MODE, replace_file
+
+SYSTEMD_UNIT_DIR = Path("/etc/systemd/system")
+CONNECT_TIMEOUT_SECONDS = 40.0
+"""How long the two nodes may take to connect."""
+DEMOTE_TIMEOUT_SECONDS = 20.0
+"""How long to retry a demotion. Programs such as udev briefly open a new device, which prevents it."""
+LONG_TIMEOUT_SECONDS = 3000.0
+"""The timeout for a command that processes a whole disk."""
+_NEVER_WRITTEN = "Inconsistent"
+MKFS_COMMANDS = {"ext4": ("mkfs.ext4", "-q", "-E", "nodiscard"), "xfs": ("mkfs.xfs", "-q", "-K")}
+"""Discard is disabled, because it would release the space that was reserved for an image file."""
+
+
+def provision_replica(plan: VolumePlan, node: str) -> None:
+    """Create the files, metadata and service of this node's replica, and bring it up as a Secondary.
+
+    The replica then tries to connect to its peer. Raises ``Refused``.
+    """
+    replica, file = plan.replica_on(node), volumes_host.DRBD_CONFIG_DIR / f"{plan.name}.res"
+    is_resumed = volumes_host.read_plan(plan.name) is not None
+    if not is_resumed:  # the disk may have changed since it was checked
+        if replica.image:
+            check_new_image(replica.image, plan.size)
+        else:
+            volumes_host.check_free_disk(replica.disk)
+    replace_file(file, render_resource_file(plan).encode(), PUBLIC_MODE)
+    try:
+        volumes_host.run("drbdadm", "dump", plan.name)
+        if replica.image:
+            allocate_image(replica.image, plan.size)
+            attach_loop_device(replica)
+    except Refused:
+        if not is_resumed:
+            file.unlink()
+        raise
+    if volumes_host.run_unchecked("drbdadm", "get-gi", plan.name)[0]:
+        # declines its prompt to overwrite data
+        volumes_host.run("drbdadm", "create-md", plan.name, timeout=LONG_TIMEOUT_SECONDS)
+    install_unit(plan, replica)
+    volumes_host.run("drbdadm", "adjust", plan.name)
+
+
+def check_new_image(image: str, size: int) -> None:
+    """Raise :class:`Refused` if the image file exists or there is no space for it."""
+    if os.path.lexists(image):
+        raise Refused(f"{image} is there, from an earlier volume perhaps: if nobody needs it, remove it")
+    volumes_host.check_free_space(size, Path(image).parent)
+
+
+def allocate_image(image: str, size: int) -> None:
+    """Create or extend an image file, allocating all of its space. Raises :class:`Refused`."""
+    Path(image).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    descriptor = os.open(image, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
+        os.posix_fallocate(descriptor, 0, size)
+        os.fsync(descriptor)
+    except OSError as e:
+        raise Refused(f"{image}: {e.strerror}") from None
+    finally:
+        os.close(descriptor)
+
+
+def attach_loop_device(replica: ReplicaPlan) -> None:
+    """Attach the image file to its loop device, unless that device is already set up."""
+    if volumes_host.run_unchecked("losetup", replica.disk)[0]:
+        volumes_host.run("losetup", replica.disk, replica.image)
+
+
+def install_unit(plan: VolumePlan, replica: ReplicaPlan) -> None:
+    """Install and start the systemd unit that brings the volume up at boot, if systemd is running."""
+    if not systemd.is_running():
+        return
+    replace_file(SYSTEMD_UNIT_DIR / unit_name(plan.name), render_unit(plan, replica).encode(), PUBLIC_MODE)
+    volumes_host.run("systemctl", "daemon-reload")
+    volumes_host.run("systemctl", "enable", "--now", unit_name(plan.name))
+
+
+def initialize_first_replica(plan: VolumePlan) -> None:
+    """Make this replica the authoritative one, create the file system, and demote the replica again.
+
+    Raises :class:`Refused`, for example if only the peer is up to date.
+    """
+    volume = _wait_for_peer(plan)
+    peer = volume.peers[0]
+    if peer.disk == UP_TO_DATE != volume.disk:
+        raise Refused("the other copy is the first one: type the same again when this one is UpToDate")
+    if not volume.is_primary:
+        is_unwritten = volume.disk == peer.disk == _NEVER_WRITTEN and peer.role == "Secondary"
+        volumes_host.run("drbdadm", "primary", *(["--force"] if is_unwritten else []), plan.name)
+    contents = volumes_host.detect_contents(plan.device)
+    formatting_marker = volumes_host.DRBD_CONFIG_DIR / f"{plan.name}.formatting"
+    if contents != plan.fs:
+        if contents and not formatting_marker.exists():  # it may be a repairable file system
+            demote(plan)
+            raise Refused(
+                f"{plan.device} contains {contents}, not {plan.fs}: repair it, or erase it with "
+                f"'hasys volume remove {plan.name} --erase {plan.name}'"
+            )
+        replace_file(formatting_marker, b"", PUBLIC_MODE)
+        volumes_host.run(*MKFS_COMMANDS[plan.fs], plan.device, timeout=LONG_TIMEOUT_SECONDS)
+    formatting_marker.unlink(missing_ok=True)
+    demote(plan)
+
+
+def demote(plan: VolumePlan) -> None:
+    """Make the replica Secondary as soon as no process has the device open. Raises :class:`Refused`."""
+    output = ""
+    for _ in volumes_host.poll(DEMOTE_TIMEOUT_SECONDS):
+        code, output = volumes_host.run_unchecked("drbdadm", "secondary", plan.name)
+        if not code:
+            return
+    raise Refused(f"{plan.name} stays Primary: {volumes_host.last_message(output)}")
+
+
+def _wait_for_peer(plan: VolumePlan) -> Volume:
+    """Wait until the two nodes are connected, and return the volume's status. Raises :class:`Refused`."""
+    for _ in volumes_host.poll(CONNECT_TIMEOUT_SECONDS):
+        volume = volumes_host.read_status(plan.name, plan.device)
+        if volume.peers and volume.peers[0].is_connected and volume.peers[0].disk != "DUnknown":
+            return volume
+    first, second = (replica.address for replica in plan.sides)
+    raise Refused(
+        f"the copies do not find each other: let {first} and {second} reach each other at TCP port {plan.port}"
+    )
+
+
+def find_mount_point(device: str) -> str:
+    """Return the mount point of ``device``, or "" if it is not mounted."""
+    number = devices.number_of(device)
+    for line in Path("/proc/self/mountinfo").read_text().splitlines():
+        fields = line.split()
+        if fields[2] == number:
+            return fields[4]
+    return ""

@@ -1,0 +1,93 @@
+"""Enlarge or remove the replica of a volume on this node."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES
+from hasys.model.errors import Refused
+from hasys.node import systemd
+from hasys.node.volumes import host as volumes_host
+from hasys.node.volumes import provisioning
+from hasys.node.volumes.plan import ReplicaPlan, VolumePlan, format_size, unit_name
+from hasys.util.files import sync_directory
+
+
+def check_can_extend(replica: ReplicaPlan, size: int) -> None:
+    """Raise :class:`Refused` unless the replica's backing storage can grow to ``size`` bytes."""
+    current_size = volumes_host.size_of(replica.image or replica.disk)
+    if size < current_size:
+        raise Refused(f"it has {format_size(current_size)} already: a volume cannot shrink")
+    if replica.image:
+        volumes_host.check_free_space(size - current_size, Path(replica.image).parent)
+    elif (free := _volume_group_free_bytes(replica.disk)) is None:
+        raise Refused(
+            f"{replica.disk} is no logical volume: make it larger on both nodes, then type this without --size"
+        )
+    elif size - current_size > free:
+        raise Refused(f"the volume group of {replica.disk} has {format_size(free)} left")
+
+
+def extend_backing_storage(replica: ReplicaPlan, size: int) -> None:
+    """Grow the image file or logical volume below DRBD to ``size`` bytes."""
+    if replica.image:
+        provisioning.allocate_image(replica.image, size)
+        volumes_host.run("losetup", "--set-capacity", replica.disk)
+    elif volumes_host.size_of(replica.disk) < size:
+        volumes_host.run("lvextend", "--size", f"{size}b", replica.disk)
+
+
+def _volume_group_free_bytes(disk: str) -> int | None:
+    """Return the free space of the LVM volume group of ``disk``, or None if ``disk`` is not a logical volume."""
+    try:
+        code, output = volumes_host.run_unchecked(
+            "lvs", "--reportformat", "json", "--units", "b", "--nosuffix", "-o", "vg_free", disk
+        )
+        return None if code else int(json.loads(output)["report"][0]["lv"][0]["vg_free"])
+    except (Refused, ValueError, LookupError):
+        return None
+
+
+def grow_file_system(resource: str, device: str) -> tuple[int, int]:
+    """Resize the DRBD device to its backing storage, then grow the file system.
+
+    Returns the size of the device in bytes before and after. Raises :class:`Refused`.
+    """
+    before, mount_point = volumes_host.size_of(device), provisioning.find_mount_point(device)
+    if not mount_point:
+        raise Refused(f"{device} is not mounted here: start its group first")
+    volumes_host.run("drbdadm", "resize", resource)
+    after = volumes_host.size_of(device)
+    if volumes_host.detect_contents(device) == "xfs":
+        volumes_host.run("xfs_growfs", mount_point, timeout=provisioning.LONG_TIMEOUT_SECONDS)
+    else:
+        volumes_host.run("resize2fs", device, timeout=provisioning.LONG_TIMEOUT_SECONDS)
+    return before, after
+
+
+def remove_replica(plan: VolumePlan, node: str, *, erase: bool) -> str:
+    """Remove this node's replica from DRBD, and return the path that still holds its data, or "" if erased.
+
+    Raises ``Refused``.
+    """
+    replica, file = plan.replica_on(node), volumes_host.DRBD_CONFIG_DIR / f"{plan.name}.res"
+    volumes_host.run("drbdadm", "down", plan.name)
+    if systemd.is_running():
+        volumes_host.run_unchecked("systemctl", "disable", "--now", unit_name(plan.name))
+        (provisioning.SYSTEMD_UNIT_DIR / unit_name(plan.name)).unlink(missing_ok=True)
+        volumes_host.run("systemctl", "daemon-reload")
+    if replica.image:
+        volumes_host.run_unchecked("losetup", "--detach", replica.disk)
+    backing_path = replica.image or replica.disk
+    if erase and replica.image:
+        Path(backing_path).unlink(missing_ok=True)
+    else:
+        # mount(8) rejects type drbd
+        volumes_host.run("wipefs", "--all", *([] if erase else ["--types", "drbd"]), backing_path)
+        if erase:
+            with open(backing_path, "r+b") as disk:
+                disk.write(bytes(EMPTY_PREFIX_BYTES))
+    file.unlink()
+    sync_directory(file.parent)
+    return "" if erase else backing_path

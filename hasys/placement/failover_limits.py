@@ -1,0 +1,51 @@
+"""Limit how often a group may fail over automatically, so that it does not bounce between nodes.
+
+The record holds the epochs of the failovers that count. Only the leader that saw a failover knows its time. A new
+leader counts earlier failovers from its own election, so it may wait longer than necessary but never too briefly.
+"""
+
+from __future__ import annotations
+
+from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.timing import format_seconds
+
+
+def limit_expiry(group: Group, view: ClusterView) -> float | None:
+    """Return when a group that has reached its limit may fail over automatically again, or None if it has not."""
+    if group.limit is None or len(group.record.failovers) < group.limit.failovers:
+        return None
+    return _failover_time(group, max(group.record.failovers), view) + group.limit.quiet
+
+
+def is_reached(group: Group, view: ClusterView) -> bool:
+    """Return whether the limit currently prevents automatic failovers."""
+    until = limit_expiry(group, view)
+    return until is not None and view.now < until
+
+
+def count_failover(group: Group, view: ClusterView) -> tuple[int, ...]:
+    """Return the epochs of the failovers that count towards the limit, including the one that just happened."""
+    if group.limit is None:
+        return ()
+    until = limit_expiry(group, view)
+    if until is not None and view.now >= until:
+        return (group.assignment.epoch,)  # The quiet time has passed, so the count restarts.
+    recent = (
+        epoch for epoch in group.record.failovers if _failover_time(group, epoch, view) > view.now - group.limit.within
+    )
+    return (*recent, group.assignment.epoch)
+
+
+def explain_limit(group: Group) -> str:
+    """Return a message that says why the group does not move and what lifts the limit."""
+    assert group.limit is not None, "only a limit can be reached"
+    count = len(group.record.failovers)
+    return (
+        f"{count} failover{'s' if count > 1 else ''} within {format_seconds(group.limit.within)}, its limit:"
+        f" it waits for an operator, or {format_seconds(group.limit.quiet)} from the last one"
+    )
+
+
+def _failover_time(group: Group, epoch: int, view: ClusterView) -> float:
+    """Return the time at which the group failed over to this epoch, as far as this leader knows."""
+    return group.seen.failovers.get(epoch, view.leader_since)

@@ -1,0 +1,87 @@
+"""Place a farm's relay. The farm is itself a group on one node, which forwards clients to the other nodes."""
+
+from __future__ import annotations
+
+from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.records import Phase
+from hasys.placement import group_dependencies, node_selection
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.farms import (
+    NOT_ADMITTING_REASON,
+    explain_not_serving,
+    instances_by_node,
+    is_downtime_planned,
+    is_serving,
+)
+from hasys.placement.phase import PhaseOverride, phase_of
+
+SETTLE_SECONDS = 3.0
+"""The time for which the relay's node must have had no clients before the relay moves away."""
+
+
+def reconcile(builder: DecisionBuilder, name: str) -> None:
+    """Move the relay to a node that also serves clients, if its current node does not."""
+    farm, view = builder.groups[name], builder.view
+    instances, holder = instances_by_node(farm, view), farm.assignment.node
+    if (
+        farm.is_moving
+        or holder not in instances
+        or is_serving(instances[holder], view)
+        or farm.record.shares.get(holder)
+    ):
+        return
+    if instances[holder].name in view.changing_instances:  # It forwards clients while its programs restart.
+        return
+    node = next(
+        (
+            other
+            for other in node_selection.eligible_nodes(farm, view, without=[holder])
+            if other in instances and is_serving(instances[other], view)
+        ),
+        None,
+    )
+    since = max(farm.seen.turned_away.get(holder, view.leader_since), builder.wait_start(farm.seen.epoch_since))
+    if node is not None and builder.check_deadline(since + SETTLE_SECONDS):
+        builder.move(name, node, f"{holder} serves none of its clients", "MoveStarted")
+
+
+def phase_from_instances(builder: DecisionBuilder, name: str) -> PhaseOverride:
+    """Return the phase that the instances give a farm whose relay is healthy, or None."""
+    farm, view = builder.groups[name], builder.view
+    instances = instances_by_node(farm, view)
+    if instances and all(group_dependencies.is_waiting(instance) for instance in instances.values()):
+        first = next(iter(instances.values()))
+        return first.phase, first.record.reason
+    phase, _ = phase_of(farm, moved=builder.has_moved(name))
+    if phase is Phase.STOPPED and any(_is_present(instance) for instance in instances.values()):
+        return Phase.STOPPING, "its nodes stop it"
+    idle = {
+        node: reason for node, instance in sorted(instances.items()) if (reason := explain_not_serving(instance, view))
+    }
+    any_serving = len(idle) < len(instances)
+    if any_serving:
+        idle = {node: reason for node, reason in idle.items() if not is_downtime_planned(instances[node], view)}
+    all_starting = all(
+        instances[node].phase in (Phase.STOPPED, Phase.STARTING) or reason == NOT_ADMITTING_REASON
+        for node, reason in idle.items()
+    )
+    if phase is not Phase.RUNNING or not idle or (any_serving and all_starting and farm.phase is not Phase.DEGRADED):
+        return None
+    text = "; ".join(reason if reason.startswith(f"{node} ") else f"{node}: {reason}" for node, reason in idle.items())
+    if any_serving:
+        return Phase.DEGRADED, text
+    any_failed = any(instance.phase in (Phase.FAILED, Phase.BLOCKED) for instance in instances.values())
+    return (Phase.FAILED if any_failed else Phase.STARTING), text
+
+
+def explain_not_redundant(farm: Group, view: ClusterView) -> str:
+    """Return why the loss of one node would end the service, or "" if other nodes would still serve."""
+    instances = instances_by_node(farm, view)
+    serving = [node for node, instance in sorted(instances.items()) if is_serving(instance, view)]
+    if len(serving) > 1:
+        return ""
+    return f"only {serving[0]} serves" if serving else "no node serves"
+
+
+def _is_present(instance: Group) -> bool:
+    return bool(instance.assignment.node or instance.seen.may_hold)

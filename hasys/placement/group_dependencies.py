@@ -1,0 +1,135 @@
+"""Handle groups that depend on other groups (``spec.needs``), as an application server depends on its database.
+
+A group does not begin to start until its dependencies run, on whichever node. This applies after a power outage, a
+failover or an operator's start. A running group keeps running when a dependency stops or fails (see
+docs/decisions/0030). This module therefore never takes a group from its node. It only records what is missing, and the
+assigned node waits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from hasys.model.cluster_view import ClusterView, Group, ResourceState
+from hasys.model.records import Phase
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.phase import PhaseOverride, phase_of
+
+RECONNECT_GRACE_SECONDS = 30.0
+"""The time that a group has to reconnect to a dependency. Monitor failures do not count against its node until then."""
+_SERVING_PHASES = (Phase.RUNNING, Phase.DEGRADED)
+
+
+def sort_by_dependencies(groups: Mapping[str, Group]) -> list[str]:
+    """Return the group names with dependencies first, so that one decision sees what it decided about them."""
+    names = sorted(groups)
+    if not any(group.needs for group in groups.values()):
+        return names
+    order: dict[str, None] = {}
+    visited: set[str] = set()
+    stack = [(name, False) for name in reversed(names)]
+    while stack:
+        name, ready = stack.pop()
+        if ready:
+            order[name] = None
+        elif name in groups and name not in visited:
+            visited.add(name)
+            stack.append((name, True))
+            stack += [(other, False) for other in groups[name].needs]
+    return list(order)
+
+
+def reconcile(builder: DecisionBuilder, name: str) -> None:
+    """Record the missing dependencies, and retry a group that failed without them as soon as they are back.
+
+    In a farm the instances wait, but the relay does not, because the instances may be serving while the relay moves.
+    """
+    group = builder.groups[name]
+    missing = {} if group.deleting or group.farm else _find_missing(group, builder.view)
+    names, is_stuck = ", ".join(missing), any(_is_stuck(builder.groups.get(other)) for other in missing)
+    if (names, is_stuck) == (group.record.waits, group.record.stuck):
+        return
+    builder.set_group(name, replace(group.record, waits=names, stuck=is_stuck))
+    if (
+        group.phase is Phase.FAILED
+        and group.record.waits
+        and not (names or group.record.paused)
+        and group.assignment.node
+    ):
+        builder.assign(name, group.assignment.retry("what it needs runs again"))
+        builder.add_group_event(name, "Retrying", node=group.assignment.node, cause="what it needs runs again")
+
+
+def check_waiting(builder: DecisionBuilder, name: str) -> PhaseOverride:
+    """Return the phase of a group that has not begun to start because it waits for a dependency, or None."""
+    group = builder.groups[name]
+    phase, _ = phase_of(group, moved=builder.has_moved(name))
+    if not is_waiting(group) or phase not in (Phase.STARTING, Phase.FAILING_OVER):
+        return None
+    return Phase.BLOCKED if group.record.stuck else phase, describe_missing(builder, name)
+
+
+def is_waiting(group: Group) -> bool:
+    """Return whether the group waits for a dependency and its node has not started any of its resources."""
+    has_begun = any(
+        group.is_current(resource) and resource.state is not ResourceState.STOPPED for resource in group.resources
+    )
+    return bool(group.record.waits) and not has_begun
+
+
+def describe_missing(builder: DecisionBuilder, name: str) -> str:
+    """Describe the dependencies that the group waits for or runs without, or return "" if there are none."""
+    return "; ".join(_find_missing(builder.groups[name], builder.view).values())
+
+
+def explain_monitor_failure(builder: DecisionBuilder, name: str) -> str:
+    """Return why a monitor failure may not be the node's fault, or "".
+
+    This is the case if a dependency of the group is down or has only just come back.
+    """
+    if missing := describe_missing(builder, name):
+        return missing
+    for other in builder.groups[name].needs:
+        since = builder.groups[other].seen.phase_since if other in builder.groups else None
+        if since is not None and not builder.check_deadline(since + RECONNECT_GRACE_SECONDS):
+            return f"{other} has just come back"
+    return ""
+
+
+def warn_about_dependents(name: str, groups: Mapping[str, Group]) -> str:
+    """Return a warning for an operator who stops a group on which running groups depend, or "" if there are none."""
+    dependents = sorted(
+        group.name
+        for group in groups.values()
+        if name in group.needs and group.phase in _SERVING_PHASES and not group.owner
+    )
+    return f"without {name} these go on for now, but cannot start again: {', '.join(dependents)}" if dependents else ""
+
+
+def _find_missing(group: Group, view: ClusterView) -> dict[str, str]:
+    """Return a description of each dependency that is not running, keyed by its name.
+
+    A farm counts as running if one node serves, in which case it is Degraded.
+    """
+    missing = {}
+    for name in group.needs:
+        dependency = view.groups.get(name)
+        if dependency is None:
+            missing[name] = f"waits for {name}, which does not exist"
+        elif dependency.phase not in _SERVING_PHASES:
+            missing[name] = f"waits for {name}, which is {dependency.phase.value}"
+        elif _is_holder_unseen(dependency, view):
+            missing[name] = f"waits for {name}, which is {Phase.STARTING.value}"
+    return missing
+
+
+def _is_holder_unseen(group: Group, view: ClusterView) -> bool:
+    """Return whether the cluster is starting and the group's node has not made contact yet."""
+    node = view.nodes.get(group.assignment.node)
+    return view.cold and node is not None and not node.seen.boot_id
+
+
+def _is_stuck(group: Group | None) -> bool:
+    """Return whether a dependency does not exist, or waits for an operator or a retry."""
+    return group is None or group.assignment.stopped or group.phase in (Phase.FAILED, Phase.BLOCKED)

@@ -1,0 +1,131 @@
+"""Determine whether a node is in contact or lost, whether it can take a group, and when that can change.
+
+A node is in contact while it *confirms*, which means that its keep-alives name a recent grant. A node that can send but
+not receive must lose its groups like an unreachable one, so the timeout counts from the last confirmation.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from hasys.model.cluster_view import ClusterView, Group, Node
+from hasys.model.networks import LARGE_PACKETS_LOST
+from hasys.model.records import NodeState
+from hasys.model.timing import with_drift
+
+
+@dataclass(frozen=True, slots=True)
+class NodeCondition:
+    """The state of a node and, unless it is Ready, the reason.
+
+    The reason is stored, so it must not contain values that change continuously.
+    """
+
+    state: NodeState
+    reason: str = ""
+
+    @property
+    def is_ready(self) -> bool:
+        return self.state is NodeState.READY
+
+    @property
+    def is_lost(self) -> bool:
+        return self.state is NodeState.LOST
+
+
+NOT_SEEN_YET = NodeCondition(NodeState.NOT_READY, "not heard yet")
+"""The condition of a node about which this leader knows nothing yet."""
+NO_AGENT = NodeCondition(NodeState.NOT_READY, "its agent does not run")
+
+
+def discovery_timeout(view: ClusterView) -> float:
+    """Return the seconds for which a new leader listens before it may declare a node lost.
+
+    A guard contacts the old leader within one keep-alive period, contacts all stores after one retry, and confirms
+    immediately. The timeout allows for the loss of two of these messages.
+    """
+    return view.timing.keepalive + 3 * view.timing.retry + 2 * view.timing.rtt
+
+
+def boot_grace(view: ClusterView) -> float:
+    """Return the seconds after a cold start in which a node may be absent, as machines do not all boot at once."""
+    return 2 * view.timing.ttl
+
+
+def discovery_deadline(view: ClusterView) -> float:
+    """Return the time by which a new leader has heard from every reachable node."""
+    return view.leader_since + (boot_grace(view) if view.cold else discovery_timeout(view))
+
+
+def earlier_grants_expiry(view: ClusterView) -> float:
+    """Return the time at which all grants of earlier leaders have expired, so that groups can change nodes."""
+    return view.silent_since + with_drift(view.timing.ttl)
+
+
+def timeout_start(node: Node, view: ClusterView) -> float:
+    """Return the time from which the node's timeout counts."""
+    base = max(view.silent_since, discovery_deadline(view) - view.timing.suspicion_timeout)
+    last = last_contact(node, view)
+    return base if last is None else max(last, base)
+
+
+def last_contact(node: Node, view: ClusterView) -> float | None:
+    """Return the last time at which the node and the leader could reach each other, or None if they never could."""
+    last_seen, confirmed = node.seen.heard, node.seen.confirmed
+    if last_seen is None or confirmed is None:
+        return None
+    return last_seen if last_seen - confirmed <= view.timing.leader_fallback else confirmed
+
+
+def lost_at(node: Node, view: ClusterView) -> float:
+    """Return the time at which the node counts as lost unless it makes contact again. It is past for a lost node."""
+    return timeout_start(node, view) + view.timing.suspicion_timeout
+
+
+def is_in_contact(node: Node, view: ClusterView) -> bool:
+    """Return whether this leader has a recent confirmation from the node.
+
+    Right after an election this is false, even if this store received confirmations in an earlier term as leader,
+    because the guard's current status is not known yet.
+    """
+    last = last_contact(node, view)
+    return bool(node.seen.boot_id) and last is not None and view.now < last + view.timing.suspicion_timeout
+
+
+def condition_of(node: Node, view: ClusterView) -> NodeCondition:
+    """Return the node's state, as defined by the API, with its reason."""
+    record, seen = node.record, node.seen
+    if not node.runs_groups:
+        return (
+            NodeCondition(NodeState.READY)
+            if seen.connected
+            else NodeCondition(NodeState.LOST, "its store does not answer")
+        )
+    if record.fence_confirmed and not is_in_contact(node, view):
+        return NodeCondition(NodeState.LOST, "an operator confirmed that it is off")
+    if view.now >= lost_at(node, view):
+        cannot_receive = seen.heard is not None and view.now < seen.heard + view.timing.suspicion_timeout
+        if record.shutdown_boot_id and not cannot_receive:
+            return NodeCondition(NodeState.LOST, "it was shut down in order")
+        return NodeCondition(NodeState.LOST, "it is heard but hears nothing" if cannot_receive else "no keep-alive")
+    if last_contact(node, view) is None or not seen.boot_id:
+        return NOT_SEEN_YET
+    if node.is_leaving:
+        return NodeCondition(NodeState.DRAINED, "by an operator" if record.drained else "it shuts down")
+    if not seen.armed:
+        return NodeCondition(NodeState.NOT_READY, seen.message or "its guard is not armed")
+    if not seen.agent_alive:
+        return NO_AGENT
+    if LARGE_PACKETS_LOST in (seen.cut or ()):
+        return NodeCondition(NodeState.NOT_READY, f"not reached at {LARGE_PACKETS_LOST}: the MTU differs on the way")
+    if seen.disk_failed:
+        return NodeCondition(NodeState.NOT_READY, seen.message or "its disk takes no writes")
+    return NodeCondition(NodeState.READY)
+
+
+def is_manual(node: str, group: Group, view: ClusterView) -> bool:
+    """Return whether the group may run on this node, but goes there only on a user's command."""
+    info, candidate = view.nodes.get(node), group.candidate(node)
+    if info is None or candidate is None:
+        return False
+    return info.site != view.primary_site if candidate.takeover is None else not candidate.takeover

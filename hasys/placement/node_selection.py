@@ -1,0 +1,201 @@
+"""Select the node that should run a group.
+
+Among the eligible nodes, the highest priority wins and the name breaks ties. There are no scores and no stored state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.monitor_findings import MonitorAction
+from hasys.model.networks import FaultLevel
+from hasys.model.records import Phase
+from hasys.placement import directories, farms, networks
+from hasys.placement.node_conditions import condition_of, is_manual
+
+
+def rank_nodes(group: Group) -> list[str]:
+    """Return the group's nodes in order of preference."""
+    return [
+        candidate.node
+        for candidate in sorted(group.candidates, key=lambda candidate: (-candidate.priority, candidate.node))
+    ]
+
+
+def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
+    """Return why the node cannot take the group now, or "" if it can."""
+    info = view.nodes.get(node)
+    if info is None:
+        return "unknown node"
+    if not info.runs_groups:
+        return "a witness runs no groups"
+    condition = condition_of(info, view)
+    if not condition.is_ready:
+        return f"{condition.state.value}, {condition.reason}"
+    fault = networks.severe_fault(group, node, view)
+    if fault is not None:
+        return fault.text
+    return (
+        group.outdated_reason(node)
+        or directories.find_obstacle(node, group, view)
+        or find_unmet_precondition(node, group)
+        or _explain_lost_dependency(group, view)
+    )
+
+
+def explain_manual_only(node: str, group: Group, view: ClusterView) -> str:
+    """Return why the group does not move to this node automatically although it can run there, or "" if it does."""
+    if not is_manual(node, group, view):
+        return ""
+    return f"by an operator's word alone: hasys switchover {group.name} --to {node}"
+
+
+def _explain_lost_dependency(group: Group, view: ClusterView) -> str:
+    """Return why a running group could not start on another node, which is that a dependency is gone.
+
+    Return "" if the group could start elsewhere, or has to try because its node is lost.
+    """
+    holder = view.nodes.get(group.assignment.node)
+    if not group.record.stuck or group.phase not in (Phase.RUNNING, Phase.DEGRADED):
+        return ""
+    is_alive = holder is not None and not condition_of(holder, view).is_lost
+    return f"it could not start again without {group.record.waits}" if is_alive else ""
+
+
+def find_preflight_problem(node: str, group: Group, view: ClusterView) -> str:
+    """Return what the node reports as missing to run the group, or "".
+
+    If no other node is left, the group is tried there anyway, because the problem may have been fixed since.
+    """
+    info = view.nodes.get(node)
+    if info is None or node == group.assignment.node:
+        return ""
+    return info.seen.unable.get(group.name, "") or _find_replica_fault(node, group)
+
+
+def _find_replica_fault(node: str, group: Group) -> str:
+    """Return the fault of a replica that is still recorded as in sync, because an idle primary drops no standby."""
+    for name, replicas in sorted(group.replicas.items()):
+        record, replica = group.record.copies.get(name), replicas.get(node)
+        if record is not None and record.partner == node and replica is not None and replica.state == "Broken":
+            return f"{name}: {replica.message or replica.state}"
+    return ""
+
+
+def find_unmet_precondition(node: str, group: Group) -> str:
+    """Return the precondition that keeps the group from moving to this node, or "".
+
+    Preconditions do not apply to the node that holds the group or held it last, nor before the group's first start.
+    """
+    return group.closed.get(node, "") if group.assignment.latest_node not in ("", node) else ""
+
+
+def describe_preconditions(group: Group) -> str:
+    """Describe each node's unmet precondition as a suffix for a reason.
+
+    An example is "; n2: gate replica: 87 is less than 95".
+    """
+    unmet = {node: find_unmet_precondition(node, group) for node in rank_nodes(group)}
+    return "".join(f"; {node}: {reason}" for node, reason in unmet.items() if reason)
+
+
+def eligible_nodes(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> list[str]:
+    """Return the nodes that can take the group now and automatically, in order of preference."""
+    excluded = set(without)
+    return [
+        node
+        for node in rank_nodes(group)
+        if node not in excluded and not (explain_manual_only(node, group, view) or find_obstacle(node, group, view))
+    ]
+
+
+def select_node(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str | None:
+    """Return the best eligible node, or None if there is none.
+
+    The criteria, most important first, are that the node serves clients (for a farm), has no preflight problem, reaches
+    its gateway, has no failed monitor, has not seen the group fail, and is preferred by the monitors.
+    """
+    instances = farms.instances_by_node(group, view) if group.farm else {}
+    serving = {node for node, instance in instances.items() if farms.is_serving(instance, view)}
+
+    def rank(node: str) -> tuple[bool, bool, bool, bool, bool, bool, int]:
+        fault, is_preferred = (
+            networks.fault_level(group, node, view),
+            not group.monitor_failures(node, MonitorAction.PREFER),
+        )
+        has_failed, has_problem = node in group.record.failures, bool(find_preflight_problem(node, group, view))
+        is_idle = bool(serving) and node not in serving
+        return (
+            is_idle,
+            has_problem,
+            fault >= FaultLevel.GATEWAY,
+            bool(group.monitor_failures(node)),
+            has_failed,
+            not is_preferred,
+            fault,
+        )
+
+    return min(eligible_nodes(group, view, without=without), key=rank, default=None)
+
+
+def select_by_monitors(group: Group, view: ClusterView) -> str | None:
+    """Return the node that the group's monitors with action Prefer favor over the current one, or None."""
+    holder = group.assignment.node
+    if not group.monitor_failures(holder, MonitorAction.PREFER):
+        return None
+    nodes = eligible_nodes(group, view, without=[holder])
+    healthy = (
+        node for node in nodes if node not in group.record.failures and not networks.fault_level(group, node, view)
+    )
+    healthy = (node for node in healthy if not find_preflight_problem(node, group, view))
+    return next(
+        (
+            node
+            for node in healthy
+            if not group.monitor_failures(node) and not group.monitor_failures(node, MonitorAction.PREFER)
+        ),
+        None,
+    )
+
+
+def select_untried(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str | None:
+    """Return the preferred eligible node on which neither the group nor a monitor has failed, or None.
+
+    Nodes with a preflight problem come last.
+    """
+    nodes = (
+        node
+        for node in eligible_nodes(group, view, without=without)
+        if node not in group.record.failures and not group.monitor_failures(node)
+    )
+    return min(nodes, key=lambda node: bool(find_preflight_problem(node, group, view)), default=None)
+
+
+def describe_obstacles(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str:
+    """Describe for each node why it cannot take the group, for example "n2: Lost, no keep-alive"."""
+    excluded = set(without)
+    nodes = [node for node in rank_nodes(group) if node not in excluded]
+    reasons = {
+        node: find_obstacle(node, group, view)
+        or find_preflight_problem(node, group, view)
+        or explain_manual_only(node, group, view)
+        for node in nodes
+    }
+    return "; ".join(f"{node}: {reason}" for node, reason in reasons.items() if reason) or "it has no other node"
+
+
+def describe_drawbacks(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str:
+    """Describe the nodes like :func:`describe_obstacles`, and also say what is wrong with the eligible ones."""
+    excluded = set(without)
+    parts = []
+    for node in rank_nodes(group):
+        fault = networks.group_fault(group, node, view)
+        reason = (
+            find_obstacle(node, group, view)
+            or explain_manual_only(node, group, view)
+            or (fault.text if fault is not None else "it failed there")
+        )
+        if node not in excluded:
+            parts.append(f"{node}: {reason}")
+    return "; ".join(parts) or "it has no other node"

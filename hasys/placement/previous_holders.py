@@ -1,0 +1,138 @@
+"""Handle other nodes that may still hold a group, for which the assigned node has to wait.
+
+Such a node may hold the group under a quorum override, may be lost, or may be unable to release it.
+"""
+
+from __future__ import annotations
+
+from hasys.model.cluster_view import Group
+from hasys.model.records import Phase
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import NOT_SEEN_YET, discovery_deadline
+from hasys.placement.phase import PhaseOverride, phase_of
+
+RELEASE_GRACE_SECONDS = 2.0
+"""The time that a node may take to release a group before the status reports what blocks it."""
+
+
+def adopt_override(builder: DecisionBuilder, name: str) -> bool:
+    """Assign a group to the node that holds it under a quorum override, and return whether there is such a node.
+
+    The node keeps serving. The assignment is made once every reachable node has been heard from. See
+    docs/decisions/0005.
+    """
+    group = builder.groups[name]
+    node = group.override_holder
+    if not node:
+        return False
+    if builder.check_deadline(discovery_deadline(builder.view)):
+        override_epoch = group.seen.claims[node]
+        cause = f"{node} held it as epoch {override_epoch} while there was no majority"
+        builder.assign(name, group.assignment.adopt_override(node, override_epoch, cause))
+        builder.add_group_event(name, "OathAdopted", node=node, cause="nobody else runs it")
+    return True
+
+
+def check_blocked(builder: DecisionBuilder, name: str) -> PhaseOverride:
+    """Return the Blocked phase if a possible holder prevents the start, or a new leader cannot rule that out yet."""
+    phase, _ = phase_of(builder.groups[name], moved=builder.has_moved(name))
+    if phase in (Phase.RUNNING, Phase.DEGRADED):
+        return _keep_blocked(builder, name)
+    return _check_lost_holders(builder, name) or _check_unreleased(builder, name) or _keep_blocked(builder, name)
+
+
+def _check_lost_holders(builder: DecisionBuilder, name: str) -> PhaseOverride:
+    """Block the group if a lost node held it under a quorum override or, with two nodes, never released it."""
+    group = builder.groups[name]
+    holder, unconfirmed = group.assignment.node, group.seen.may_hold if builder.view.by_tokens else frozenset[str]()
+    for nodes, has_override in ((group.seen.oaths, True), (unconfirmed if holder else (), False)):
+        lost = sorted(
+            other for other in nodes if other != holder and other in builder.nodes and builder.condition(other).is_lost
+        )
+        node = lost[0] if lost else ""
+        if has_override and node and not builder.nodes[node].record.fence_confirmed:
+            return Phase.BLOCKED, (
+                f"{node} may still hold it on its operator's word: switch {node} on,"
+                f" or off for sure and hasys fence-confirm {node}"
+            )
+        if node and not has_override:
+            return Phase.BLOCKED, (
+                f"{node} may still hold it: switch {node} on, or off for sure and hasys fence-confirm {node}"
+            )
+    return None
+
+
+def require_fence_confirm(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    """Block the group of a lost node in a two-node cluster until an operator confirms that the node is off.
+
+    The node may still be serving behind a cut cable, and only an operator can rule that out.
+    """
+    holder = builder.groups[name].assignment.node
+    return Phase.BLOCKED, f"{cause}; without a third voter nothing is moved from it before hasys fence-confirm {holder}"
+
+
+def _check_unreleased(builder: DecisionBuilder, name: str) -> PhaseOverride:
+    """Block the group while a revoked holder may still use its disks or run its programs.
+
+    Either the node cannot release them, or it became unreachable and nothing shuts it down. The next node waits for as
+    long as that takes.
+    """
+    group = builder.groups[name]
+    assignment = group.assignment
+    if not assignment.revoked:
+        return None
+    next_step = f"{assignment.node} starts it" if assignment.node else "it can be moved"
+    for node in (
+        builder.nodes[holder]
+        for holder, _ in assignment.previous_holders
+        if holder != assignment.node and holder in group.seen.may_hold and holder in builder.nodes
+    ):
+        if builder.condition(node.name).is_lost:
+            if (
+                node.record.stays_up
+                and not node.record.watchdog
+                and not node.record.fence_confirmed
+                and node.fencing is None
+            ):
+                return Phase.BLOCKED, (
+                    f"{node.name} is lost and may still use its disks, for nothing ends it (lastResort: none): "
+                    f"switch {node.name} off for sure and hasys fence-confirm {node.name}"
+                )
+            fence_error = node.fencing.record.failed if node.fencing is not None else ""
+            if fence_error and not node.record.fence_confirmed:
+                return Phase.BLOCKED, (
+                    f"{node.name} is lost and may still run it, and was not switched off: {fence_error}; "
+                    f"switch {node.name} off for sure and hasys fence-confirm {node.name}"
+                )
+            continue
+        if name in node.seen.in_use and builder.check_deadline(_release_deadline(builder, group)):
+            detail = f": {node.seen.message}" if node.seen.message else ""
+            return Phase.BLOCKED, (
+                f"{node.name} still uses what belongs to it{detail}; "
+                f"{next_step} as soon as {node.name} lets go, or restart {node.name}"
+            )
+    return None
+
+
+def _release_deadline(builder: DecisionBuilder, group: Group) -> float:
+    """Return the time by which a node should have released the group, allowing for a graceful stop first."""
+    if group.phase is Phase.BLOCKED:
+        return builder.now
+    if group.phase is Phase.FAILING_OVER:
+        return builder.wait_start(group.seen.phase_since) + RELEASE_GRACE_SECONDS
+    return builder.wait_start(group.seen.epoch_since) + group.stop_timeout + RELEASE_GRACE_SECONDS
+
+
+def _keep_blocked(builder: DecisionBuilder, name: str) -> PhaseOverride:
+    """Keep a group Blocked until a new leader has heard from its holder or declared it lost.
+
+    Until then, the holder's last reports cannot be trusted.
+    """
+    group = builder.groups[name]
+    holder = group.assignment.node
+    is_unseen = holder in builder.nodes and builder.condition(holder) is NOT_SEEN_YET
+    return (
+        (group.phase, group.record.reason)
+        if group.phase is Phase.BLOCKED and is_unseen and not builder.has_moved(name)
+        else None
+    )

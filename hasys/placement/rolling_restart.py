@@ -1,0 +1,76 @@
+"""Restart a farm one node at a time. Each instance stops gracefully, and must serve again before the next stops."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hasys.model.cluster_view import Operation, OperationType
+from hasys.model.records import Phase
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.failover_timing import START_TIMEOUT_SECONDS
+from hasys.placement.farms import instances_by_node, is_excused, is_serving
+
+
+def begin(builder: DecisionBuilder, op: Operation) -> str:
+    """Start a rolling restart, and return the reason if it is refused."""
+    group = builder.groups[op.group]
+    if not group.farm:
+        return f"{op.group} runs on one node: hasys stop {op.group}, then hasys start {op.group}"
+    for other in builder.view.operations:
+        if other.type is OperationType.RESTART and other.group == op.group and other.record.is_running:
+            return f"{other.name} is under way: hasys cancel {other.name} ends it"
+    builder.start_operation(op, group.assignment.epoch)
+    return ""
+
+
+def retry_instances(builder: DecisionBuilder, op: Operation) -> bool:
+    """Retry every failed instance of a farm. Return False if there is none or the group is not a farm."""
+    farm = builder.groups[op.group]
+    failed = (
+        [instance for instance in instances_by_node(farm, builder.view).values() if instance.phase is Phase.FAILED]
+        if farm.farm
+        else []
+    )
+    for instance in failed:
+        builder.set_group(
+            instance.name, replace(instance.record, failures={}, assignment=instance.assignment.retry(op.cause))
+        )
+        builder.add_group_event(
+            instance.name, "Retrying", actor=op.actor, node=instance.assignment.node, cause=op.cause
+        )
+    if failed:
+        builder.start_operation(op, farm.assignment.epoch)
+    return bool(failed)
+
+
+def check_progress(builder: DecisionBuilder, op: Operation) -> None:
+    """Update or finish a rolling restart.
+
+    If an instance does not come back, the restart fails and the remaining instances keep serving unchanged.
+    """
+    farm = builder.groups.get(op.group)
+    if farm is None:
+        builder.finish_operation(op, False, f"group {op.group} was deleted")
+        return
+    instances = {
+        node: instance
+        for node, instance in instances_by_node(farm, builder.view).items()
+        if not is_excused(instance, builder.view)
+    }
+    started = {
+        node: instance for node, instance in sorted(instances.items()) if instance.assignment.operation == op.name
+    }
+    done = [node for node, instance in started.items() if is_serving(instance, builder.view)]
+    for node, instance in started.items():
+        if node not in done and instance.assignment.node and instance.phase in (Phase.FAILED, Phase.BLOCKED):
+            builder.finish_operation(
+                op, False, f"{node} does not serve again: {instance.record.reason}; the rest is as it was"
+            )
+            return
+    if len(done) == len(instances):
+        builder.finish_operation(op, True, f"{', '.join(done) or 'no node'} restarted")
+        return
+    builder.set_progress(op, f"{len(done)} of {len(instances)} nodes restarted")
+    timeout_per_node = farm.drain + farm.stop_timeout + START_TIMEOUT_SECONDS
+    if builder.check_deadline(builder.wait_start(op.since) + timeout_per_node * len(instances)):
+        builder.finish_operation(op, False, f"{len(done)} of {len(instances)} nodes restarted, and its time is over")

@@ -1,0 +1,81 @@
+"""Handle operations that are scheduled for a time of day, such as the start of a move or the end of a pause.
+
+These times refer to the leader's wall clock, which is read again for each decision. A corrected clock therefore takes
+effect immediately, and a new leader uses the same times.
+
+An operation that is long overdue fails with an explanation instead of running hours later, when it is no longer
+expected. So does an operation whose requester has lost the necessary permissions. The end of a pause is applied however
+late it is.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hasys.model.cluster_view import Operation, OperationType
+from hasys.placement import node_selection
+from hasys.placement.decision_builder import DecisionBuilder
+
+MAX_DELAY_SECONDS = 600.0
+"""The delay after which a scheduled move is abandoned, because there was no leader or the clock jumped forward."""
+
+
+def check_wall_deadline(builder: DecisionBuilder, deadline: float) -> bool:
+    """Return whether a wall-clock deadline has passed. If it has not, schedule another decision for that time."""
+    return builder.check_deadline(builder.now + deadline - builder.view.wall_time)
+
+
+def is_scheduled_later(builder: DecisionBuilder, op: Operation) -> bool:
+    """Return whether the operation's time is still in the future. This is false if its group no longer exists."""
+    return bool(op.at) and op.group in builder.groups and not check_wall_deadline(builder, op.at)
+
+
+def explain_missed(builder: DecisionBuilder, op: Operation) -> str:
+    """Return why an operation whose time has come must not run, or "" if it may."""
+    delay = builder.view.wall_time - op.at
+    if not op.at or delay <= MAX_DELAY_SECONDS:
+        return op.denied
+    return f"its time was {delay / 60:.0f} min ago, and nobody led then or the clock was set: ask for it again"
+
+
+def cancel(builder: DecisionBuilder, op: Operation) -> str:
+    """Cancel a scheduled operation or a rolling restart, and return the reason if that is refused.
+
+    Any other operation that has begun can only be superseded by another command. Cancelling a rolling restart spares
+    the nodes that it has not reached yet.
+    """
+    target = next((other for other in builder.view.operations if other.name == op.cancels), None)
+    if target is None:
+        return f"{op.cancels} has ended already"
+    if target.type is not OperationType.RESTART and (
+        target.record.is_running or not is_scheduled_later(builder, target)
+    ):
+        return f"{op.cancels} has begun already"
+    builder.finish_operation(
+        target, False, f"cancelled by {op.actor}" + (f": {progress}" if (progress := target.record.message) else "")
+    )
+    message = f"{op.cancels} goes no further" if target.record.is_running else f"{op.cancels} will not be done"
+    builder.finish_operation(op, True, message)
+    return ""
+
+
+def resume_if_due(builder: DecisionBuilder, name: str) -> None:
+    """Resume a paused group at the time that the operator specified."""
+    record = builder.groups[name].record
+    if record.paused and record.paused_until and check_wall_deadline(builder, record.paused_until):
+        builder.set_group(name, replace(record, paused=False, paused_until=0, failovers=()))
+        builder.add_group_event(name, "GroupResumed", cause="the time of its pause is over")
+
+
+def start_if_due(builder: DecisionBuilder, name: str) -> None:
+    """Start a stopped group at the time that the operator specified, unless it was started manually before."""
+    group = builder.groups[name]
+    if not group.record.starts_at or group.is_moving:
+        return
+    if group.assignment.stopped and not check_wall_deadline(builder, group.record.starts_at):
+        return
+    stopped = group.assignment.stopped
+    builder.set_group(name, replace(group.record, starts_at=0, assignment=replace(group.assignment, stopped=False)))
+    target = node_selection.select_node(group, builder.view) if stopped else ""
+    if target:
+        builder.move(name, target, "the time for which it was stopped is over", "GroupAssigned")

@@ -1,0 +1,221 @@
+"""Predict what would happen if an operation were requested or a failure occurred now.
+
+The functions run the leader's own decision on a modified copy of its view, and write nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from hasys.model.cluster_view import ClusterView, Group, Node, Operation, OperationType
+from hasys.model.networks import FaultLevel, InterfaceFault
+from hasys.model.records import OperationRecord, OperationState, Phase
+from hasys.placement import destinations, node_selection
+from hasys.placement import group_dependencies as dependencies
+from hasys.placement.decide import evaluate
+from hasys.placement.decision import RecordWrite
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import condition_of, discovery_deadline
+from hasys.placement.outcomes import explain_policy
+from hasys.placement.policy import Policy, policy_of
+from hasys.placement.redundancy import describe_quorum_loss, explain_not_redundant, voting_members
+
+
+@dataclass(frozen=True, slots=True)
+class Prediction:
+    """What would happen to one group."""
+
+    current_node: str
+    """The node that holds the group now. It is "" if there is none or that node is already lost."""
+    node: str
+    """The node that would hold the group, or "" if no node would serve it."""
+    reason: str = ""
+    """Why no node would serve the group, or why the group would wait or stay."""
+    redundancy_problem: str = ""
+    """Why the group would then not survive the loss of its node, or "" if it would."""
+    is_graceful: bool = False
+    """Whether the group would stop gracefully on its node before it starts elsewhere."""
+
+
+def reliable_at(view: ClusterView) -> float:
+    """Return the time by which a new leader has heard from every reachable node. It declares none lost before."""
+    return max(discovery_deadline(view), view.silent_since + view.timing.suspicion_timeout)
+
+
+def predict_operation(operation: Operation, view: ClusterView) -> tuple[OperationRecord, Mapping[str, Prediction]]:
+    """Return the operation's record after the leader's next decision, and the predictions for affected groups.
+
+    The predictions cover the groups that would move, the operation's own group, and the groups that could not leave a
+    node that is being drained.
+    """
+    if operation.type is OperationType.SWITCHOVER and operation.group in view.groups:
+        prepared = destinations.assume_prepared(view.groups[operation.group], operation.node, view)
+        view = replace(view, groups={**view.groups, operation.group: prepared})
+    long_ago = min(view.silent_since, view.now - 2 * view.timing.ttl)  # A new leader would merely begin it later.
+    builder = evaluate(replace(view, operations=(*view.operations, operation), silent_since=long_ago))
+    steps = (step for change in builder.build().changes for step in change.steps if isinstance(step, RecordWrite))
+    records = {step.name: step.record for step in steps if isinstance(step.record, OperationRecord)}
+    leaving_node = (
+        operation.node if operation.node in builder.nodes and builder.nodes[operation.node].is_leaving else ""
+    )
+    predictions = {}
+    for name, group in builder.groups.items():
+        before = view.groups[name].assignment.node
+        if name == operation.group or group.assignment.node != before or (leaving_node and before == leaving_node):
+            predictions[name] = _predict_group(_live_holder(view.groups[name], view), group, builder)
+    record = records.get(operation.name, operation.record)
+    if operation.type is OperationType.STOP and not record.message:
+        record = replace(record, message=dependencies.warn_about_dependents(operation.group, view.groups))
+    return record, predictions
+
+
+def find_required_flag(operation: Operation, view: ClusterView) -> str:
+    """Return the name of the operation field that a refused forced move needs, or "" if none would help."""
+    if operation.type is not OperationType.FAILOVER or (operation.accept_loss and operation.accept_inconsistent):
+        return ""
+    record, _ = predict_operation(replace(operation, accept_loss=True, accept_inconsistent=True), view)
+    if record.state is OperationState.FAILED:
+        return ""
+    return "acceptMixture" if operation.accept_loss else "acceptLoss"
+
+
+def predict_node_loss(name: str, view: ClusterView) -> Mapping[str, Prediction]:
+    """Return predictions for the groups that would move, stop or lose their redundancy if this node were lost."""
+    after = _view_without(name, view)
+    if view.nodes[name].seen.needed:
+        predictions = {group.name: _predict_without_quorum(group, name, view, after) for group in view.groups.values()}
+    else:
+        builder = evaluate(after)
+        predictions = {
+            name: _predict_group(_live_holder(view.groups[name], view), group, builder)
+            for name, group in builder.groups.items()
+        }
+    return {
+        name: prediction
+        for name, prediction in predictions.items()
+        if _is_affected(view.groups[name], prediction, view)
+    }
+
+
+def predict_site_loss(node: str, view: ClusterView) -> Mapping[str, Prediction]:
+    """Return predictions for the groups that would be affected if every member at this node's site were lost."""
+    site = view.nodes[node].site
+    site_nodes, after = [name for name, member in view.nodes.items() if member.site == site], view
+    for name in site_nodes:
+        after = _view_without(name, after)
+    voters = voting_members(after)
+    if 2 * sum(member.seen.connected for member in voters.values()) > len(voters):
+        builder = evaluate(after)
+        predictions = {
+            name: _predict_group(_live_holder(view.groups[name], view), group, builder)
+            for name, group in builder.groups.items()
+        }
+    else:
+        predictions = {name: _predict_manual_recovery(group, view, after) for name, group in view.groups.items()}
+    return {
+        name: prediction
+        for name, prediction in predictions.items()
+        if _is_affected(view.groups[name], prediction, view)
+    }
+
+
+def _predict_manual_recovery(group: Group, view: ClusterView, after: ClusterView) -> Prediction:
+    """Predict the outcome for a group when the remaining sites have no majority and need an operator."""
+    survivors = [
+        candidate.node
+        for candidate in group.candidates
+        if candidate.node in after.nodes and not condition_of(after.nodes[candidate.node], after).is_lost
+    ]
+    recoverable = [name for name in survivors if after.nodes[name].copies]
+    reason = (
+        f"an operator can let it start there: 'hasys site recover' on {recoverable[0]}"
+        if recoverable
+        else "no node elsewhere may run it"
+    )
+    return Prediction(_live_holder(group, view), "", reason)
+
+
+def predict_link_loss(link: tuple[str, str], view: ClusterView) -> Mapping[str, Prediction]:
+    """Return predictions for the groups that would be affected if an interface lost its link.
+
+    ``link`` is a pair of node and interface. The node itself is assumed to remain reachable.
+    """
+    name, interface = link
+    node = view.nodes[name]
+    others = (fault for fault in node.seen.networks if fault.interface != interface)
+    networks = (*others, InterfaceFault(interface, FaultLevel.LINK, f"interface {interface} has no carrier"))
+    unplugged = replace(node, seen=replace(node.seen, networks=networks, networks_since=None))
+    builder = evaluate(replace(view, nodes={**view.nodes, name: unplugged}))
+    predictions = {
+        group: _predict_group(_live_holder(view.groups[group], view), after, builder)
+        for group, after in builder.groups.items()
+    }
+    return {
+        group: prediction
+        for group, prediction in predictions.items()
+        if _is_affected(view.groups[group], prediction, view)
+    }
+
+
+def _is_affected(group: Group, prediction: Prediction, view: ClusterView) -> bool:
+    """Return whether the group would move or be worse off than it is now."""
+    has_new_reason = prediction.reason and prediction.reason != group.record.reason
+    return bool(prediction.current_node) and bool(
+        prediction.node != prediction.current_node
+        or has_new_reason
+        or (prediction.redundancy_problem and not explain_not_redundant(group, view))
+    )
+
+
+def _live_holder(group: Group, view: ClusterView) -> str:
+    """Return the node that holds the group, or "" if there is none or it is lost."""
+    node = view.nodes.get(group.assignment.node)
+    return node.name if node is not None and not condition_of(node, view).is_lost else ""
+
+
+def _predict_group(current_node: str, group: Group, builder: DecisionBuilder) -> Prediction:
+    """Return the prediction for a group from the simulated decision."""
+    node, is_impaired = group.assignment.node, group.phase in (Phase.BLOCKED, Phase.DEGRADED)
+    if node not in builder.nodes or builder.condition(node).is_lost:
+        return Prediction(current_node, "", group.record.reason if is_impaired or node else group.assignment.cause)
+    problem = builder.nodes[node].seen.unable.get(group.name, "") if node != current_node else ""
+    reason = group.record.reason if is_impaired else problem
+    if builder.nodes[node].is_leaving:
+        reason = f"no other node can take it: {node_selection.describe_obstacles(group, builder.view, without=[node])}"
+    return Prediction(current_node, node, reason, explain_not_redundant(group, builder.view), group.is_moving)
+
+
+def _predict_without_quorum(group: Group, lost_node: str, view: ClusterView, after: ClusterView) -> Prediction:
+    """Predict the outcome for a group when the loss of a node leaves no majority to decide.
+
+    Every node then stops its groups. In a two-node cluster the survivor keeps its own groups, and takes over the other
+    node's if the policy allows it.
+    """
+    holder = _live_holder(group, view)
+    if holder != lost_node and view.by_tokens:
+        return Prediction(holder, holder, redundancy_problem=explain_not_redundant(group, after))
+    if not view.two_node_takeover:
+        return Prediction(holder, "", describe_quorum_loss(lost_node, view))
+    if policy_of(group, view) in (Policy.MANUAL, Policy.PAUSED):
+        return Prediction(holder, "", explain_policy(group, view))
+    reason = explain_not_redundant(group, view)
+    node = "" if reason else node_selection.select_node(group, view, without=[lost_node]) or ""
+    return Prediction(
+        holder, node, reason, node_selection.describe_obstacles(group, after, without=[node]) if node else ""
+    )
+
+
+def _view_without(name: str, view: ClusterView) -> ClusterView:
+    """Return the view as it would be once the node has been unreachable for long enough to count as lost."""
+    lost_node = view.nodes[name]
+    unreachable = replace(lost_node, seen=replace(lost_node.seen, heard=None, confirmed=None, connected=False))
+    after = replace(view, nodes={**view.nodes, name: unreachable})
+    voters = voting_members(after)
+    connected = sum(node.seen.connected for node in voters.values())
+
+    def mark_needed(node: Node) -> Node:
+        is_critical = node.name in voters and node.seen.connected and 2 * (connected - 1) <= len(voters)
+        return replace(node, seen=replace(node.seen, needed=is_critical or node.seen.needed))
+
+    return replace(after, nodes={other: mark_needed(node) for other, node in after.nodes.items()})

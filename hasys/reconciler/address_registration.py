@@ -1,0 +1,133 @@
+"""Register with the guard every virtual IP that this node could ever hold.
+
+Addresses are registered on a Standby too, so that they are filtered before their first packet. An address that the
+machine had before it was declared a virtual IP does not belong to hasys, regardless of the manifest. Such an address is
+never blocked or removed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import anyio
+
+from hasys.api.schema.addresses import interface_on
+from hasys.config import NodeConfig
+from hasys.guard.plan_entries import Address, AnyAddress
+from hasys.monitors.network_monitor import MonitoredNetworks, NetworkMonitor
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.guard_connection import GuardConnection
+from hasys.resources.spec_defaults import address_of
+from hasys.resources.virtual_ip.addresses import AddressTable
+from hasys.v1 import objects_pb2 as pb
+
+
+class AddressRegistrar:
+    """Keeps the guard's address filter up to date with the virtual IPs of this node's groups."""
+
+    def __init__(
+        self,
+        cache: ObjectCache,
+        guard: GuardConnection,
+        node: str,
+        find_native: Callable[[str], tuple[str, float] | None] = lambda address: None,
+    ) -> None:
+        """Create the registrar.
+
+        If the machine has an address independently of hasys, ``find_native`` returns its interface and the wall-clock
+        time at which it was added.
+        """
+        self._cache = cache
+        self._guard = guard
+        self._node = node
+        self._find_native = find_native
+        self._is_preexisting: dict[str, bool] = {}
+        """For each virtual IP whose address was found here, by UID, whether the address predates the resource."""
+        self._last_checked: tuple[int, int, int] | None = None
+        self._last_sent: tuple[int, frozenset[Address]] | None = None
+        self._lock = anyio.Lock()
+
+    async def ensure_registered(self) -> None:
+        """Return once the kernel filters every address of every group for which this node is a candidate."""
+        async with self._lock:
+            inputs = self._cache.spec_version, self._guard.session, sum(self._is_preexisting.values())
+            if inputs == self._last_checked:
+                return
+            desired = frozenset(self.addresses())
+            if (self._guard.session, desired) != self._last_sent:
+                await self._guard.filter_addresses(sorted(desired))
+                self._last_sent = inputs[1], desired
+            self._last_checked = inputs
+
+    def addresses(self) -> set[Address]:
+        """Return the addresses of all groups for which this node is a candidate, each with its local interface."""
+        addresses = set()
+        for name, group in self._cache.groups.items():
+            if all(candidate.name != self._node for candidate in group.spec.nodes):
+                continue
+            for resource in self._cache.resources(name).values():
+                if not isinstance(resource, pb.VirtualIP) or self.find_conflict(resource):
+                    continue
+                if interface := interface_on(resource.spec, self._node):
+                    addresses.add(Address(interface, address_of(resource.spec)))
+        return addresses
+
+    def find_conflict(self, resource: pb.VirtualIP) -> str:
+        """Return an error message if the virtual IP is one of this machine's own addresses, otherwise ""."""
+        address, uid = address_of(resource.spec), resource.metadata.uid
+        native = self._find_native(address)
+        if native is None:
+            return ""
+        interface, since = native
+        if uid not in self._is_preexisting:
+            # An address added by an older version of hasys is not marked as ours, but the guard has a plan for it.
+            plan = self._guard.plan_of(resource.metadata.group)
+            is_managed = any(
+                isinstance(entry, AnyAddress) and entry.address == address for entry in (plan.entries if plan else ())
+            )
+            self._is_preexisting[uid] = not is_managed and since < resource.metadata.created.ToNanoseconds() / 1e9
+        if not self._is_preexisting[uid]:
+            return ""
+        return f"{address} is this server's own address on {interface}: give {resource.metadata.name} a free one"
+
+
+class NetworkWatcher:
+    """Tells the network monitor which interfaces this node's groups need, and passes its findings to the guard."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        cache: ObjectCache,
+        registrar: AddressRegistrar,
+        addresses: AddressTable,
+        guard: GuardConnection,
+    ) -> None:
+        self._name = config.name
+        self._cache = cache
+        self._registrar = registrar
+        self._spec_version: int | None = None
+        self._targets = MonitoredNetworks(frozenset())
+        self.monitor = NetworkMonitor(addresses, self.targets, guard.set_network_faults)
+
+    async def run(self) -> None:
+        """Monitor the interfaces until cancelled."""
+        await self.monitor.run()
+
+    def targets(self) -> MonitoredNetworks | None:
+        """Return the interfaces, addresses and peers to monitor.
+
+        The result is None until the cache is synced, because the network must not be reported as healthy before the
+        required interfaces are known.
+        """
+        if not self._cache.synced:
+            return None
+        if self._spec_version != self._cache.spec_version:
+            self._spec_version = self._cache.spec_version
+            filtered = self._registrar.addresses()
+            peers = {name: tuple(node.spec.addresses) for name, node in self._cache.nodes.items() if name != self._name}
+            self._targets = MonitoredNetworks(
+                frozenset(address.interface for address in filtered),
+                frozenset(address.address for address in filtered),
+                peers,
+            )
+        return self._targets

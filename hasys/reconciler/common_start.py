@@ -1,0 +1,67 @@
+"""Run the common start, a command that each node runs once per boot before it may take any role.
+
+The command is configured as ``commonStart`` in node.yaml. The agent does not connect to the guard until the command has
+finished, so until then the node is not ready and is assigned no group.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+import anyio
+
+from hasys.config import CommonStart
+from hasys.model.errors import HasysError
+from hasys.resources.application import output_files, script_runner
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.application.process import CommandSpec
+from hasys.resources.runtime_records import RuntimeRecords
+
+log = logging.getLogger(__name__)
+
+RECORD_GROUP, RECORD_NAME = ".common", "start"
+RETRY_SECONDS = 10.0
+"""The delay before a failed common start is retried."""
+
+
+async def run_common_start(
+    spec: CommonStart, cgroup: Cgroup, records: RuntimeRecords, outputs: OutputFiles, on_failure: Callable[[str], None]
+) -> None:
+    """Run the common start unless it has already run since boot, and return when the node may take roles.
+
+    ``on_failure`` is called with the cause of each failure. Processes that the command leaves behind stay in
+    ``cgroup``, which is never fenced.
+    """
+    if records.read(RECORD_GROUP, RECORD_NAME) is not None:
+        return
+    while True:
+        cause = await run_node_command(spec.command, spec.timeout, cgroup, outputs, RECORD_NAME)
+        if not cause:
+            break
+        log.error("common start: %s", cause)
+        on_failure(cause)
+        if spec.continue_on_failure:
+            break
+        await anyio.sleep(RETRY_SECONDS)
+    await anyio.sleep(spec.wait)
+    records.write(RECORD_GROUP, RECORD_NAME, {"command": list(spec.command)})
+
+
+async def run_node_command(
+    command: tuple[str, ...], timeout: float, cgroup: Cgroup, outputs: OutputFiles, name: str
+) -> str:
+    """Run a command from node.yaml for at most ``timeout`` seconds. Return why it failed, or "" on success."""
+    file = outputs.ensure_file(RECORD_GROUP, name)
+    try:
+        result = await script_runner.run(
+            CommandSpec(command), cgroup, output_files.pipe_path(file), timeout, keep_children=True
+        )
+    except HasysError as e:
+        return str(e)
+    outputs.drain(file)
+    if result.code == 0:
+        return ""
+    last_line = output_files.last_line(file)
+    return f"{result.cause}{': ' + last_line if last_line else ''}"

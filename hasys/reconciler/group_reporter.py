@@ -1,0 +1,156 @@
+"""Report the resource statuses and events of one group to the store."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from hasys.api.schema.kinds import Ref, Resource
+from hasys.model import cluster_level
+from hasys.model.records import Phase, boot_hash
+from hasys.placement import start_order
+from hasys.placement.start_order import Progress, Step
+from hasys.reconciler.node_context import NodeContext
+from hasys.reconciler.plan_builder import ref_of
+from hasys.reconciler.resource_runner import ResourceRunner
+from hasys.resources.driver import ResourceCondition, State
+from hasys.v1 import objects_pb2 as pb
+
+
+class GroupReporter:
+    """Derives statuses and events from the resource runners of one group."""
+
+    def __init__(self, group: str, context: NodeContext) -> None:
+        self._group = group
+        self._context = context
+        self._fenced_epoch = 0
+        """The latest epoch for which a ``Fenced`` event was recorded."""
+        self._served: tuple[int, set[str]] = 0, set()
+        """The epoch at which the group has served here, and the required resources that have run in it."""
+        self._is_interrupted = False
+
+    def is_report_needed(self, epoch: int, runners: Mapping[str, ResourceRunner]) -> bool:
+        """Return whether to report on a group that the guard has not permitted yet.
+
+        A report is needed if a resource has started or is stopping, or if the store still shows a status from before
+        this node restarted.
+        """
+        if any(runner.started or runner.stopping for runner in runners.values()):
+            return True
+        own_key = (self._context.node, epoch)
+        return any(
+            (resource.status.node, resource.status.epoch) == own_key
+            and resource.status.state not in ("", State.STOPPED.value)
+            and not (name in runners and runners[name].adopted)
+            for name, resource in self._context.cache.resources(self._group).items()
+        )
+
+    def report_held(
+        self, epoch: int, runners: Mapping[str, ResourceRunner], steps: Sequence[Step], *, should_run: bool
+    ) -> None:
+        """Report the resources of a group that this node holds. ``should_run`` is false if the group is stopped."""
+        permitted = self._context.guard.is_permitted(self._group, epoch)
+        for name, resource in self._context.cache.resources(self._group).items():
+            runner = runners.get(name)
+            if runner is None:
+                self._report_resource(resource, ResourceCondition(), epoch, gone=resource.metadata.HasField("deleting"))
+                continue
+            condition = runner.driver.condition
+            self._record_transition(runner, epoch)
+            if runner.progress is Progress.WAITING and not runner.stopping:
+                condition = ResourceCondition(message=start_order.explain_wait(name, steps) if should_run else "")
+            elif condition.state is State.STARTING and not permitted:
+                condition = replace(condition, message="waiting for the guard's permit")
+            self._report_resource(resource, condition, epoch, generation=runner.resource.metadata.generation)
+
+    def report_interruptions(self, epoch: int, runners: Mapping[str, ResourceRunner]) -> None:
+        """Record when a required resource stops running while the group stays on this node, and when all run again.
+
+        The leader shows only the phase Degraded then. Call this once the group has come up at ``epoch``.
+        """
+        if self._served[0] != epoch:
+            # An earlier agent may have recorded the beginning of an interruption and not its end.
+            stored = self._context.cache.groups.get(self._group)
+            is_degraded = stored is not None and stored.status.phase == Phase.DEGRADED
+            self._served = epoch, set()
+            self._is_interrupted = is_degraded and any(runner.adopted for runner in runners.values())
+        required = {
+            name: runners[name]
+            for name, resource in self._context.cache.resources(self._group).items()
+            if name in runners and resource.spec.on_start_failure != pb.Continue
+            and not resource.metadata.HasField("deleting")
+        }  # fmt: skip
+        have_run = self._served[1]
+        have_run.intersection_update(required)
+        have_run.update(name for name, runner in required.items() if runner.is_up)
+        down = [name for name in sorted(have_run) if not required[name].is_up]
+        if bool(down) == self._is_interrupted:
+            return
+        self._is_interrupted, group = bool(down), Ref("Group", "", self._group)
+        if down:
+            condition = required[down[0]].driver.condition
+            state = State.STOPPING if required[down[0]].stopping else condition.state
+            cause = f"{down[0]} is {state.value}" + (f": {condition.message}" if condition.message else "")
+            self._context.reporter.record_event("GroupInterrupted", group, epoch, cause)
+        else:
+            self._context.reporter.record_event("GroupRestored", group, epoch, "")
+
+    def _record_transition(self, runner: ResourceRunner, epoch: int) -> None:
+        """Record an event when a resource has come up or has failed."""
+        condition = runner.driver.condition
+        if runner.stopping or runner.reported_state is condition.state:
+            return
+        if condition.state is State.RUNNING and not condition.restarts:
+            reason = "ResourceAdopted" if runner.adopted and runner.reported_state is None else "ResourceStarted"
+        elif condition.state is State.FAILED:
+            reason = "ResourceFailed"
+        else:
+            return
+        runner.reported_state = condition.state
+        self._context.reporter.record_event(reason, ref_of(runner.resource), epoch, condition.message, runner.elapsed)
+
+    def report_fenced(self, epoch: int) -> None:
+        """Report that the guard has fenced a group that is still assigned here.
+
+        It can restart only at a later epoch.
+        """
+        cause = f"the guard gave up epoch {epoch}: its lease ended or was revoked"
+        if self._fenced_epoch != epoch:
+            self._fenced_epoch = epoch
+            self._context.reporter.record_event("Fenced", Ref("Group", "", self._group), epoch, cause)
+        for resource in self._context.cache.resources(self._group).values():
+            self._report_resource(resource, ResourceCondition(message=cause), epoch)
+
+    def report_leaving(self, epoch: int, runners: Mapping[str, ResourceRunner], blocker: str = "") -> None:
+        """Report the resources of a group that is stopping here. ``blocker`` says what prevents its release."""
+        resources = self._context.cache.resources(self._group)
+        for name, runner in runners.items():
+            condition = runner.driver.condition
+            if blocker:
+                condition = ResourceCondition(State.STOPPING, blocker, servers=condition.servers)
+            elif not runner.is_present:
+                condition = ResourceCondition(servers=condition.servers)  # The next holder needs the servers.
+            if name in resources:
+                self._report_resource(resources[name], condition, epoch, generation=runner.resource.metadata.generation)
+
+    def _report_resource(
+        self, resource: Resource, condition: ResourceCondition, epoch: int, *, generation: int = 0, gone: bool = False
+    ) -> None:
+        """Report the status of a stored resource. The observed generation defaults to the resource's current one."""
+        degraded = condition.degraded and condition.state is State.RUNNING
+        status = pb.ResourceStatus(
+            node=self._context.node,
+            epoch=epoch,
+            state=condition.state.value,
+            message=condition.message,
+            observed_generation=generation or resource.metadata.generation,
+            restarts=condition.restarts,
+            output=condition.output,
+            exited=condition.exit_code is not None,
+            exit_code=condition.exit_code or 0,
+            gone=gone,
+            servers=condition.servers,
+            degraded=degraded and self._context.cache.level >= cluster_level.DEGRADED_RESOURCES,
+            boot=boot_hash(self._context.guard.boot_id) if self._context.cache.level >= cluster_level.FARMS else 0,
+        )
+        self._context.reporter.set_status(ref_of(resource), status, resource.status)

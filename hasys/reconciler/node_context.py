@@ -1,0 +1,40 @@
+"""The dependencies that all group reconcilers on this node share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from anyio.abc import TaskGroup
+
+from hasys.api.schema.kinds import Resource
+from hasys.reconciler.address_registration import AddressRegistrar
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.guard_connection import GuardConnection
+from hasys.reconciler.replicas.interfaces import ReplicaManager
+from hasys.reconciler.reporter import Reporter
+from hasys.resources.driver import Driver, DriverContext
+from hasys.resources.orphan_cleanup import OrphanCleaner
+from hasys.util.group_state_files import GroupState
+
+
+@dataclass(frozen=True, slots=True)
+class NodeContext:
+    """The components of the agent that a group reconciler uses. The agent creates one instance."""
+
+    node: str
+    cache: ObjectCache
+    guard: GuardConnection
+    registrar: AddressRegistrar
+    reporter: Reporter
+    cleaner: OrphanCleaner
+    replicas: ReplicaManager
+    create_driver: Callable[[Resource, DriverContext], Driver]
+    """Creates the driver for a resource."""
+    tasks: TaskGroup
+    wake: Callable[[str], None]
+    on_group_start: Callable[[str], None] = lambda group: None
+    """Called when a group begins to start on this node."""
+    has_leader: Callable[[], bool] = lambda: True
+    record_state: Callable[[str, GroupState], bool] = lambda group, state: True
+    """Records a group's state for ``hasys status`` to read without quorum. See :mod:`hasys.util.group_state_files`."""

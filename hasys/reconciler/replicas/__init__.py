@@ -1,0 +1,1 @@
+"""Replicas that the agent maintains on this node, also while their group runs elsewhere."""

@@ -1,0 +1,1 @@
+"""Supervision of the worker processes of replicated directories."""

@@ -1,0 +1,313 @@
+"""Pure conversions between the messages of a directory worker and the objects of the store."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from hasys.api.schema.convert import seconds
+from hasys.config import TAKEOVER_POLICIES
+from hasys.directories import control_protocol
+from hasys.directories.control_protocol import Role, Settings, Standing, State
+from hasys.model import cluster_level
+from hasys.model.directory_replicas import Add, Begin, CopySet, Drop, GiveBack, Report, Settle
+from hasys.model.rates import parse_rate
+from hasys.reconciler.cache import ObjectCache
+from hasys.resources.postgresql.interfaces import ReplicaState as DatabaseState
+from hasys.resources.postgresql.interfaces import ReplicaStatus as DatabaseStatus
+from hasys.store.records import in_sync_set_message, replica_metadata_message
+from hasys.v1 import api_pb2
+from hasys.v1 import objects_pb2 as pb
+
+_STATE_BY_ROLE = {
+    Role.RECEIVING: "Receiving",
+    Role.BEGINNING: "Beginning",
+    Role.WRITING: "Writing",
+    Role.ENDING: "Writing",
+}
+_Request = api_pb2.ChangeCopySetRequest
+NFS_RESTART_NOTICE = "clients of NFS lose their open files when the group moves, until it has stopped and started once"
+"""NFS clients identify files by inode number, and the numbers match on both nodes only after the next start."""
+
+
+STORE_TIMEOUT_SECONDS = 4.0
+"""The timeout for store requests. The worker itself treats a request as unanswered after five seconds."""
+METRICS_INTERVAL_SECONDS = 5.0
+"""The minimum interval between two reports that differ only in their metrics."""
+MIN_PEER_TIMEOUT_SECONDS = 2.0
+"""The shortest timeout for another replica, so that a busy machine is not mistaken for a lost one."""
+WEEK_SECONDS = 7 * 24 * 3600.0
+
+
+@dataclass(frozen=True, slots=True)
+class LocalNode:
+    """The settings of this node that its directory workers need."""
+
+    node: str
+    cluster: str
+    run_dir: Path
+    data_dir: Path
+    ca: Path
+    certificate: Path
+    key: Path
+    addresses: tuple[str, ...]
+    port: int
+    loss_timeout: float
+    policy: str = ""
+    """The policy of a two-node cluster without a witness, or "" in any other cluster."""
+
+    @property
+    def is_two_node(self) -> bool:
+        """Whether this is a two-node cluster, whose primary owns the in-sync set.
+
+        See :attr:`hasys.model.directory_replicas.CopySet.kept`.
+        """
+        return bool(self.policy)
+
+    @property
+    def can_take_over(self) -> bool:
+        """Whether each of the two nodes may continue without the other."""
+        return self.policy in TAKEOVER_POLICIES
+
+
+def build_settings(
+    local: LocalNode, cache: ObjectCache, name: str, directories: Sequence[pb.ReplicatedDirectory]
+) -> Settings:
+    """Return the settings for the worker of the group ``name``."""
+    group = cache.groups.get(name)
+    names = [item.name for item in group.spec.nodes if item.name != local.node] if group is not None else []
+    nodes = {node: cache.nodes[node].spec for node in names if node in cache.nodes}
+    remote = find_async_nodes(local.node, cache, name)
+    intervals = [verify_interval(item.spec) for item in directories]
+    limits = [parse_rate(item.spec.join_limit) for item in directories if item.spec.join_limit]
+    return Settings(
+        identity=f"{local.cluster}/{name}",
+        group=name,
+        node=local.node,
+        directories=tuple(
+            control_protocol.Directory(
+                item.metadata.name,
+                item.spec.path,
+                tuple(item.spec.exclude),
+                item.spec.standby == pb.ReplicatedDirectorySpec.Hidden,
+                _is_exported(item.spec.path, cache.resources(name).values()),
+            )
+            for item in directories
+        ),
+        peers={
+            node: control_protocol.Peer(
+                tuple(spec.addresses), spec.lease_port, node in remote, can_be_primary(node, local.node, cache, name)
+            )
+            for node, spec in nodes.items()
+        },
+        ca=str(local.ca),
+        certificate=str(local.certificate),
+        key=str(local.key),
+        data_dir=str(local.data_dir),
+        loss_timeout=local.loss_timeout,
+        join_limit=min(limits, default=0),
+        compare_every=min(filter(None, intervals), default=0.0),
+    )
+
+
+def can_be_primary(node: str, local_node: str, cache: ObjectCache, name: str) -> bool:
+    """Return whether the replica on ``local_node`` accepts ``node`` as the primary of a group.
+
+    After a mistaken ``hasys site recover``, each site has a primary of its own. Until an administrator has decided
+    which site yields, neither primary may replace the replicas of the other. A node at another site is therefore
+    accepted only if this node's own cluster has given it the group.
+    """
+    if local_node not in cache.nodes or cache.nodes[node].spec.site == cache.nodes[local_node].spec.site:
+        return True
+    status = cache.groups[name].status
+    return node in (status.assignment.node, status.directories.writer)
+
+
+def find_async_nodes(local_node: str, cache: ObjectCache, name: str) -> frozenset[str]:
+    """Return the nodes of a group whose replicas are asynchronous, as seen from ``local_node``.
+
+    These are the nodes at other sites, except those to which the group may fail over automatically. Writes do not wait
+    for them.
+    """
+    group = cache.groups.get(name)
+    if group is None or cache.level < cluster_level.ASYNC_REPLICATION or local_node not in cache.nodes:
+        return frozenset()
+    site, auto = cache.nodes[local_node].spec.site, pb.GroupNode.Auto
+    automatic = {
+        candidate.name
+        for candidate in group.spec.nodes
+        if candidate.HasField("takeover") and candidate.takeover == auto
+    }
+    manual = {
+        candidate.name
+        for candidate in group.spec.nodes
+        if candidate.name in cache.nodes and candidate.name not in automatic
+    }
+    return frozenset(node for node in manual if cache.nodes[node].spec.site != site)
+
+
+def find_final_batch_target(local_node: str, cache: ObjectCache, name: str) -> str:
+    """Return the remote node that needs a final batch, or "" if there is none.
+
+    A remote node needs one if the group is moving there, or if the group is stopping and might be started there.
+    """
+    group, remote = cache.groups.get(name), find_async_nodes(local_node, cache, name)
+    if group is None or not remote:
+        return ""
+    assigned = group.status.assignment.node
+    if assigned:
+        return assigned if assigned in remote else ""
+    if destination := group.status.destination:
+        return destination if destination in remote else ""
+    return min(
+        (candidate for candidate in group.spec.nodes if candidate.name in remote),
+        key=lambda candidate: (-candidate.priority, candidate.name),
+    ).name
+
+
+def _is_exported(path: str, resources: Iterable[object]) -> bool:
+    """Return whether the group exports ``path``, or anything below it, over NFS."""
+    shares = [
+        resource.spec
+        for resource in resources
+        if isinstance(resource, pb.Share) and resource.spec.protocol != pb.ShareSpec.SMB
+    ]
+    return any(f"{share.path}/".startswith(f"{path.rstrip('/')}/") for share in shares)
+
+
+def verify_interval(spec: pb.ReplicatedDirectorySpec) -> float:
+    """Return the seconds between comparisons of the replicas, or 0 for never.
+
+    A directory stored by an earlier version lacks the field and gets the default.
+    """
+    return seconds(spec.compare_every) if spec.HasField("compare_every") else WEEK_SECONDS
+
+
+def to_store_request(query: control_protocol.Ask, node: str, group: str, epoch: int) -> api_pb2.ChangeCopySetRequest:
+    """Convert a worker's request to a store request."""
+    message = _Request(node=node, group=group, epoch=epoch, generation=query.generation)
+    match query.change:
+        case Begin(incarnation, timeline, is_overridden, keeps):
+            message.begin.CopyFrom(_Request.Begin(life=incarnation, line=timeline, on_oath=is_overridden, keeps=keeps))
+        case Add(other, incarnation):
+            message.add.CopyFrom(_Request.Add(node=other, life=incarnation))
+        case Drop(nodes):
+            message.drop.CopyFrom(_Request.Drop(nodes=nodes))
+        case Settle(above):
+            message.settle.CopyFrom(_Request.Settle(above=above))
+        case Report(in_sync_set, since):
+            message.report.CopyFrom(_Request.Report(copies=in_sync_set_message(in_sync_set), since=since))
+        case GiveBack(in_sync_set):
+            message.give_back.CopyFrom(_Request.GiveBack(copies=in_sync_set_message(in_sync_set)))
+    return message
+
+
+def to_replica_status(
+    state: State | None, error: str, has_files: bool, owners: Mapping[str, str], now: float
+) -> pb.CopyStatus:
+    """Return the status of this node's replica for the store.
+
+    ``has_files`` says whether the directories contain files, ``owners`` holds the names of their owners, and ``now`` is
+    a Unix timestamp.
+    """
+    if state is None or not state.life:
+        reason = error or "its worker does not run"
+        return pb.CopyStatus(state="Broken", message=reason, directory=pb.DirectoryCopy())
+    metadata = state.notes if state.notes is not None and state.notes.copies.generation else None
+    replica = pb.DirectoryCopy(
+        life=state.life,
+        notes=replica_metadata_message(metadata) if metadata is not None else None,
+        files=has_files and metadata is None,
+        owners=owners,
+        others={node: _to_peer_status(peer, now) for node, peer in state.nodes.items()},
+        listed=state.listed,
+    )
+    return pb.CopyStatus(state=_STATE_BY_ROLE.get(Role(state.role), "Broken"), message=error, directory=replica)
+
+
+def describe_pending_change(state: State | None, desired: Settings | None) -> str:
+    """Return a notice if a manifest change cannot take effect while the directories are in use, otherwise ""."""
+    if state is None or state.role != Role.WRITING or desired is None:
+        return ""
+    in_use = {directory.name: directory for directory in state.directories}
+    is_newly_exported = any(
+        directory.exported and directory.name in in_use and not in_use[directory.name].exported
+        for directory in desired.directories
+    )
+    return NFS_RESTART_NOTICE if is_newly_exported else ""
+
+
+def to_monitor_status(state: State | None, error: str, members: Mapping[str, str], node: str) -> DatabaseStatus:
+    """Return the replica's status in the form that monitors use for database replicas.
+
+    ``members`` maps each node of the in-sync set to its incarnation.
+    """
+    if state is None or not state.life:
+        return DatabaseStatus(DatabaseState.BROKEN, error)
+    if state.role == Role.WRITING:
+        return DatabaseStatus(
+            DatabaseState.PRIMARY, partner=next((name for name in sorted(members) if name != node), "")
+        )
+    return DatabaseStatus(DatabaseState.IN_SYNC if members.get(node) == state.life else DatabaseState.COPYING, error)
+
+
+def _to_peer_status(peer: Standing, now: float) -> pb.OtherCopy:
+    message = pb.OtherCopy(
+        in_step=peer.in_step,
+        why=peer.why,
+        bytes_left=peer.bytes_left,
+        files_left=peer.files_left,
+        rate=float(f"{peer.rate:.3g}"),
+        joining=peer.joining,
+        seconds_left=float(f"{peer.seconds_left:.2g}"),
+        far=peer.far,
+        current=peer.current,
+    )
+    if peer.until:
+        message.until.CopyFrom(_to_timestamp(peer.until))
+    if peer.since:
+        message.since.CopyFrom(_to_timestamp(peer.since))
+    if peer.still > 10:
+        message.still_since.CopyFrom(_to_timestamp(now - peer.still))
+    return message
+
+
+def _to_timestamp(seconds: float) -> Timestamp:
+    return Timestamp(seconds=int(seconds))
+
+
+def is_equal_except_metrics(first: pb.CopyStatus, second: pb.CopyStatus) -> bool:
+    """Return whether two statuses differ at most in their progress metrics."""
+    return _without_metrics(first) == _without_metrics(second)
+
+
+def _without_metrics(status: pb.CopyStatus) -> pb.CopyStatus:
+    copy = pb.CopyStatus()
+    copy.CopyFrom(status)
+    copy.directory.ClearField("listed")
+    for name in copy.directory.others:
+        for field in ("bytes_left", "files_left", "rate", "still_since", "seconds_left", "until", "current"):
+            copy.directory.others[name].ClearField(field)
+    return copy
+
+
+def find_lost_nodes(cache: ObjectCache, local_node: str) -> tuple[str, ...]:
+    """Return the other nodes that the cluster considers lost."""
+    return tuple(name for name, node in cache.nodes.items() if node.status.state == "Lost" and name != local_node)
+
+
+def membership_events(
+    before: CopySet | None, answer: control_protocol.Answer, nodes: Mapping[str, Standing]
+) -> Iterator[tuple[str, int, str]]:
+    """Yield the reason, epoch and cause of an event for each replica that joined or left the in-sync set."""
+    after = answer.copies
+    if before is None or after is None or answer.refused or before.begun != after.begun:
+        return
+    for node in sorted(after.members.keys() - before.members.keys()):
+        yield "PartnerJoined", after.epoch, f"{node} has everything, and may take over"
+    for node in sorted(before.members.keys() - after.members.keys()):
+        reason = nodes[node].why if node in nodes else ""
+        yield "PartnerDropped", after.epoch, f"{node} is left behind" + (f": {reason}" if reason else "")

@@ -1,0 +1,123 @@
+"""Manage this node's directory workers, one for each group with replicated directories that may run here."""
+
+from __future__ import annotations
+
+import logging
+from contextlib import AbstractAsyncContextManager
+
+import anyio
+
+from hasys.directories.listener import ReplicationListener
+from hasys.model.errors import HasysError, Refused
+from hasys.reconciler.replicas.directory.context import DirectoryContext
+from hasys.reconciler.replicas.directory.worker import RETRY_SECONDS, WorkerSupervisor
+from hasys.resources.driver import PermanentError
+from hasys.resources.postgresql.interfaces import ReplicaStatus
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+LISTEN_RETRY_SECONDS = 10.0
+"""The delay before another attempt to listen on a port that is in use."""
+
+
+class DirectoryReplicaManager:
+    """Manages all directory workers on this node."""
+
+    def __init__(self, context: DirectoryContext) -> None:
+        self._context = context
+        self._workers: dict[str, WorkerSupervisor] = {}
+        self._is_listening = False
+
+    def worker_for(self, resource: pb.ReplicatedDirectory) -> WorkerSupervisor:
+        """Return the supervisor of a resource's worker, creating it if necessary."""
+        group = resource.metadata.group
+        if group not in self._workers:
+            self._workers[group] = WorkerSupervisor(self._context, group)
+        if not self._is_listening:
+            self._is_listening = True
+            self._context.tasks.start_soon(self._listen)
+        return self._workers[group]
+
+    async def _listen(self) -> None:
+        """Accept replication connections from other nodes and pass them to the workers."""
+        local = self._context.local
+        while True:
+            try:
+                await ReplicationListener(local.run_dir).serve(local.addresses, local.port)
+            except OSError as e:
+                log.warning("TCP port %d for replicated directories: %s", local.port, e)
+                await anyio.sleep(LISTEN_RETRY_SECONDS)
+
+    def reconcile_standby(self, group: str) -> None:
+        """Run the worker of a group that is not active here as a secondary, or remove it if it is unwanted."""
+        stored = self._context.cache.groups.get(group)
+        is_candidate = stored is not None and any(node.name == self._context.local.node for node in stored.spec.nodes)
+        desired = [
+            resource
+            for resource in self._context.cache.resources(group).values()
+            if isinstance(resource, pb.ReplicatedDirectory)
+        ]
+        desired = [resource for resource in desired if is_candidate and not resource.metadata.HasField("deleting")]
+        if desired:
+            self.worker_for(desired[0]).ensure_running()
+        elif is_candidate and stored is not None and stored.metadata.HasField("deleting"):
+            return  # The Active is still stopping, and the last writes of its programs must arrive here.
+        elif group in self._workers:
+            self._context.tasks.start_soon(self._remove, self._workers.pop(group))
+
+    def reconcile_active(self, group: str) -> None:
+        """Keep the worker of an active group running with current settings."""
+        if (worker := self._workers.get(group)) is not None:
+            worker.ensure_running()
+
+    def is_in_sync(self, group: str) -> bool:
+        """Return whether the group can start here without consulting another node.
+
+        This is always true for a group without replicated directories.
+        """
+        resources = self._context.cache.resources(group).values()
+        if not any(
+            isinstance(resource, pb.ReplicatedDirectory) and not resource.metadata.HasField("deleting")
+            for resource in resources
+        ):
+            return True
+        return group in self._workers and self._workers[group].is_in_sync
+
+    def status_of(self, group: str, name: str) -> ReplicaStatus | None:
+        """Return the status of a directory's replica for monitors, or None if this node has no such replica."""
+        worker = self._workers.get(group)
+        if worker is None or all(directory.metadata.name != name for directory in worker.directories()):
+            return None
+        return worker.monitor_status()
+
+    async def verify(self, group: str) -> tuple[bool, str]:
+        """Compare the replicas of a group. See :meth:`WorkerSupervisor.verify`."""
+        worker = self._workers.get(group)
+        if worker is None:
+            raise Refused(f"group {group} has no replicated directory here")
+        return await worker.verify()
+
+    def freeze(self, group: str) -> AbstractAsyncContextManager[float]:
+        """Return a context that freezes the replica of a group. See :meth:`WorkerSupervisor.freeze`."""
+        worker = self._workers.get(group)
+        if worker is None:
+            raise Refused(f"{self._context.local.node} has no copy of the directories of {group}")
+        return worker.freeze()
+
+    async def suspend(self, group: str) -> None:
+        """Stop supervising the group's worker, so that it is not restarted while the group is killed here."""
+        if (worker := self._workers.get(group)) is not None:
+            await worker.suspend()
+
+    @staticmethod
+    async def _remove(worker: WorkerSupervisor) -> None:
+        """Remove a worker, retrying until that succeeds."""
+        while True:
+            try:
+                await worker.remove()
+            except (HasysError, OSError, PermanentError) as e:
+                log.warning("%s: the worker of its directories: %s", worker.group, e)
+                await anyio.sleep(RETRY_SECONDS)
+            else:
+                return

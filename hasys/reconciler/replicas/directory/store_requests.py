@@ -1,0 +1,291 @@
+"""Forward a directory worker's requests to the store, or decide them locally while there is no leader.
+
+In a two-node cluster without a witness, the last primary owns the in-sync set. It gives the set back when the group
+moves to the other node. See :attr:`hasys.model.directory_replicas.CopySet.kept`.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+import anyio
+from anyio import to_thread
+
+from hasys.directories import control_protocol
+from hasys.directories.control_protocol import Role, State
+from hasys.directories.storage.local_replica import marker_file
+from hasys.model.directory_replicas import (
+    SUPERSEDE_GENERATION_STEP,
+    Begin,
+    Change,
+    CopySet,
+    Drop,
+    GiveBack,
+    Report,
+    Settle,
+    resolve_divergence,
+)
+from hasys.model.errors import HasysError, Refused
+from hasys.reconciler.plan_builder import ref_of
+from hasys.reconciler.replicas.directory import conversion
+from hasys.reconciler.replicas.directory.context import DirectoryContext
+from hasys.store.records import in_sync_set_of, replica_metadata_of
+from hasys.util.files import ensure_private_directory, replace_file
+from hasys.v1 import api_pb2
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+RETRY_SECONDS = 0.2
+"""The delay before a request that has to wait for the other node is repeated."""
+PEER_REPORT_SECONDS = 3.0
+"""The time within which the other node reports the status of its replica once the nodes are connected."""
+
+
+class StoreRequestHandler:
+    """Handles the requests of one group's worker to change the in-sync set."""
+
+    def __init__(
+        self,
+        context: DirectoryContext,
+        group: str,
+        directories: Callable[[], Sequence[pb.ReplicatedDirectory]],
+        is_idle: Callable[[State | None], bool],
+    ) -> None:
+        """Create the handler.
+
+        ``is_idle`` returns whether no worker on this node is writing or can still acknowledge a write.
+        """
+        self.wait_reason = ""
+        """The reason why the worker has not yet become the primary, or ""."""
+        self.is_in_sync = False
+        """Whether this node's replica was in sync according to its last report."""
+        self._context = context
+        self._group = group
+        self._directories = directories
+        self._is_idle = is_idle
+        self._may_have_local_changes = True
+        """Whether this node may have changed the in-sync set in a way that only its replica metadata records."""
+        self._is_giving_back = False
+        self._first_refusal = -1, 0.0
+        """The epoch, and the time at which the store first refused this node's rebooted replica in it."""
+        self._may_be_marked_alone = context.local.can_take_over
+        """Whether the arbiter disk may still record that this node continues without the other replica."""
+
+    @property
+    def _give_back_marker(self) -> Path:
+        """A file that exists from just before the set is given back until the store accepts this node as primary."""
+        return marker_file(self._context.local.data_dir, self._group).with_suffix(".given")
+
+    async def handle(self, query: control_protocol.Ask, state: State | None, epoch: int) -> control_protocol.Answer:
+        """Answer a request through the store, or tell the worker to decide it locally.
+
+        If neither is possible, the answer is empty and the worker repeats the request.
+        """
+        context, change = self._context, query.change
+        previous = state.copies if state is not None else None
+        if not await self._declare_alone_if_needed(change, previous) or (
+            isinstance(change, Begin) and await self._may_peer_have_diverged()
+        ):
+            return control_protocol.Answer(query.number)
+        is_overridden = context.is_overridden(self._group)
+        if is_overridden or (context.local.is_two_node and not context.has_leader()):
+            if isinstance(change, Begin) and not is_overridden and self._give_back_marker.exists():
+                reason = "the group was on its way to the other node: it begins when both see each other"
+                return control_protocol.Answer(query.number, refused=reason)
+            self._may_have_local_changes = True
+            return control_protocol.Answer(query.number, alone=True)
+        primary_epoch = previous.epoch if previous is not None and previous.writer == context.local.node else 0
+        epoch = (
+            epoch or primary_epoch if isinstance(change, Begin) else primary_epoch or epoch
+        )  # A leader may have assigned a later epoch since.
+        request = conversion.to_store_request(query, context.local.node, self._group, epoch)
+        try:
+            response = await context.store.change_copy_set(request, conversion.STORE_TIMEOUT_SECONDS)
+            if context.local.can_take_over and isinstance(change, Drop | Report) and not response.refused:
+                response = await self._settle(in_sync_set_of(response.copies), epoch)
+        except HasysError as e:
+            log.info("%s: the set of copies: %s", self._group, e)
+            return control_protocol.Answer(query.number)
+        answer = control_protocol.Answer(query.number, in_sync_set_of(response.copies), response.refused)
+        if isinstance(change, Begin) and await self._must_wait(change, answer, epoch):
+            return control_protocol.Answer(query.number)
+        if isinstance(change, Begin | Report) and not response.refused:
+            self._may_have_local_changes = False
+            await to_thread.run_sync(self._remove_marker)
+        self._record_events(previous, answer, state)
+        return answer
+
+    # ------------------------------------------------------------ two nodes that may each continue without the other
+    async def _declare_alone_if_needed(self, change: Change, previous: CopySet | None) -> bool:
+        """Record on the arbiter disk that a change leaves the other replica behind. Return whether to proceed.
+
+        The record must be written before any write is acknowledged, because it prevents the other node from taking
+        over. If the arbiter disk is unavailable, the other node has to learn about the change from the store.
+        """
+        context = self._context
+        is_uncertain = (
+            isinstance(change, Settle)
+            and previous is not None
+            and len(previous.members) == 1
+            and not context.has_leader()
+        )
+        if not context.local.can_take_over or not (isinstance(change, Drop) or is_uncertain):
+            return True
+        self._may_be_marked_alone = True
+        with anyio.move_on_after(conversion.STORE_TIMEOUT_SECONDS):
+            while True:
+                try:
+                    if await context.declare_alone(self._group, True):
+                        return True
+                except Refused as e:
+                    log.info("%s: %s", self._group, e)
+                    return context.has_leader()
+                except HasysError as e:
+                    log.info("%s: %s", self._group, e)
+                await anyio.sleep(RETRY_SECONDS / 2)
+        return False
+
+    async def _settle(self, in_sync_set: CopySet, epoch: int) -> api_pb2.ChangeCopySetResponse:
+        """Send a second write to the store.
+
+        When this write is acknowledged, the other node has received the first one and knows that it was left behind.
+        """
+        query = control_protocol.Ask(
+            0, Settle(in_sync_set.generation + SUPERSEDE_GENERATION_STEP), in_sync_set.generation
+        )
+        request = conversion.to_store_request(query, self._context.local.node, self._group, in_sync_set.epoch or epoch)
+        return await self._context.store.change_copy_set(request, conversion.STORE_TIMEOUT_SECONDS)
+
+    async def _may_peer_have_diverged(self) -> bool:
+        """Return whether the other node may have written alone and failed before it could report that.
+
+        In that case the leader has to compare the metadata of both replicas before this node becomes the primary.
+        """
+        context, group = self._context, self._context.cache.groups.get(self._group)
+        if (
+            not context.local.can_take_over
+            or not context.has_leader()
+            or group is None
+            or context.is_overridden(self._group)
+        ):
+            return False
+        record = in_sync_set_of(group.status.directories)
+        replicas = [
+            replica
+            for directory in self._directories()
+            for node, replica in directory.status.copies.items()
+            if node != context.local.node
+        ]
+        metadata = [
+            replica_metadata_of(replica.directory.notes) for replica in replicas if replica.directory.HasField("notes")
+        ]
+        if context.leader_uptime() > PEER_REPORT_SECONDS and resolve_divergence(record, metadata) is record:
+            self.wait_reason = ""
+            return False
+        self.wait_reason = "it begins when it is known whether the other node wrote alone"
+        await anyio.sleep(RETRY_SECONDS)
+        return True
+
+    async def _clear_alone_mark(self) -> None:
+        """Record that the other replica is in sync again and may take over."""
+        try:
+            await self._context.declare_alone(self._group, False)
+        except HasysError as e:
+            log.info("%s: %s", self._group, e)
+            self._may_be_marked_alone = True
+
+    async def _must_wait(self, begin: Begin, answer: control_protocol.Answer, epoch: int) -> bool:
+        """Return whether a refusal is temporary, because the last primary or the leader has yet to act."""
+        in_sync_set, must_wait = answer.copies, False
+        if answer.refused and in_sync_set is not None:
+            is_kept = in_sync_set.kept and in_sync_set.writer != self._context.local.node
+            must_wait = is_kept or self._is_awaiting_permission(begin, in_sync_set, epoch)
+        self.wait_reason = answer.refused if must_wait else ""
+        if must_wait:
+            await anyio.sleep(RETRY_SECONDS)
+        return must_wait
+
+    def _is_awaiting_permission(self, begin: Begin, in_sync_set: CopySet, epoch: int) -> bool:
+        """Return whether the leader may still permit this node's rebooted replica to start.
+
+        After a power outage a group stays on its node, which can be ready before every replica has reported to the
+        leader.
+        """
+        node = self._context.local.node
+        if node not in in_sync_set.members or in_sync_set.permitted or in_sync_set.can_serve(node, begin.life):
+            return False
+        if self._first_refusal[0] != epoch:
+            self._first_refusal = epoch, anyio.current_time()
+        return anyio.current_time() < self._first_refusal[1] + PEER_REPORT_SECONDS
+
+    def _remove_marker(self) -> None:
+        self._give_back_marker.unlink(missing_ok=True)
+
+    def _record_events(self, previous: CopySet | None, answer: control_protocol.Answer, state: State | None) -> None:
+        """Record an event for each replica that joined or left the in-sync set."""
+        directories, nodes = self._directories(), state.nodes if state is not None else {}
+        for reason, epoch, cause in conversion.membership_events(previous, answer, nodes) if directories else ():
+            self._context.reporter.record_event(reason, ref_of(directories[0]), epoch, cause)
+
+    # ------------------------------------------------------------ giving the in-sync set back
+    def reconcile(self, state: State | None) -> None:
+        """React to the worker's state, in case the group has moved away or the other replica is in sync again."""
+        if (
+            self._may_be_marked_alone
+            and state is not None
+            and state.copies is not None
+            and len(state.copies.members) > 1
+        ):
+            self._may_be_marked_alone = False
+            self._context.tasks.start_soon(self._clear_alone_mark)
+        if state is not None:
+            self._update_in_sync(state)
+        if not self._is_giving_back and self._pending_give_back(state) is not None:
+            self._is_giving_back = True
+            self._context.tasks.start_soon(self._give_back, state)
+
+    def _update_in_sync(self, state: State) -> None:
+        group, node = self._context.cache.groups.get(self._group), self._context.local.node
+        record = in_sync_set_of(group.status.directories) if group is not None else CopySet()
+        is_in_sync = state.notes is not None and state.notes.is_in_sync(node, state.life, record)
+        if is_in_sync != self.is_in_sync:
+            self.is_in_sync = is_in_sync
+            self._context.on_sync_change()
+
+    def _pending_give_back(self, state: State | None) -> GiveBack | None:
+        """Return the request that gives the in-sync set back to the store, or None if none is due."""
+        local, group = self._context.local, self._context.cache.groups.get(self._group)
+        if not local.is_two_node or group is None or group.status.assignment.node in ("", local.node):
+            return None
+        record = in_sync_set_of(group.status.directories)
+        if not record.kept or record.writer != local.node or not self._is_idle(state):
+            return None
+        metadata = state.notes if state is not None and state.role == Role.RECEIVING else None
+        return record.give_back(metadata) if metadata is not None or not self._may_have_local_changes else None
+
+    async def _give_back(self, state: State | None) -> None:
+        try:
+            if self._context.local.can_take_over:  # Let a node that took over report first.
+                await anyio.sleep(max(0.0, 2 * PEER_REPORT_SECONDS - self._context.leader_uptime()))
+            while (change := self._pending_give_back(state)) is not None:
+                await to_thread.run_sync(self._write_marker)
+                query = control_protocol.Ask(0, change, 0)
+                request = conversion.to_store_request(query, self._context.local.node, self._group, 0)
+                try:
+                    await self._context.store.change_copy_set(request, conversion.STORE_TIMEOUT_SECONDS)
+                except HasysError as e:
+                    log.info("%s: the set of copies is not given back yet: %s", self._group, e)
+                await anyio.sleep(RETRY_SECONDS)  # Wait for the change to reach the cache.
+        except OSError as e:
+            log.warning(
+                "%s: %s: the set of copies is not given back: %s", self._group, self._give_back_marker, e.strerror
+            )
+        finally:
+            self._is_giving_back = False
+
+    def _write_marker(self) -> None:
+        ensure_private_directory(self._give_back_marker.parent)
+        replace_file(self._give_back_marker, b"")

@@ -1,0 +1,333 @@
+"""Manage the PostgreSQL replicas on this node.
+
+A replica follows the primary whenever its group is active on another node. A group's resources run under its lease, but
+a standby serves no clients and therefore runs outside the lease. When the group moves here, the resource's driver takes
+over the running replica and promotes it.
+"""
+
+from __future__ import annotations
+
+import hmac
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import anyio
+from anyio import to_thread
+from anyio.abc import TaskGroup
+
+from hasys.api.schema.kinds import Ref
+from hasys.lease.wire import parse_secret
+from hasys.model.errors import HasysError, Refused
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.plan_builder import ref_of
+from hasys.reconciler.replicas.directory.conversion import find_async_nodes
+from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
+from hasys.reconciler.reporter import Reporter
+from hasys.reconciler.store_client import StoreClient
+from hasys.resources.application.cgroup import AGENT_DIR, HUNG_AFTER_SECONDS, REPLICAS_DIR, Cgroup
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.application.service import ServicePaths
+from hasys.resources.driver import PermanentError, ResourceInstance
+from hasys.resources.postgresql.installation import find_cluster
+from hasys.resources.postgresql.interfaces import Peer, ReplicaState, ReplicaStatus
+from hasys.resources.postgresql.replica import REPLICA_GROUP_PREFIX, PostgresReplica
+from hasys.resources.postgresql.threads import DiskThreadPool
+from hasys.resources.runtime_records import RuntimeRecords
+from hasys.util.quarantine import Quarantine
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+STOP_RETRY_SECONDS = 1.0
+"""The delay before another attempt to stop a replica."""
+BROKEN_RETRY_SECONDS = 30.0
+"""The delay before a broken replica is tried again, in case an administrator has repaired it."""
+
+
+ReplicaFactory = Callable[
+    [str, ServicePaths, Callable[[], None], Callable[[str, str], None], Callable[[], Sequence[str]]],
+    Awaitable[PostgresReplica],
+]
+"""Creates the replica of a PostgreSQL cluster (such as ``15/main``) with the given service paths.
+
+The remaining arguments are a callback for status changes, a callback that receives the reason and cause of an event,
+and a function that returns the client networks.
+"""
+
+
+def make_replica_factory(secret: Path, quarantine: Quarantine) -> ReplicaFactory:
+    """Return a replica factory that derives passwords from the cluster's lease secret in the file ``secret``."""
+
+    async def open_replica(
+        cluster: str,
+        paths: ServicePaths,
+        on_change: Callable[[], None],
+        on_event: Callable[[str, str], None],
+        clients: Callable[[], Sequence[str]],
+    ) -> PostgresReplica:
+        pg_cluster = await DiskThreadPool().run(find_cluster, cluster)
+        group = paths.instance.group.removeprefix(REPLICA_GROUP_PREFIX)
+        password = await to_thread.run_sync(derive_password, secret, group, paths.instance.name)
+        return PostgresReplica(
+            pg_cluster, paths, paths.instance.node, password, on_change, on_event, clients, quarantine=quarantine
+        )
+
+    return open_replica
+
+
+@dataclass(frozen=True, slots=True)
+class PostgresContext:
+    """The parts of the agent on which this node's PostgreSQL replicas depend."""
+
+    node: str
+    cache: ObjectCache
+    store: StoreClient
+    reporter: Reporter
+    tasks: TaskGroup
+    base_cgroup: Cgroup
+    """The root of this node's cgroups."""
+    records: RuntimeRecords
+    outputs: OutputFiles
+    open_replica: ReplicaFactory
+    """The result of :func:`make_replica_factory`, or a fake in tests."""
+
+
+def derive_password(secret: Path, group: str, name: str) -> str:
+    """Derive the password with which the replicas of a database authenticate to each other.
+
+    Every voting node derives the same password, so it is never stored.
+    """
+    try:
+        key = parse_secret(secret.read_bytes())
+    except OSError as e:
+        raise Refused(f"{secret}: {e.strerror}: copies of a database live on nodes that vote") from None
+    return hmac.digest(key, f"hasys copies 1\0{group}/{name}".encode(), "sha256").hex()
+
+
+class ManagedReplica(ReplicaRecordClient):
+    """One PostgreSQL replica together with its replica record.
+
+    At any time the replica is controlled either by a background task that makes it follow the primary, or by the
+    resource's driver.
+    """
+
+    def __init__(
+        self, context: PostgresContext, resource: pb.PostgreSQL, predecessor: ManagedReplica | None = None
+    ) -> None:
+        """Create the replica. ``predecessor`` managed the same data until now and must release it first."""
+        super().__init__(context.node, context.cache, context.store, ref_of(resource))
+        self.uid = resource.metadata.uid
+        self.on_change: Callable[[], None] = lambda: None
+        """Called when the status of the replica changes. The driver sets this callback."""
+        self.spec = resource.spec
+        """The latest spec that this node knows."""
+        self._context = context
+        self._predecessor = predecessor
+        self._released = anyio.Event()
+        self._replica: PostgresReplica | None = None
+        self._scope = anyio.CancelScope()
+        self._idle = anyio.Event()
+        self._idle.set()
+
+    @property
+    def cgroup(self) -> Path:
+        """The cgroup of the replica's server, which is the same whether or not the group is active here."""
+        return self._context.base_cgroup.path / REPLICAS_DIR / self.ref.group / self.ref.name
+
+    # ------------------------------------------------------------ peers
+    def peers(self) -> Sequence[Peer]:
+        """Return the other nodes of the group."""
+        return [peer for name in self.other_nodes() if (peer := self._peer(name)) is not None]
+
+    def _primary(self) -> Peer | None:
+        """Return the peer to follow, or None if there has been no primary yet or this node was the last one."""
+        return self._peer(self.record.primary)
+
+    def _peer(self, name: str) -> Peer | None:
+        node, local_name = self._context.cache.nodes.get(name), self._context.node
+        if node is None or name == local_name:
+            return None
+        is_remote = name in find_async_nodes(local_name, self._context.cache, self.ref.group)
+        group = self._context.cache.groups.get(self.ref.group)
+        is_destination = group is not None and group.status.destination == name
+        return Peer(name, ",".join(node.spec.addresses), is_remote, is_destination)
+
+    # ------------------------------------------------------------ control
+    def follow(self) -> None:
+        """Start following the primary, unless the replica already does."""
+        if self._idle.is_set():
+            self._idle, self._scope = anyio.Event(), anyio.CancelScope()
+            self._context.tasks.start_soon(self._follow, self._scope, self._idle)
+
+    async def _follow(self, scope: anyio.CancelScope, done: anyio.Event) -> None:
+        try:
+            with scope:
+                while True:
+                    try:
+                        await (await self.get_replica()).run_standby(self.record_store(0), self._primary)
+                    except HasysError as e:
+                        self._report_status(ReplicaStatus(ReplicaState.BROKEN, str(e)))
+                    except Exception as e:  # Do not affect the other groups on this node.
+                        log.exception("%s of %s: it follows nobody", self.ref, self.ref.group)
+                        self._report_status(
+                            ReplicaStatus(ReplicaState.BROKEN, f"internal error: {type(e).__name__}: {e}")
+                        )
+                    await anyio.sleep(BROKEN_RETRY_SECONDS)
+        finally:
+            done.set()
+
+    async def stop_following(self) -> None:
+        """Stop the follower task but leave the server running. The caller is in control until :meth:`follow`."""
+        self._scope.cancel()
+        await self._idle.wait()
+
+    async def get_replica(self) -> PostgresReplica:
+        """Return the replica, opening it on first use.
+
+        Raises ``HasysError`` if the PostgreSQL cluster does not exist on this node.
+        """
+        if self._predecessor is not None:
+            await self._predecessor._released.wait()
+            self._predecessor = None
+        if self._replica is None:
+            context, (_, group, name) = self._context, self.ref
+            # The prefix protects its records from cleanup.
+            instance = ResourceInstance(context.node, f"{REPLICA_GROUP_PREFIX}{group}", name, 0)
+            helpers = Cgroup(context.base_cgroup.path / AGENT_DIR / f"{group}.{name}")
+            paths = ServicePaths(instance, Cgroup(self.cgroup), helpers, context.records, context.outputs)
+            self._replica = await context.open_replica(
+                self.spec.cluster, paths, self._on_change, self._on_event, lambda: self.spec.clients
+            )
+        return self._replica
+
+    @property
+    def status(self) -> ReplicaStatus:
+        return ReplicaStatus() if self._replica is None else self._replica.status
+
+    async def stop(self, *, force: bool) -> None:
+        """Take control of the replica and stop its server. See :meth:`PostgresReplica.stop`."""
+        await self.stop_following()
+        try:
+            replica = await self.get_replica()
+        except PermanentError:  # The data or binaries are gone, so leftover processes can only be killed.
+            await Cgroup(self.cgroup).destroy(allow_hung_after=HUNG_AFTER_SECONDS)
+        else:
+            await replica.stop(force=force)
+
+    async def release(self) -> None:
+        """Stop the replica and hand the PostgreSQL cluster back to the distribution's own tools.
+
+        Call this when the resource has been deleted or this node has left the group. It retries until it succeeds or
+        the error is permanent.
+        """
+        while not self._released.is_set():
+            try:
+                await self.stop(force=False)
+                is_final_primary = self.record.primary == self._context.node and not self._is_still_desired()
+                await (await self.get_replica()).unmanage(was_primary=is_final_primary)
+            except PermanentError as e:
+                log.warning("%s of %s: %s", self.ref, self.ref.group, e)
+            except Exception as e:
+                log.warning("%s of %s: %s: %s", self.ref, self.ref.group, type(e).__name__, e)
+                await anyio.sleep(STOP_RETRY_SECONDS)
+                continue
+            self._released.set()
+
+    def _is_still_desired(self) -> bool:
+        """Return whether the database continues to exist on other nodes."""
+        resource = self._context.cache.resources(self.ref.group).get(self.ref.name)
+        return resource is not None and not resource.metadata.HasField("deleting")
+
+    # ------------------------------------------------------------ reporting
+    def _on_change(self) -> None:
+        if self._replica is not None:
+            self._report_status(self._replica.status)
+        self.on_change()
+
+    def _report_status(self, replica_status: ReplicaStatus) -> None:
+        status = pb.CopyStatus(state=replica_status.state.value, message=replica_status.message)
+        self._context.reporter.set_replica_status(self.ref, status)
+
+    def _on_event(self, reason: str, cause: str) -> None:
+        self._context.reporter.record_event(reason, self.ref, self.record.epoch, cause)
+
+
+class PostgresReplicaManager:
+    """Manages all PostgreSQL replicas on this node."""
+
+    def __init__(self, context: PostgresContext) -> None:
+        self._context = context
+        self._replicas: dict[Ref, ManagedReplica] = {}
+
+    def restore(self, previous: ObjectCache) -> set[str]:
+        """Track the replicas that the previous agent managed, and return the groups to reconcile.
+
+        ``previous`` holds the objects from the disk cache. Some of them may have been deleted since, in which case
+        their replicas must be released.
+        """
+        groups = set()
+        for name, group in previous.groups.items():
+            if all(node.name != self._context.node for node in group.spec.nodes):
+                continue
+            for resource in previous.resources(name).values():
+                if isinstance(resource, pb.PostgreSQL) and (ref := ref_of(resource)) not in self._replicas:
+                    self._replicas[ref] = replica = ManagedReplica(self._context, resource)
+                    replica.restore(group)
+                    groups.add(name)
+        return groups
+
+    def status_of(self, group: str, name: str) -> ReplicaStatus | None:
+        """Return the status of a resource's replica, or None if this node has none."""
+        replica = self._replicas.get(Ref("PostgreSQL", group, name))
+        return None if replica is None else replica.status
+
+    def replica_for(self, resource: pb.PostgreSQL) -> ManagedReplica:
+        """Return the replica of a resource, creating it if necessary."""
+        ref = ref_of(resource)
+        replica = self._replicas.get(ref)
+        if replica is None or replica.uid != resource.metadata.uid:
+            if replica is not None:
+                self._context.tasks.start_soon(replica.release)
+            replica = self._replicas[ref] = ManagedReplica(self._context, resource, replica)
+        replica.spec = resource.spec
+        return replica
+
+    def reconcile_standby(self, group: str) -> None:
+        """Make the replicas of a group that is not active here follow the primary, and release unwanted ones."""
+        stored = self._context.cache.groups.get(group)
+        is_candidate = stored is not None and any(node.name == self._context.node for node in stored.spec.nodes)
+        is_deleted = stored is not None and stored.metadata.HasField("deleting")
+        if (
+            stored is not None
+            and is_candidate
+            and is_deleted
+            and stored.status.assignment.node not in ("", self._context.node)
+        ):
+            return  # The primary needs its standby until the applications have stopped.
+        desired = [
+            resource
+            for resource in self._context.cache.resources(group).values()
+            if is_candidate and isinstance(resource, pb.PostgreSQL) and not resource.metadata.HasField("deleting")
+        ]
+        for resource in desired:
+            self.replica_for(resource).follow()
+        self._release_others(group, set(map(ref_of, desired)))
+
+    def reconcile_active(self, group: str) -> None:
+        """Release the replicas of an active group whose resource is gone."""
+        resources = self._context.cache.resources(group).values()
+        self._release_others(group, set(map(ref_of, resources)))
+
+    def _release_others(self, group: str, desired: set[Ref]) -> None:
+        """Start releasing every replica of the group that is not in ``desired``."""
+        for ref in self._replicas.keys() - desired:
+            if ref.group == group:
+                self._context.tasks.start_soon(self._replicas.pop(ref).release)
+
+    async def suspend(self, group: str) -> None:
+        """Stop the group's follower tasks, so that they do not restart a server that is about to be killed."""
+        for ref, replica in list(self._replicas.items()):
+            if ref.group == group:
+                await replica.stop_following()

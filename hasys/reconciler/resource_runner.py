@@ -1,0 +1,174 @@
+"""Run the driver of one resource in a background task."""
+
+from __future__ import annotations
+
+import logging
+
+import anyio
+from anyio.abc import TaskGroup
+
+from hasys.api.schema.kinds import Resource
+from hasys.model.errors import HasysError
+from hasys.placement.start_order import Progress
+from hasys.resources.driver import Driver, State
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+MIN_STOP_RETRY_SECONDS, MAX_STOP_RETRY_SECONDS = 0.05, 1.0
+"""The bounds of the exponential backoff between attempts to stop a resource."""
+
+_PROGRESS_BY_STATE = {
+    State.RUNNING: Progress.UP,
+    State.FAILED: Progress.FAILED,
+}
+
+
+class ResourceRunner:
+    """The life cycle of one resource on this node: waiting, started, stopping, and gone.
+
+    A runner that is gone is discarded. Starting the resource again requires a new runner.
+    """
+
+    def __init__(self, resource: Resource, driver: Driver, tasks: TaskGroup) -> None:
+        self.resource = resource
+        """The resource object from which the driver was created."""
+        self.driver = driver
+        self.started = False
+        self.stopping = False
+        self.gone = False
+        """Whether the resource has stopped and nothing of it is left on this machine."""
+        self.adopted = False
+        self.prepared = False
+        self.reported_state: State | None = None
+        """The state for which the last event was recorded."""
+        self._began_at = 0.0
+        """The time at which the current start or stop began."""
+        self._force = False
+        self._tasks = tasks
+        self._scope = anyio.CancelScope()
+        self._idle = anyio.Event()
+        self._idle.set()
+
+    @property
+    def progress(self) -> Progress:
+        """The progress in the start order. A resource that is prepared or adopted but not started is waiting."""
+        if self.stopping:
+            return Progress.WAITING if self.gone else Progress.BUSY
+        if not self.started:
+            return Progress.WAITING
+        return _PROGRESS_BY_STATE.get(self.driver.condition.state, Progress.BUSY)
+
+    @property
+    def is_up(self) -> bool:
+        """Whether the resource is running, or has failed and its failure is tolerated."""
+        tolerated = self.resource.spec.on_start_failure == pb.Continue and self.progress is Progress.FAILED
+        return tolerated or self.progress is Progress.UP
+
+    @property
+    def elapsed(self) -> float:
+        """The number of seconds since the current start or stop began."""
+        return anyio.current_time() - self._began_at
+
+    @property
+    def is_present(self) -> bool:
+        """Whether something of the resource may exist on this machine."""
+        return not self.gone and (self.started or self.adopted or self.prepared or self.stopping)
+
+    @property
+    def has_given_up(self) -> bool:
+        """Whether the resource has failed and its driver has stopped retrying."""
+        return self.started and self._idle.is_set() and self.driver.condition.state is State.FAILED
+
+    async def adopt(self) -> None:
+        """Check whether the resource was already running before this agent started."""
+        self.adopted = await self.driver.adopt()
+
+    async def prepare(self) -> None:
+        """Do the work that needs no permit. Failures are only logged, because the start repeats this work."""
+        if not self.prepared:
+            self.prepared = True
+            try:
+                await self.driver.prepare()
+            except HasysError as e:
+                log.info("%s: %s", self.resource.metadata.name, e)
+
+    def start(self) -> None:
+        """Start the driver, or start it again after it has given up."""
+        assert not self.stopping, "a unit that stops is not started again"
+        assert self._idle.is_set(), "it runs already"
+        self.started = True
+        self._began_at = anyio.current_time()
+        self._launch()
+
+    def replace(self, resource: Resource, driver: Driver) -> None:
+        """Switch to a driver created from a changed spec without stopping the resource."""
+        running = self.started and not self.has_given_up
+        self._scope.cancel()
+        driver.take_over(self.driver)
+        self.resource, self.driver = resource, driver
+        if running:
+            self._launch()
+
+    def stop(self, *, force: bool) -> None:
+        """Begin to stop the resource. A later call with ``force`` supersedes a graceful stop."""
+        if self.gone or (self.stopping and (self._force or not force)):
+            return
+        self._force = force
+        self.stopping = True
+        self._began_at = anyio.current_time()
+        if force:
+            self.driver.kill()
+        self._scope.cancel()
+        self._scope = anyio.CancelScope()
+        previous_done, self._idle = self._idle, anyio.Event()
+        self._tasks.start_soon(self._stop, self._scope, previous_done, self._idle)
+
+    def abandon(self) -> None:
+        """Cancel a stop in progress and leave the resource as it is."""
+        self._scope.cancel()
+
+    def _launch(self) -> None:
+        self._scope = anyio.CancelScope()
+        previous_done, self._idle = self._idle, anyio.Event()
+        self._tasks.start_soon(self._run, self.driver, self._scope, previous_done, self._idle)
+
+    async def _run(
+        self, driver: Driver, scope: anyio.CancelScope, previous_done: anyio.Event, done: anyio.Event
+    ) -> None:
+        await previous_done.wait()
+        with scope:
+            try:
+                await driver.run()
+            except HasysError as e:
+                driver.set_state(State.FAILED, str(e))
+            except Exception as e:
+                log.exception("%s: driver failed", self.resource.metadata.name)
+                driver.set_state(State.FAILED, f"internal error: {type(e).__name__}: {e}")
+        done.set()
+
+    async def _stop(self, scope: anyio.CancelScope, previous_done: anyio.Event, done: anyio.Event) -> None:
+        await previous_done.wait()
+        with scope:
+            await self._stop_until_gone()
+        done.set()
+
+    async def _stop_until_gone(self) -> None:
+        self.driver.set_state(State.STOPPING)
+        delay = MIN_STOP_RETRY_SECONDS
+        while True:
+            try:
+                await self.driver.stop(force=self._force)
+                break
+            except HasysError as e:
+                self.driver.set_state(State.STOPPING, str(e))
+            except Exception as e:
+                log.exception("%s: driver failed to stop", self.resource.metadata.name)
+                self.driver.set_state(State.STOPPING, f"internal error: {type(e).__name__}: {e}")
+            await anyio.sleep(delay)
+            delay = min(delay * 2, MAX_STOP_RETRY_SECONDS)
+        self.gone = True
+        if (self.started or self.adopted) and not self._force:
+            self.driver.context.record_event("ResourceStopped", "", took=self.elapsed)
+        self.driver.set_state(State.STOPPED)
+        self.driver.context.on_change()

@@ -1,0 +1,164 @@
+"""Track and kill the processes of a resource, including their forks, with cgroup v2.
+
+The agent runs in ``<mount>/hasys.<instance>/agent``, and each resource in ``.../groups/<group>/<resource>``. The file
+names come from Documentation/admin-guide/cgroup-v2.rst in Linux. ``cgroup.kill`` exists since Linux 5.14.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import Iterator
+from glob import glob
+from pathlib import Path
+
+import anyio
+
+from hasys.linux import cgroup
+from hasys.linux.procfs import stat
+from hasys.resources.driver import PermanentError, TemporaryError
+
+AGENT_DIR = "agent"
+GROUPS_DIR = "groups"
+REPLICAS_DIR = "copies"
+"""The directory for replica processes, ``copies/<group>/<resource>``.
+
+They keep running while the group is elsewhere.
+"""
+KILL_TIMEOUT_SECONDS = 5.0
+"""The time that killed processes may take to exit before they are reported as the blocker."""
+HUNG_AFTER_SECONDS = 1.0
+"""The time within which a killed process exits if its disk responds."""
+
+
+def find_mount(mounts: Path = cgroup.MOUNTS) -> Path:
+    """Return the mount point of the cgroup2 file system. Raise :class:`PermanentError` if there is none."""
+    if mount_point := cgroup.mount_point(mounts):
+        return mount_point
+    raise PermanentError("cgroup2 is not mounted: boot with systemd.unified_cgroup_hierarchy=1")
+
+
+def node_cgroup_path(instance: str) -> Path:
+    """Return the directory that holds the cgroups of one node."""
+    return cgroup.node_path(find_mount(), instance)
+
+
+class Cgroup:
+    """A directory of the cgroup file system. Its operations touch only kernel memory and do not block."""
+
+    external_paths: tuple[str, ...] = ()
+    """The external cgroups of a :class:`CompositeCgroup`. A plain cgroup has none."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    @property
+    def procs_file(self) -> Path:
+        return self.path / "cgroup.procs"
+
+    def create(self) -> None:
+        """Create the cgroup and its parents. Raise :class:`PermanentError` if the kernel refuses."""
+        try:
+            self.path.mkdir(parents=True, exist_ok=True)
+        except OSError as e:
+            raise PermanentError(f"cgroup {self.path}: {e.strerror}: run as root with a writable cgroup2") from None
+
+    def join(self) -> None:
+        """Move this process into the cgroup."""
+        self.create()
+        try:
+            self.procs_file.write_text("0")
+        except OSError as e:
+            raise PermanentError(f"cgroup {self.path}: cannot join: {e.strerror}") from None
+
+    def pids(self) -> list[int]:
+        """Return the processes in the cgroup and its descendants, as seen from our PID namespace."""
+        return cgroup.processes(self.path)
+
+    def is_populated(self) -> bool:
+        """Return whether the cgroup or a descendant contains a process. A missing directory contains none."""
+        return cgroup.is_populated(self.path)
+
+    def is_alive(self) -> bool:
+        """Return whether any process in the cgroup or its descendants can still execute an instruction.
+
+        A killed process that hangs in the kernel on an unresponsive disk cannot. The guard applies the same test before
+        it releases a group.
+        """
+        return cgroup.has_live_processes(self.path)
+
+    def kill(self) -> None:
+        """Send SIGKILL to every process in the cgroup and its descendants, including stopped and forking ones."""
+        cgroup.kill(self.path)
+
+    async def destroy(self, timeout: float = KILL_TIMEOUT_SECONDS, *, allow_hung_after: float = math.inf) -> None:
+        """Kill processes until none is left, then remove the directories.
+
+        Raise :class:`TemporaryError` with the remaining processes after ``timeout`` seconds. After ``allow_hung_after``
+        seconds, return as soon as :meth:`is_alive` is false. That is not sufficient for a caller that is about to start
+        something on the same files.
+
+        The method polls with increasing delays, because cgroup.events signals changes only through POLLPRI, which event
+        loops do not support.
+        """
+        started_at = anyio.current_time()
+        delay = 0.0005
+        while self.is_populated():
+            self.kill()
+            if anyio.current_time() >= started_at + allow_hung_after and not self.is_alive():
+                return
+            if anyio.current_time() >= started_at + timeout:
+                raise TemporaryError(
+                    f"killed, but still there: {', '.join(_describe_processes(self.pids())) or 'unknown process'}"
+                )
+            await anyio.sleep(delay)
+            delay = min(delay * 2, 0.05)
+        self.remove()
+
+    def remove(self) -> None:
+        """Remove the directory and its descendants, except those that contain processes."""
+        cgroup.remove(self.path)
+
+    def children(self) -> Iterator[Cgroup]:
+        """Yield the direct children of the cgroup."""
+        try:
+            names = sorted(entry.name for entry in os.scandir(self.path) if entry.is_dir())
+        except OSError:
+            return
+        for name in names:
+            yield Cgroup(self.path / name)
+
+
+class CompositeCgroup(Cgroup):
+    """One of our cgroups, together with those in which another service (Docker, libvirt) runs the same program.
+
+    ``external_paths`` may contain wildcards. The processes in those cgroups are killed, but the cgroups are never
+    created or removed.
+    """
+
+    def __init__(self, path: Path, external_paths: tuple[str, ...]) -> None:
+        super().__init__(path)
+        self.external_paths = external_paths
+
+    def _members(self) -> list[Cgroup]:
+        return [Cgroup(self.path), *(Cgroup(Path(path)) for pattern in self.external_paths for path in glob(pattern))]
+
+    def pids(self) -> list[int]:
+        return [pid for member in self._members() for pid in member.pids()]
+
+    def is_populated(self) -> bool:
+        return any(member.is_populated() for member in self._members())
+
+    def is_alive(self) -> bool:
+        return any(member.is_alive() for member in self._members())
+
+    def kill(self) -> None:
+        for member in self._members():
+            member.kill()
+
+
+def _describe_processes(pids: list[int]) -> Iterator[str]:
+    """Yield a description such as ``process 123 (postgres, state D)`` for each of the first five processes."""
+    for pid in pids[:5]:
+        if info := stat(pid):
+            yield f"process {pid} ({info.name}, state {info.state})"

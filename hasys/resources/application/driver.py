@@ -1,0 +1,78 @@
+"""Create the drivers for Application and Database resources.
+
+An Application is a program that runs while this node holds the group. It is restarted in place before a failover is
+attempted. A Database works the same way, but is always started, stopped and checked by commands, and has the settings
+that a database needs.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+from hasys.resources import spec_defaults
+from hasys.resources.application import postmaster_pid
+from hasys.resources.application.foreground import ForegroundService
+from hasys.resources.application.scripted import ScriptConfig, ScriptedService
+from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.supervision import SupervisedDriver, command_fingerprint
+from hasys.resources.driver import DriverContext
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+
+def create_application_driver(
+    context: DriverContext, spec: pb.ApplicationSpec, paths: ServicePaths
+) -> SupervisedDriver:
+    """Return the driver for an Application, which is either a foreground process or a set of scripts."""
+    if spec.HasField("run"):
+        fingerprint = command_fingerprint(pb.ApplicationSpec(run=spec.run))
+        return SupervisedDriver(
+            context, ForegroundService(replace(paths, fingerprint=fingerprint), spec.run), spec.restart
+        )
+    return _create_scripted_driver(context, spec, paths, (spec.start, spec.stop, spec.status))
+
+
+def create_database_driver(context: DriverContext, spec: pb.DatabaseSpec, paths: ServicePaths) -> SupervisedDriver:
+    """Return the driver for a Database."""
+    start, stop, status = (_database_script(spec, action) for action in ("start", "stop", "status"))
+    return _create_scripted_driver(
+        context, spec, paths, (start, stop, status), cleanup=lambda: _remove_stale_pid_file(spec)
+    )
+
+
+def _create_scripted_driver(
+    context: DriverContext,
+    spec: pb.ApplicationSpec | pb.DatabaseSpec,
+    paths: ServicePaths,
+    scripts: tuple[pb.Script, pb.Script, pb.Script],
+    cleanup: Callable[[], None] = lambda: None,
+) -> SupervisedDriver:
+    start, stop, status = scripts
+    config = ScriptConfig(
+        start,
+        stop if stop.command else None,
+        status if status.command else None,
+        spec_defaults.seconds(spec, "check_interval"),
+        spec_defaults.seconds(spec.restart, "start_time"),
+        cleanup,
+    )
+    fingerprint = command_fingerprint(pb.ApplicationSpec(start=start, stop=stop, status=status))
+    return SupervisedDriver(context, ScriptedService(replace(paths, fingerprint=fingerprint), config), spec.restart)
+
+
+def _database_script(spec: pb.DatabaseSpec, action: str) -> pb.Script:
+    """Return the start, stop or status script of a Database, with the settings that all three share."""
+    command: Sequence[str] = getattr(spec, action)
+    script = pb.Script(command=command, user=spec.user, working_directory=spec.working_directory, env=dict(spec.env))
+    script.timeout.FromNanoseconds(int(spec_defaults.seconds(spec, f"{action}_timeout") * 1e9))
+    return script
+
+
+def _remove_stale_pid_file(spec: pb.DatabaseSpec) -> None:
+    directory = postmaster_pid.data_directory(spec.start, spec.env)
+    if directory and postmaster_pid.remove_if_stale(os.path.join(spec.working_directory or "/", directory)):
+        log.info("%s/postmaster.pid named a process of another machine: removed", directory)

@@ -1,0 +1,66 @@
+"""Detect processes of a resource that run outside its cgroup, where a fence would not kill them."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from fnmatch import fnmatchcase
+from pathlib import Path
+
+from hasys.resources.application.cgroup import Cgroup, find_mount
+from hasys.resources.driver import ResourceInstance
+
+PROC = Path("/proc")
+MAX_LISTED = 3
+NODE_CGROUP_PATTERN = "/hasys.*"
+"""The cgroups that some guard fences: this node's, or those of another node on this machine with a group of the same
+name.
+"""
+
+
+def describe_escaped(instance: ResourceInstance, cgroup: Cgroup, pipe: Path) -> str:
+    """Describe the processes that have escaped from the cgroup, or return "" if there are none.
+
+    Processes are recognized by what they inherit: the environment that hasys sets, or the output ``pipe``. A process
+    that a daemon starts on request inherits neither.
+    """
+    mount = find_mount()
+    external = tuple(f"/{os.path.relpath(path, mount)}" for path in cgroup.external_paths)
+    escaped = [
+        f"process {pid} ({name}) in {location}"
+        for pid, name, location in _find_descendants(instance, str(pipe))
+        if not _is_below_any(location, (NODE_CGROUP_PATTERN, *external))
+    ]
+    if escaped:
+        return f"{', '.join(escaped[:MAX_LISTED])}: name that cgroup in runsIn"
+    if not cgroup.is_populated():
+        return "no process is in its cgroup: if somebody else runs it (Docker, libvirt), name that cgroup in runsIn"
+    return ""
+
+
+def _is_below_any(path: str, patterns: tuple[str, ...]) -> bool:
+    return any(fnmatchcase(path, pattern) or fnmatchcase(path, f"{pattern}/*") for pattern in patterns)
+
+
+def _find_descendants(instance: ResourceInstance, pipe: str) -> Iterator[tuple[int, str, str]]:
+    """Yield the PID, name and cgroup of every process that originates from this resource."""
+    markers = {
+        f"HASYS_{key}={value}".encode() for key, value in (("GROUP", instance.group), ("RESOURCE", instance.name))
+    }
+    for proc_dir in PROC.iterdir():
+        if proc_dir.name.isdecimal():
+            with suppress(OSError):  # The process has exited.
+                if markers <= set((proc_dir / "environ").read_bytes().split(b"\0")) or _writes_to_pipe(proc_dir, pipe):
+                    yield int(proc_dir.name), (proc_dir / "comm").read_text().strip(), _cgroup_of(proc_dir)
+
+
+def _writes_to_pipe(proc_dir: Path, pipe: str) -> bool:
+    outputs = (proc_dir / "fd" / number for number in ("1", "2"))
+    return any(os.readlink(file) == pipe for file in outputs if file.is_symlink())
+
+
+def _cgroup_of(proc_dir: Path) -> str:
+    """Return the path of the process in the unified cgroup hierarchy."""
+    lines = (proc_dir / "cgroup").read_text(errors="replace").splitlines()
+    return next((line[3:] for line in lines if line.startswith("0::")), "/")

@@ -1,0 +1,93 @@
+"""Run an Application that has ``run`` set, as a supervised foreground process."""
+
+from __future__ import annotations
+
+import signal
+
+import anyio
+
+from hasys.model.error_output import best_error_line
+from hasys.resources import spec_defaults
+from hasys.resources.application import output_files, process
+from hasys.resources.application.graceful_stop import terminate
+from hasys.resources.application.process import Process
+from hasys.resources.application.service import Service, ServiceExit, ServicePaths, build_command
+from hasys.v1 import objects_pb2
+
+
+class ForegroundService(Service):
+    """A service that consists of one foreground process.
+
+    The stop signal goes only to that process, and then to the processes that it leaves behind. A shell that wraps the
+    real program exits at once and does not forward the signal.
+    """
+
+    def __init__(self, paths: ServicePaths, run: objects_pb2.Run) -> None:
+        super().__init__(paths)
+        self._command = build_command(run, paths)
+        self._signal = spec_defaults.text(run, "stop_signal")
+        self._stop_timeout = spec_defaults.seconds(run, "stop_timeout")
+        self._process: Process | None = None
+        self._log_offset = 0
+        """The size of the log in bytes when the process was started."""
+
+    async def adopt(self) -> bool:
+        return self._attach() and self.paths.is_current(self.paths.load_record())
+
+    def take_over(self, previous: Service) -> None:
+        super().take_over(previous)
+        if isinstance(previous, ForegroundService):
+            self._process, previous._process = previous._process, None
+
+    async def start(self) -> None:
+        await self.stop_gracefully()  # Stop a process left from another epoch or command.
+        await self.paths.cgroup.destroy()
+        self._log_offset = output_files.file_size(self.log_file)
+        self._process = await process.start(self._command, self.paths.cgroup, self.output_pipe)
+        self.paths.save_record(pid=self._process.pid, started=self._process.start_ticks)
+        self.started_at = anyio.current_time()
+
+    async def wait_for_exit(self) -> ServiceExit:
+        assert self._process is not None, "nothing was started"
+        code = await self._process.wait()
+        return ServiceExit(self._describe_exit(code), code)
+
+    def _describe_exit(self, code: int | None) -> str:
+        """Describe how the process exited, with advice if it daemonized."""
+        if code == 0 and self.paths.cgroup.is_populated():
+            return "went to the background: `run` needs its foreground mode; or write start, stop and status"
+        detail = best_error_line(output_files.tail(self.log_file, self._log_offset)) if code and code > 0 else ""
+        return process.describe_exit(code) + (f": {detail}" if detail else "")
+
+    async def stop_gracefully(self) -> str:
+        if not self._attach():
+            return ""
+        assert self._process is not None
+        signum, deadline = process.parse_signal(self._signal), anyio.current_time() + self._stop_timeout
+        self._process.signal(signum)
+        with anyio.move_on_after(self._stop_timeout):
+            await self._process.wait()
+            if await terminate(self.paths.cgroup, signum, deadline - anyio.current_time()):
+                return ""
+        return f"did not end within {self._stop_timeout:g} s of {self._signal}: killed"
+
+    def _attach(self) -> bool:
+        """Attach to the process that was started last, even by an earlier agent, and return whether it still runs."""
+        if self._process is None:
+            record = self.paths.load_record()
+            pid, started = record.get("pid"), record.get("started")
+            if isinstance(pid, int) and isinstance(started, int):
+                self._process = process.adopt(pid, started, self.paths.cgroup)
+        return self._process is not None and not self._process.exited
+
+    async def stop(self, *, force: bool) -> str:
+        error = "" if force else await self.stop_gracefully()
+        if not (force or error):  # Stop what an exited process left behind.
+            await terminate(self.paths.cgroup, process.parse_signal(self._signal), self._stop_timeout)
+        if self._process is not None:
+            self._process.signal(signal.SIGKILL)  # It may be too new to have joined its cgroup.
+        await super().stop(force=True)
+        if self._process is not None:
+            await process.reap_killed(self._process)
+            self._process = None
+        return error

@@ -1,0 +1,54 @@
+"""Give the remaining processes of a program a chance to exit before they are killed.
+
+The signal goes to processes whose parent is not in the cgroup, such as a daemon or the child of a shell that has
+exited. Those are responsible for their own children. Children are signalled directly only if their parent ignores the
+signal, as mysqld_safe does.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from typing import NamedTuple
+
+import anyio
+
+from hasys.linux.procfs import read_value
+from hasys.resources.application.cgroup import Cgroup
+
+DEFAULT_GRACE_SECONDS = 10.0
+"""The time between the stop signal and SIGKILL when no setting specifies one."""
+
+
+class _ProcessInfo(NamedTuple):
+    parent: int
+    accepts_signal: bool
+
+
+async def terminate(cgroup: Cgroup, signum: int, timeout: float) -> bool:
+    """Send the signal and wait for every process that does not ignore it. Return False on a timeout."""
+    deadline, signalled, delay = anyio.current_time() + timeout, set[int](), 0.0005
+    while (procs := _live_processes(cgroup, signum)) and any(proc.accepts_signal for proc in procs.values()):
+        remaining = deadline - anyio.current_time()
+        if remaining <= 0:
+            return False
+        for pid, proc in procs.items():
+            if pid not in signalled and not (proc.parent in procs and procs[proc.parent].accepts_signal):
+                signalled.add(pid)
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signum)
+        await anyio.sleep(min(delay, remaining))
+        delay = min(delay * 2, 0.05)
+    return True
+
+
+def _live_processes(cgroup: Cgroup, signum: int) -> dict[int, _ProcessInfo]:
+    """Return the live processes of the cgroup, by PID."""
+    procs = {}
+    for pid in cgroup.pids():
+        status = dict(line.partition(":\t")[::2] for line in read_value(f"/proc/{pid}/status").splitlines())
+        if status.get("State", "Z")[0] not in "ZX":
+            # A blocked signal is not ignored: MySQL, for example, receives it with sigwait(3).
+            ignored = int(status["SigIgn"], 16) & ~int(status["SigBlk"], 16)
+            procs[pid] = _ProcessInfo(int(status["PPid"]), not ignored >> (signum - 1) & 1)
+    return procs

@@ -1,0 +1,56 @@
+"""Run a script to completion in a cgroup, with a timeout."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+from dataclasses import dataclass
+from pathlib import Path
+
+import anyio
+
+from hasys.resources.application import process
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.application.process import CommandSpec, Process
+
+
+@dataclass(frozen=True, slots=True)
+class ScriptResult:
+    """The outcome of a script. ``code`` is None if the script timed out and was killed."""
+
+    code: int | None
+    timeout: float
+
+    @property
+    def cause(self) -> str:
+        """A description of the outcome that can follow the name of the script in a message."""
+        return f"did not end within {self.timeout:g} s" if self.code is None else process.describe_exit(self.code)
+
+
+async def run(
+    command: CommandSpec, cgroup: Cgroup, pipe: Path, timeout: float, *, keep_children: bool = False
+) -> ScriptResult:
+    """Run the command in ``cgroup`` with its output going to ``pipe``.
+
+    If ``keep_children`` is true and the script exits by itself, the processes that it leaves behind keep running.
+    Cancellation kills the script. Raise ``PermanentError`` or ``TemporaryError`` if it cannot be started.
+    """
+    child = await process.start(command, cgroup, pipe)
+    try:
+        with anyio.move_on_after(timeout) as scope:
+            await child.wait()
+    finally:
+        if not child.exited or not keep_children:
+            await _kill_script(child, cgroup)
+    return ScriptResult(None if scope.cancelled_caught else child.code, timeout)
+
+
+async def _kill_script(child: Process, cgroup: Cgroup) -> None:
+    """Kill a script and everything that it started in its process group and cgroup."""
+    with anyio.CancelScope(shield=True):
+        with contextlib.suppress(ProcessLookupError):
+            if not child.exited:  # Otherwise the process group ID may have been reused.
+                os.killpg(child.pid, signal.SIGKILL)
+        await cgroup.destroy()
+        await child.wait()

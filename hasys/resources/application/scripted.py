@@ -1,0 +1,296 @@
+"""Run a service that daemonizes and is controlled by start, stop and status scripts."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import anyio
+from anyio import to_thread
+
+from hasys.linux import cgroup
+from hasys.model.error_output import best_error_line
+from hasys.model.errors import HasysError
+from hasys.model.readiness import is_not_ready
+from hasys.resources import spec_defaults
+from hasys.resources.application import output_files, process, script_runner
+from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, terminate
+from hasys.resources.application.service import (
+    Service,
+    ServiceExit,
+    ServicePaths,
+    ServiceStatus,
+    StartFailed,
+    build_command,
+)
+from hasys.resources.driver import PermanentError, State, TemporaryError
+from hasys.v1 import objects_pb2
+
+EXIT_NOT_RUNNING = 7
+"""The exit status of a stop script that found nothing to stop (LSB, "Init Script Actions")."""
+CLEANUP_TIMEOUT_SECONDS = 5.0
+"""The timeout for the cleanup before a start, which may block on a disk."""
+MAX_POLL_SECONDS = 1.0
+"""The longest interval between status checks of a service that is starting or stopping."""
+EXEC_FAILURE_CODES = (126, 127)
+"""The exit statuses of a shell that could not run its command. They say nothing about the service."""
+
+
+@dataclass(frozen=True, slots=True)
+class ScriptConfig:
+    """The scripts and timing of a scripted service, from its manifest."""
+
+    start: objects_pb2.Script
+    stop: objects_pb2.Script | None
+    status: objects_pb2.Script | None
+    interval: float
+    """The interval in seconds between runs of the status script."""
+    start_time: float
+    """The time in seconds after a start during which a failed status check is tolerated."""
+    cleanup: Callable[[], None] = lambda: None
+    """A function that removes files left by a crashed machine that would break the start. It may block."""
+
+
+@dataclass(frozen=True, slots=True)
+class _ScriptFailure:
+    """The result of a script that did not succeed."""
+
+    cause: str
+    code: int | None
+    is_starting: bool
+
+    @property
+    def means_stopped(self) -> bool:
+        """Whether this result of a status script means that the service is definitely not running."""
+        return self.code is not None and self.code not in EXEC_FAILURE_CODES and not self.is_starting
+
+
+NO_STATUS_SCRIPT = _ScriptFailure("", None, is_starting=False)
+"""The status result of a service that has no status script."""
+
+
+def _starting_message(failure: _ScriptFailure) -> str:
+    return f"it will serve by itself ({failure.cause})"
+
+
+class ScriptedService(Service):
+    """A service that is controlled by scripts.
+
+    The processes that the start script leaves running belong to the service's cgroup. Without a status script, the
+    service counts as dead when that cgroup was populated and becomes empty.
+    """
+
+    CGROUP_POLL_SECONDS = 0.5
+    """The interval between checks of the cgroup when there is no status script."""
+
+    def __init__(self, paths: ServicePaths, config: ScriptConfig) -> None:
+        super().__init__(paths)
+        self._config = config
+        self._had_processes = False
+        self._starting_since = 0.0
+
+    async def adopt(self) -> bool:
+        record = self.paths.load_record()
+        self._had_processes = self.paths.cgroup.is_populated()
+        return record.get("script") == "started" and self.paths.is_current(record)
+
+    def take_over(self, previous: Service) -> None:
+        super().take_over(previous)
+        self._had_processes = self.paths.cgroup.is_populated()
+
+    # ------------------------------------------------------------ start
+    async def start(self) -> None:
+        deadline = anyio.current_time() + spec_defaults.seconds(self._config.start, "timeout")
+        record = self.paths.load_record()
+        in_progress = record.get("script") == "starting" and self.paths.is_current(record)  # By an earlier agent.
+        if not (in_progress and await self._wait_until_up(deadline)):
+            await self._run_start_script(deadline)
+        self.paths.save_record(script="started")
+        self._had_processes = self.paths.cgroup.is_populated()
+        self.started_at = anyio.current_time()
+        self.status = ServiceStatus()
+
+    async def _run_start_script(self, deadline: float) -> None:
+        clean = await self._stop_remnants()
+        with anyio.move_on_after(CLEANUP_TIMEOUT_SECONDS):
+            await to_thread.run_sync(self._config.cleanup, abandon_on_cancel=True)
+        self.paths.save_record(script="starting")
+        try:
+            # A start script must not be interrupted with its work half done. Its own timeout bounds it.
+            with anyio.CancelScope(shield=True):
+                failure = await self._run_script(self._config.start, "start")
+        except HasysError:  # The script never ran.
+            self._record_failed_start(clean)
+            raise
+        if failure is not None and not await self._wait_until_up(deadline):
+            if failure.code is None:
+                raise StartFailed(f"{failure.cause}: it must return once the service runs")
+            self._record_failed_start(clean)
+            raise StartFailed(failure.cause, failure.code)
+
+    async def _wait_until_up(self, deadline: float) -> bool:
+        """Return whether the service comes up even though the start script is no longer waiting for it.
+
+        For example, pg_ctl gives up after a minute while the database continues its recovery. The service has until
+        ``deadline``, as long as the status script reports that it is starting.
+        """
+        while self._config.status is not None and self.paths.cgroup.is_populated() and anyio.current_time() < deadline:
+            failure = await self._run_script(self._config.status, "status")
+            if failure is None or not failure.is_starting:
+                return failure is None
+            self._set_status(State.STARTING, _starting_message(failure))
+            await anyio.sleep(min(self._config.interval, MAX_POLL_SECONDS))
+        return False
+
+    async def _stop_remnants(self) -> bool:
+        """Stop whatever remains of an earlier start, and return whether it has certainly stopped."""
+        stopped, pids = True, self.paths.cgroup.pids()
+        try:
+            await self.stop_gracefully()
+        except TemporaryError:
+            stopped = False
+        await self.paths.cgroup.destroy()
+        await process.wait_until_reaped(pids)
+        return stopped
+
+    def _record_failed_start(self, clean: bool) -> None:
+        if clean:
+            self.paths.save_record(script="failed")
+
+    # ------------------------------------------------------------ monitoring
+    async def wait_for_exit(self) -> ServiceExit:
+        while True:
+            if self._config.status is None:
+                await anyio.sleep(self.CGROUP_POLL_SECONDS)
+                if self._had_processes and not self.paths.cgroup.is_populated():
+                    return ServiceExit("no process of it is left")
+                continue
+            await anyio.sleep(self._config.interval)
+            result = await self._check_status(self._config.status)
+            if result is not None:
+                return result
+
+    async def _check_status(self, status: objects_pb2.Script) -> ServiceExit | None:
+        """Run the status script once. Return the exit if the service has died, or None otherwise."""
+        failure = await self._run_script(status, "status")
+        if failure is None:
+            self._set_status(State.RUNNING)
+            return None
+        now = anyio.current_time()
+        if self.status.state is State.RUNNING:
+            self._starting_since = now
+        result = self._evaluate_failure(failure, now)
+        if result is None:
+            self._set_status(State.STARTING, _starting_message(failure) if failure.is_starting else failure.cause)
+        return result
+
+    def _evaluate_failure(self, failure: _ScriptFailure, now: float) -> ServiceExit | None:
+        """Return the exit that a failed status check implies, or None if the service may still be starting."""
+        dead = ServiceExit(failure.cause, failure.code)
+        if self._had_processes and not self.paths.cgroup.is_populated():
+            return dead
+        if now < self.started_at + self._config.start_time:
+            return None
+        if not failure.is_starting:
+            return dead
+        timeout = spec_defaults.seconds(self._config.start, "timeout")
+        if now < self._starting_since + timeout:
+            return None
+        return ServiceExit(f"{failure.cause}: for longer than {timeout:g} s, which its start may take", failure.code)
+
+    def _set_status(self, state: State, message: str = "") -> None:
+        if self.status != ServiceStatus(state, message):
+            self.status = ServiceStatus(state, message)
+            self.on_change()
+
+    # ------------------------------------------------------------ stop
+    async def stop(self, *, force: bool) -> str:
+        """Stop the service, and return a description of any problem.
+
+        A stop script may return before the service has exited (apachectl, Tomcat's shutdown.sh). The service then gets
+        the rest of the script's timeout, and a signal in case the script never reached it.
+        """
+        timeout = spec_defaults.seconds(self._config.stop, "timeout") if self._config.stop else DEFAULT_GRACE_SECONDS
+        deadline = anyio.current_time() + timeout
+        error = "" if force else await self.stop_gracefully()
+        if not force and not error:
+            await self._wait_for_shutdown(timeout / 2)
+        if not force and not await terminate(self.paths.cgroup, signal.SIGTERM, deadline - anyio.current_time()):
+            error = error or f"did not end within {timeout:g} s: killed"
+        await super().stop(force=True)
+        return error
+
+    async def stop_gracefully(self) -> str:
+        record = self.paths.load_record()
+        if self._config.stop is None or not record:
+            return ""
+        try:
+            failure = await self._run_script(self._config.stop, "stop")
+        except PermanentError as e:
+            failure = _ScriptFailure(f"stop script: {e}", None, is_starting=False)
+        if failure is None:
+            return ""
+        if self.paths.cgroup.is_populated():
+            return failure.cause  # The remaining processes are killed.
+        if (
+            self._had_processes
+            or record.get("script") == "failed"
+            or failure.code == EXIT_NOT_RUNNING
+            or await self._reports_stopped()
+        ):
+            return ""
+        raise TemporaryError(f"{failure.cause}; nothing else is known to stop it")
+
+    async def _wait_for_shutdown(self, timeout: float) -> None:
+        """Wait while the service still reports that it runs, or while it has processes in an external cgroup.
+
+        A service that is shutting down must not be told a second time. For a virtual machine, a signal to its emulator
+        would be a power cut.
+        """
+        with anyio.move_on_after(timeout):
+            while self._config.stop is not None and self.paths.cgroup.is_populated():
+                if (
+                    not any(map(cgroup.is_populated, self.paths.cgroup.external_paths))
+                    and not await self._reports_running()
+                ):
+                    return
+                await anyio.sleep(min(self._config.interval, MAX_POLL_SECONDS))
+
+    async def _reports_running(self) -> bool:
+        """Return whether the status script reports that the service is running or starting."""
+        failure = (
+            await self._run_script(self._config.status, "status")
+            if self._config.status is not None
+            else NO_STATUS_SCRIPT
+        )
+        return failure is None or failure.is_starting
+
+    async def _reports_stopped(self) -> bool:
+        """Return whether the status script reports that the service is not running."""
+        if self._config.status is None:
+            return False
+        try:
+            failure = await self._run_script(self._config.status, "status")
+        except HasysError:
+            return False
+        return failure is not None and failure.means_stopped
+
+    async def _run_script(self, script: objects_pb2.Script, name: str) -> _ScriptFailure | None:
+        """Run a script to completion. Return None if it succeeded.
+
+        The processes that the start script leaves running become the service.
+        """
+        script_cgroup = self.paths.cgroup if name == "start" else self.paths.helper_cgroup
+        timeout = spec_defaults.seconds(script, "timeout")
+        offset = output_files.file_size(self.log_file)
+        result = await script_runner.run(
+            build_command(script, self.paths), script_cgroup, self.output_pipe, timeout, keep_children=name == "start"
+        )
+        if result.code == 0:
+            return None
+        text = output_files.tail(self.log_file, offset)
+        detail = best_error_line(text) if result.code is not None else ""
+        cause = f"{name} script{'' if result.code is None else ':'} {result.cause}{': ' + detail if detail else ''}"
+        is_starting = name == "status" and is_not_ready(script.command, result.code, text)
+        return _ScriptFailure(cause, result.code, is_starting)

@@ -1,0 +1,180 @@
+"""Supervise a service: start it, watch it, restart it in place, and eventually give up."""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass
+
+import anyio
+from anyio import to_thread
+from google.protobuf.message import Message
+
+from hasys.model.errors import HasysError
+from hasys.resources import spec_defaults
+from hasys.resources.application import output_files
+from hasys.resources.application.escaped_processes import describe_escaped
+from hasys.resources.application.process import LOOKUP_TIMEOUT_SECONDS
+from hasys.resources.application.service import Service, ServiceExit, StartFailed
+from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State
+from hasys.v1 import objects_pb2
+
+STABLE_RUN_SECONDS = 60.0
+"""The run time after which earlier failures are forgotten, unless ten times the start time is longer.
+
+The retry limit is meant for a program that does not come up, not for one that dies once a week.
+"""
+
+
+@dataclass(slots=True)
+class RestartPolicy:
+    """The restart limit and the count of consecutive failures. Durations are in seconds."""
+
+    retries: int
+    start_time: float
+    backoff: float
+    used: int = 0
+
+    @property
+    def stable_after(self) -> float:
+        return max(STABLE_RUN_SECONDS, 10 * self.start_time)
+
+    @property
+    def restarts_text(self) -> str:
+        """The number of restarts used, as text for a message."""
+        return f"{self.used} restart{'' if self.used == 1 else 's'}"
+
+    def record_failure(self, ran_for: float) -> float | None:
+        """Record an exit after ``ran_for`` seconds. Return the delay before a restart, or None if no retries remain.
+
+        The first restart is immediate, and each later one waits for ``backoff``.
+        """
+        if ran_for >= self.stable_after:
+            self.used = 0
+        if self.used >= self.retries:
+            return None
+        self.used += 1
+        return 0.0 if self.used == 1 else self.backoff
+
+
+class SupervisedDriver(Driver):
+    """A driver that keeps a :class:`Service` running."""
+
+    def __init__(self, context: DriverContext, service: Service, restart: objects_pb2.Restart) -> None:
+        super().__init__(context)
+        self._service = service
+        self._service.on_change = self._report
+        self._start_time_passed = False
+        """Whether the service has stayed up for its start time."""
+        self._escaped = ""
+        """A description of the service's processes that a fence cannot reach."""
+        self._policy = RestartPolicy(
+            retries=spec_defaults.retries(restart),
+            start_time=spec_defaults.seconds(restart, "start_time"),
+            backoff=spec_defaults.seconds(restart, "backoff"),
+        )
+
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        cgroup = self._service.paths.cgroup
+        return tuple(CgroupTarget(path) for path in (str(cgroup.path), *cgroup.external_paths))
+
+    async def adopt(self) -> bool:
+        return await self._service.adopt()
+
+    def can_take_over(self, previous: Driver) -> bool:
+        return (
+            isinstance(previous, SupervisedDriver)
+            and previous._service.paths.fingerprint == self._service.paths.fingerprint
+        )
+
+    def take_over(self, previous: Driver) -> None:
+        super().take_over(previous)
+        if isinstance(previous, SupervisedDriver):
+            self._service.take_over(previous._service)
+
+    async def run(self) -> None:
+        self._policy.used = 0
+        running = await self._service.adopt()
+        while True:
+            try:
+                result = await (self._watch() if running else self._start_and_watch())
+            except PermanentError as e:  # A restart cannot fix a missing command or user.
+                self.set_state(State.FAILED, str(e))
+                return
+            running = False
+            ran_for = max(0.0, anyio.current_time() - self._service.started_at)
+            delay = self._policy.record_failure(ran_for)
+            output_tail = output_files.tail(self._service.log_file)
+            if delay is None:
+                self.set_state(State.FAILED, self._give_up_message(result), exit_code=result.code, output=output_tail)
+                return
+            count = self.condition.restarts + 1
+            message = f"{result.cause}: restart {self._policy.used} of {self._policy.retries}"
+            self.set_state(State.STARTING, message, restarts=count, exit_code=result.code, output=output_tail)
+            self.context.record_event("ResourceRestarted", message)
+            await anyio.sleep(delay)
+
+    def kill(self) -> None:
+        self._service.paths.cgroup.kill()
+
+    async def stop(self, *, force: bool) -> None:
+        error = await self._service.stop(force=force)
+        if error:
+            self.context.record_event("StopFailed", error)
+
+    async def _start_and_watch(self) -> ServiceExit:
+        """Start the service and wait until it exits or fails to start."""
+        self.set_state(State.STARTING, self.condition.message)
+        await self.context.wait_for_permit()
+        self._service.started_at = anyio.current_time()
+        try:
+            await self._service.start()
+        except StartFailed as e:
+            return ServiceExit(str(e), e.code)
+        except PermanentError:
+            raise
+        except HasysError as e:  # For example, fork failed or an old process will not die.
+            return ServiceExit(str(e))
+        return await self._watch()
+
+    async def _watch(self) -> ServiceExit:
+        """Wait until the service exits. Report it as running once it has stayed up for its start time."""
+        self._start_time_passed = False
+        remaining = self._service.started_at + self._policy.start_time - anyio.current_time()
+        if remaining > 0:
+            with anyio.move_on_after(remaining):
+                return await self._service.wait_for_exit()
+        self._start_time_passed = True
+        await self._check_for_escaped()
+        self._report()
+        return await self._service.wait_for_exit()
+
+    def _report(self) -> None:
+        """Update the condition from the status that the service reports."""
+        status = self._service.status
+        message = "; ".join(filter(None, (status.message, self._escaped if self._start_time_passed else "")))
+        self.set_state(status.state if self._start_time_passed else State.STARTING, message)
+
+    async def _check_for_escaped(self) -> None:
+        """Report in advance any process that a fence could not kill."""
+        paths = self._service.paths
+        if not self._service.inherits_environment:
+            return
+        with anyio.move_on_after(LOOKUP_TIMEOUT_SECONDS):  # Reading /proc may block for a process whose disk hangs.
+            args = paths.instance, paths.cgroup, output_files.pipe_path(paths.output_file())
+            escaped = await to_thread.run_sync(describe_escaped, *args, abandon_on_cancel=True)
+            if escaped and escaped != self._escaped:
+                self.context.record_event("NotFenceable", escaped)
+            self._escaped = escaped
+
+    def _give_up_message(self, result: ServiceExit) -> str:
+        if not self._policy.retries:
+            return result.cause
+        return f"{result.cause}: gave up after {self._policy.restarts_text}"
+
+
+def command_fingerprint(message: Message) -> str:
+    """Return a hash that changes when the commands change.
+
+    ``message`` must contain only the commands, and no limits, intervals or start order.
+    """
+    return hashlib.blake2b(message.SerializeToString(deterministic=True), digest_size=8).hexdigest()

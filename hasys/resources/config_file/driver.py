@@ -1,0 +1,247 @@
+"""Driver for ConfigFile resources, which keep a file such as /etc/my.cnf the same wherever the group runs.
+
+The content is kept in the store. The node that acquires the group writes the file before later resources start. An edit
+on that node is saved to the store, and the event names the node. Nothing happens on the other nodes, because nothing
+reads the file there. When hasys replaces content that a user wrote, it keeps a backup next to the file.
+
+If a check command is configured, content that the application would reject never spreads to other nodes. Discovering
+the problem after a failover would be too late.
+"""
+
+from __future__ import annotations
+
+import grp
+import logging
+import pwd
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import anyio
+from anyio import to_thread
+
+from hasys.model.error_output import best_error_line
+from hasys.model.errors import HasysError
+from hasys.resources import spec_defaults
+from hasys.resources.application import output_files, script_runner
+from hasys.resources.application.service import ServicePaths, build_command
+from hasys.resources.config_file.managed_file import (
+    FileOwnership,
+    FileSignature,
+    FileSnapshot,
+    ManagedFile,
+    SyncAction,
+    choose_action,
+    decode_losslessly,
+    digest,
+)
+from hasys.resources.driver import Driver, DriverContext, FenceTarget, PermanentError, State, TemporaryError
+from hasys.util.quarantine import Origin, Quarantine
+from hasys.v1 import api_pb2
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+POLL_SECONDS = 1.0
+"""The interval between checks of the file. An edit is processed once two consecutive checks agree."""
+
+RETRY_SECONDS = 10.0
+"""The delay before another attempt to save an edit to the store."""
+
+SaveFile = Callable[[api_pb2.SaveFileRequest], Awaitable[None]]
+CODECS = {pb.ConfigFileSpec.UTF8: "utf-8", pb.ConfigFileSpec.CP949: "cp949"}
+
+
+class ConfigFileDriver(Driver):
+    """The driver of a ConfigFile resource."""
+
+    def __init__(
+        self,
+        context: DriverContext,
+        resource: pb.ConfigFile,
+        paths: ServicePaths,
+        save: SaveFile,
+        quarantine: Quarantine | None = None,
+    ) -> None:
+        """Create the driver. ``save`` writes content to the store and raises ``HasysError`` on failure."""
+        super().__init__(context)
+        self._generation = resource.metadata.generation
+        self._spec = spec = resource.spec
+        self._paths = paths
+        self._save = save
+        self._quarantine = quarantine
+        self._file = ManagedFile(spec.path)
+        self._signature: FileSignature | None = None
+
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        return ()
+
+    async def adopt(self) -> bool:
+        return self._paths.is_current(self._paths.load_record())
+
+    def can_take_over(self, previous: Driver) -> bool:
+        return isinstance(previous, ConfigFileDriver) and previous._spec.path == self._spec.path
+
+    async def run(self) -> None:
+        await self.context.wait_for_permit()
+        adopted = await self.adopt()
+        try:
+            message = await self._reconcile(reload=adopted)
+        except HasysError as e:
+            if not adopted:
+                self.set_state(State.FAILED, str(e))
+                return
+            message = str(e)  # The application continues with the content it has read.
+        self._paths.save_record()
+        while True:
+            self.set_state(State.RUNNING, message)
+            message = await self._handle_next_edit(retry=bool(message))
+
+    async def stop(self, *, force: bool) -> None:
+        """Leave the file in place, because other programs on this machine may read it."""
+        self._paths.delete_record()
+
+    # ------------------------------------------------------------ synchronization with the store
+    async def _reconcile(self, *, reload: bool) -> str:
+        """Make the file match the store, or the store match the file, and return any remaining problem.
+
+        ``reload`` means that the application that reads the file is already running. Raise ``HasysError`` on failure.
+        """
+        desired = self._desired_content()
+        snapshot = await self._read_file()
+        if desired is None:
+            if snapshot.content is None:
+                raise PermanentError(
+                    f"{self._file.path} does not exist here, so there is no text to take: set spec.content"
+                )
+            await self._publish(snapshot.content)
+            return ""
+        action = choose_action(snapshot.digest, snapshot.written_digest, digest(desired))
+        # Edited while no agent was watching.
+        if action is SyncAction.PUBLISH and snapshot.content is not None and reload:
+            await self._validate_and_publish(snapshot.content)
+            return ""
+        if action is SyncAction.NOTHING:
+            await to_thread.run_sync(self._file.apply_ownership, self._desired_ownership())
+            await to_thread.run_sync(self._file.mark_as_written, desired)
+            return ""
+        await self._write(desired, keep_backup=action is not SyncAction.WRITE)
+        if not reload:
+            return ""
+        if error := await self._validate():
+            if snapshot.content is None:
+                return error
+            await self._roll_back(snapshot.content, desired, error)
+            return ""
+        return await self._run_script(self._spec.reload, "reload") if self._spec.HasField("reload") else ""
+
+    async def _write(self, desired: bytes, *, keep_backup: bool) -> None:
+        ownership = self._desired_ownership()
+        backup = await to_thread.run_sync(lambda: self._file.write(desired, ownership, keep_backup=keep_backup))
+        if backup is not None:
+            self.context.record_event("ConfigFileReplaced", f"{self._file.path} was edited on this node: see {backup}")
+            await to_thread.run_sync(self._register_backup, backup)
+
+    def _register_backup(self, backup: Path) -> None:
+        """List the replaced file in the quarantine. The file is safe already, so a failure must not stop the group."""
+        if self._quarantine is None:
+            return
+        instance, cause = (
+            self.context.instance,
+            "the file was edited on this node and replaced by the cluster's version",
+        )
+        try:
+            self._quarantine.forget(backup)  # The name was free, so an entry for it describes an earlier edit.
+            self._quarantine.register(
+                Origin("ConfigFile", instance.group, instance.name, str(self._file.path), cause), backup
+            )
+        except OSError as error:
+            log.warning("%s is not listed in the quarantine: %s", backup, error)
+
+    async def _roll_back(self, previous: bytes, rejected: bytes, error: str) -> None:
+        """Restore the previous content for all nodes. Raise ``HasysError`` if it could not be saved to the store."""
+        ownership = self._desired_ownership()
+        await to_thread.run_sync(lambda: self._file.write(previous, ownership, rejected=rejected))
+        self.context.record_event("ConfigFileRefused", f"{self._file.path}: {error}")
+        await self._publish(previous)
+
+    async def _validate_and_publish(self, content: bytes) -> None:
+        """Check an edit that was made while the application runs, then save it. Raise ``HasysError`` on failure."""
+        if error := await self._validate():
+            raise TemporaryError(error)
+        await self._publish(content)
+
+    async def _publish(self, content: bytes) -> None:
+        """Save ``content`` to the store. Raise ``HasysError`` on failure."""
+        text, codec = decode_losslessly(str(self._file.path), content)
+        encoding = next(encoding for encoding, name in CODECS.items() if name == codec)
+        instance = self.context.instance
+        await self._save(
+            api_pb2.SaveFileRequest(
+                node=instance.node, group=instance.group, name=instance.name, epoch=instance.epoch, generation=self._generation,
+                content=text, encoding=encoding,
+            )
+        )  # fmt: skip
+        await to_thread.run_sync(self._file.mark_as_written, content)
+
+    async def _handle_next_edit(self, *, retry: bool) -> str:
+        """Wait for an edit, process it, and return an error message or "".
+
+        ``retry`` means that the previous edit failed, so it is tried again after a delay even if the file is unchanged.
+        """
+        before, started_at = self._signature, anyio.current_time()
+        while before == self._signature or await self._read_signature() != self._signature:
+            await anyio.sleep(POLL_SECONDS)
+            self._signature = await self._read_signature()
+            if retry and anyio.current_time() >= started_at + RETRY_SECONDS:
+                break
+        try:
+            snapshot = await self._read_file()
+            if snapshot.content is None and (desired := self._desired_content()) is not None:
+                await self._write(desired, keep_backup=False)
+            elif snapshot.content is not None and snapshot.digest != snapshot.written_digest:
+                await self._validate_and_publish(snapshot.content)
+        except HasysError as e:
+            return f"the edit of {self._file.path} stays on this node: {e}"
+        return ""
+
+    async def _read_file(self) -> FileSnapshot:
+        """Return a snapshot of the file. The signature is taken first, so that every later change is noticed."""
+        self._signature = await self._read_signature()
+        return await to_thread.run_sync(self._file.read)
+
+    async def _read_signature(self) -> FileSignature | None:
+        """Return the signature of the file. A thread reads it, so that a hung file system cannot stall other groups."""
+        return await to_thread.run_sync(self._file.signature)
+
+    def _desired_content(self) -> bytes | None:
+        return self._spec.content.encode(CODECS[self._spec.encoding]) if self._spec.content else None
+
+    def _desired_ownership(self) -> FileOwnership:
+        """Return the owner and mode from the spec. Raise :class:`PermanentError` for an unknown user or group."""
+        spec = self._spec
+        try:
+            return FileOwnership(
+                uid=pwd.getpwnam(spec.owner).pw_uid if spec.owner else None,
+                gid=grp.getgrnam(spec.group).gr_gid if spec.group else None,
+                mode=int(spec.mode, 8) if spec.mode else None,
+            )
+        except KeyError as e:
+            raise PermanentError(f"{e.args[0]}: make it on this node, or correct spec.owner and spec.group") from None
+
+    async def _validate(self) -> str:
+        """Return why the check command rejects the file, or "" if it passes or no check is configured."""
+        return await self._run_script(self._spec.check, "check") if self._spec.HasField("check") else ""
+
+    async def _run_script(self, script: pb.Script, name: str) -> str:
+        """Run a script and return an error message, or "" on success."""
+        timeout = spec_defaults.seconds(script, "timeout")
+        pipe = output_files.pipe_path(self._paths.output_file())
+        try:
+            result = await script_runner.run(
+                build_command(script, self._paths), self._paths.helper_cgroup, pipe, timeout
+            )
+        except HasysError as e:
+            return f"{name}: {e}"
+        self._paths.outputs.drain(self._paths.output_file())
+        detail = best_error_line(output_files.tail(self._paths.output_file())) if result.code else ""
+        return "" if result.code == 0 else f"{name} {result.cause}{': ' + detail if detail else ''}"

@@ -1,0 +1,220 @@
+"""Read and replace a configuration file that both users and hasys edit.
+
+Decisions compare three versions: the current content, the content that hasys last wrote, and the desired content. The
+digest of the last write is stored in an extended attribute, so it lives exactly as long as the file.
+"""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import os
+import stat
+from contextlib import suppress
+from dataclasses import dataclass
+from enum import Enum
+from pathlib import Path
+
+from hasys.model.encodings import decode
+from hasys.model.errors import Refused
+from hasys.resources.driver import PermanentError
+from hasys.util.files import sync_directory, write_new
+
+DIGEST_XATTR = "trusted.hasys.written"
+"""The extended attribute that holds the digest of the content that hasys last wrote."""
+MAX_FILE_BYTES = 64 << 10
+"""The maximum size of a managed file."""
+BACKUP_SUFFIX = ".hasys-old"
+"""The suffix for the backup of a file that hasys replaced."""
+_NO_XATTR_ERRNOS = (errno.ENOTSUP, errno.ENODATA, errno.EPERM)
+
+
+FileSignature = tuple[int, int, int]
+"""The inode, modification time and size of a file. The signature differs after every change."""
+
+
+class SyncAction(Enum):
+    """The action that brings a file and the store into agreement."""
+
+    NOTHING = "nothing"
+    WRITE = "write"
+    """The file is unchanged since hasys wrote it, so the desired content is newer."""
+    PUBLISH = "share"
+    """A user edited the file and the desired content has not changed, so the edit becomes the desired content."""
+    BACK_UP_AND_WRITE = "set aside"
+    """A user edited the file and the desired content has changed too, so the edit is kept as a backup."""
+
+
+def choose_action(current: str, written: str, desired: str) -> SyncAction:
+    """Choose the action from three digests.
+
+    ``current`` is empty if the file does not exist, and ``written`` is empty if hasys never wrote it.
+    """
+    if current == desired:
+        return SyncAction.NOTHING
+    if current in ("", written):
+        return SyncAction.WRITE
+    return SyncAction.PUBLISH if desired == written else SyncAction.BACK_UP_AND_WRITE
+
+
+def digest(content: bytes) -> str:
+    return hashlib.sha256(content).hexdigest()
+
+
+def decode_losslessly(name: str, content: bytes) -> tuple[str, str]:
+    """Return the text and a codec that encodes it back to the same bytes. Raise :class:`Refused` if there is none."""
+    if not content:
+        raise Refused(f"{name} is empty")
+    with suppress(UnicodeDecodeError):
+        return content.decode("utf-8"), "utf-8"
+    decode(name, content)  # Raises a specific error if the encoding is neither.
+    with suppress(UnicodeDecodeError):
+        if (text := content.decode("cp949")).encode("cp949") == content:
+            return text, "cp949"
+    raise Refused(f"{name}: save it as UTF-8")
+
+
+@dataclass(frozen=True, slots=True)
+class FileSnapshot:
+    """The state of a file at one moment."""
+
+    content: bytes | None
+    """The content, or None if the file does not exist."""
+    written_digest: str
+    """The digest of the content that hasys last wrote, or "" if it wrote none."""
+
+    @property
+    def digest(self) -> str:
+        return "" if self.content is None else digest(self.content)
+
+
+@dataclass(frozen=True, slots=True)
+class FileOwnership:
+    """The owner and mode of a file. None keeps the existing value; a new file gets root and mode 0644."""
+
+    uid: int | None = None
+    gid: int | None = None
+    mode: int | None = None
+
+
+class ManagedFile:
+    """A managed file. Every method may block, and raises :class:`PermanentError` with a one-line message."""
+
+    def __init__(self, path: str) -> None:
+        self._configured_path = Path(path)
+
+    @property
+    def path(self) -> Path:
+        """The path with symbolic links resolved. On Debian /etc/mysql/my.cnf is a link, and it must remain one."""
+        return Path(os.path.realpath(self._configured_path))
+
+    def signature(self) -> FileSignature | None:
+        """Return the signature of the file, or None if the file does not exist."""
+        try:
+            info = self._configured_path.stat()
+        except OSError:
+            return None
+        return info.st_ino, info.st_mtime_ns, info.st_size
+
+    def read(self) -> FileSnapshot:
+        """Return the content of the file and the digest that hasys last wrote."""
+        path = self.path
+        try:
+            with open(os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK), "rb") as file:
+                info = os.fstat(file.fileno())
+                if not stat.S_ISREG(info.st_mode):
+                    raise PermanentError(f"{path} is no ordinary file")
+                content = file.read(MAX_FILE_BYTES + 1)
+                written = _read_digest(file.fileno())
+        except FileNotFoundError:
+            return FileSnapshot(None, "")
+        except OSError as e:
+            raise PermanentError(f"{path}: {e.strerror}") from None
+        if len(content) > MAX_FILE_BYTES:
+            raise PermanentError(f"{path} has more than {MAX_FILE_BYTES >> 10} KiB: too much for a file of settings")
+        return FileSnapshot(content, written)
+
+    def write(
+        self, content: bytes, ownership: FileOwnership, *, keep_backup: bool = False, rejected: bytes | None = None
+    ) -> Path | None:
+        """Replace the file atomically. Return the path of the backup if ``keep_backup`` is set.
+
+        ``rejected`` is content that hasys wrote and that must not be used. If it is given, the new content counts as a
+        user's edit of it.
+        """
+        path = self.path
+        temp_file = path.with_name(f".{path.name}.hasys-new")
+        try:
+            backup = _link_backup(path) if keep_backup else None
+            temp_file.unlink(missing_ok=True)
+            write_new(temp_file, content)
+            _apply_metadata(temp_file, path, ownership)
+            _write_digest(temp_file, digest(content if rejected is None else rejected))
+            temp_file.replace(path)
+            sync_directory(path.parent)
+        except OSError as e:
+            with suppress(OSError):
+                temp_file.unlink(missing_ok=True)
+            raise PermanentError(f"{path}: {e.strerror}") from None
+        return backup
+
+    def mark_as_written(self, content: bytes) -> None:
+        """Record ``content`` as written by hasys, provided that the file still has that content."""
+        if self.read().content == content:
+            _write_digest(self.path, digest(content))
+
+    def apply_ownership(self, ownership: FileOwnership) -> None:
+        """Set the owner and mode of the file."""
+        try:
+            _apply_metadata(self.path, self.path, ownership)
+        except OSError as e:
+            raise PermanentError(f"{self.path}: {e.strerror}") from None
+
+
+def _read_digest(fd: int) -> str:
+    try:
+        return os.getxattr(fd, DIGEST_XATTR).decode("ascii", "replace")
+    except OSError as e:
+        if e.errno in _NO_XATTR_ERRNOS:
+            return ""
+        raise
+
+
+def _write_digest(path: Path, value: str) -> None:
+    """Store the digest of a write. Without extended attributes, every difference counts as a user's edit.
+
+    Such content is therefore always backed up.
+    """
+    try:
+        os.setxattr(path, DIGEST_XATTR, value.encode())
+    except OSError as e:
+        if e.errno not in _NO_XATTR_ERRNOS:
+            raise
+
+
+def _apply_metadata(new: Path, old: Path, ownership: FileOwnership) -> None:
+    """Give ``new`` the owner, mode, labels and ACLs of ``old``, overridden by ``ownership``."""
+    try:
+        before = old.stat()
+        uid, gid, mode = before.st_uid, before.st_gid, stat.S_IMODE(before.st_mode)
+    except FileNotFoundError:
+        uid, gid, mode = 0, 0, 0o644
+    else:
+        for name in (attribute for attribute in os.listxattr(old) if attribute != DIGEST_XATTR) if new != old else ():
+            with suppress(OSError):  # This process may not be allowed to set it.
+                os.setxattr(new, name, os.getxattr(old, name))
+    os.chown(new, uid if ownership.uid is None else ownership.uid, gid if ownership.gid is None else ownership.gid)
+    os.chmod(new, mode if ownership.mode is None else ownership.mode)  # After chown, which clears mode bits.
+
+
+def _link_backup(path: Path) -> Path:
+    """Create a hard link to the file, which survives its replacement, and return the link's path."""
+    number = 1
+    while True:
+        backup = path.with_name(f"{path.name}{BACKUP_SUFFIX}{'' if number == 1 else number}")
+        try:
+            os.link(path, backup)
+        except FileExistsError:
+            number += 1
+        else:
+            return backup

@@ -1,0 +1,225 @@
+"""The interface between the reconciler and the resource drivers."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import ClassVar, TypeAlias
+
+from hasys.model.cluster_view import ResourceState
+from hasys.model.errors import HasysError
+
+State = ResourceState
+"""The resource states of the public API."""
+
+
+class PermanentError(HasysError):
+    """A failure that persists until someone changes the resource or the machine. The message says what to change."""
+
+
+class TemporaryError(HasysError):
+    """A failure that may resolve by itself, so the caller should retry."""
+
+
+@dataclass(frozen=True, slots=True)
+class AddressTarget:
+    """An address, without a prefix length, that the resource may add to an interface."""
+
+    interface: str
+    address: str
+
+
+@dataclass(frozen=True, slots=True)
+class CgroupTarget:
+    """The absolute path of a cgroup in which the resource may run processes."""
+
+    path: str
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class MountTarget:
+    """A device that the resource may mount, and its mount point. Both paths are absolute."""
+
+    device: str
+    point: str
+    number: str = field(default="", compare=False)
+    """The current ``major:minor`` of the device, or "" if the device does not exist."""
+    seq: int = field(default=0, compare=False)
+    """The kernel's disk sequence number, as in :class:`hasys.linux.disks.device.Disk`."""
+
+
+@dataclass(frozen=True, slots=True)
+class FuseTarget:
+    """A mount point at which a process of the resource may serve a FUSE file system."""
+
+    point: str
+
+
+@dataclass(frozen=True, slots=True)
+class SharedAddressTarget:
+    """A farm address that the resource may add to ``lo``, to serve a share of the clients on an interface.
+
+    The fields are those of :class:`hasys.guard.plan_entries.SharedEntry`.
+    """
+
+    interface: str
+    address: str
+    seed: int
+    sticky: bool = False
+    balanced: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class RelayTarget:
+    """A farm address that the resource may add to an interface and answer for there.
+
+    The fields are those of :class:`hasys.guard.plan_entries.RelayEntry`.
+    """
+
+    interface: str
+    address: str
+    multicast: bool = False
+
+
+FenceTarget: TypeAlias = AddressTarget | CgroupTarget | MountTarget | FuseTarget | SharedAddressTarget | RelayTarget
+"""Something that a resource may leave on the machine and that the guard must be able to undo."""
+
+
+@dataclass(frozen=True, slots=True)
+class ResourceCondition:
+    """The current status of a resource on this node."""
+
+    state: State = State.STOPPED
+    message: str = ""
+    """A single line for the user that explains the state or says what the resource is waiting for."""
+    restarts: int = 0
+    """The number of restarts in place since the last regular start."""
+    exit_code: int | None = None
+    """The exit status of the last process, or the negated signal number if a signal killed it."""
+    output: str = ""
+    """The end of the last process's output, if the process failed."""
+    servers: Mapping[str, str] = field(default_factory=dict)
+    """The servers behind a load balancer, each with the reason why it gets no new clients, or "" if it does."""
+    degraded: bool = False
+    """Whether the resource runs but may not be serving clients. ``message`` says why."""
+
+    def with_(self, **changes: object) -> ResourceCondition:
+        return replace(self, **changes)  # type: ignore[arg-type]
+
+
+@dataclass(frozen=True, slots=True)
+class ResourceInstance:
+    """The identity of a resource on one node under one assignment epoch."""
+
+    node: str
+    group: str
+    name: str
+    epoch: int
+
+
+@dataclass(frozen=True, slots=True)
+class DriverContext:
+    """The services that the reconciler provides to a driver."""
+
+    instance: ResourceInstance
+    wait_for_permit: Callable[[], Awaitable[None]]
+    """Wait until the guard permits this group to act under this epoch.
+
+    Await it immediately before every action that is visible to others.
+    """
+    on_change: Callable[[], None]
+    """Notify the reconciler that the condition has changed."""
+    record_event: Callable[..., None]
+    """Record an event, given its reason (hasys/model/events.py) and a one-line cause.
+
+    The optional ``took`` argument is the duration in seconds that the event measures.
+    """
+
+
+class Driver(ABC):
+    """The controller of one resource on one node under one epoch.
+
+    The caller runs at most one of :meth:`prepare`, :meth:`run` and :meth:`stop` at a time. Cancelling ``run`` leaves
+    the resource as it is. Only ``stop`` undoes it.
+    """
+
+    supports_flush: ClassVar[bool] = False
+    """Whether :meth:`flush` does any work."""
+    flush_timeout: ClassVar[float] = 10.0
+    """The time in seconds that a graceful stop waits for :meth:`flush`."""
+
+    def __init__(self, context: DriverContext) -> None:
+        self.context = context
+        self._condition = ResourceCondition()
+
+    @property
+    def condition(self) -> ResourceCondition:
+        return self._condition
+
+    @property
+    def can_keep_running(self) -> bool:
+        """Whether a stop killed the resource's users but failed to stop the resource, which is intact and usable
+        here.
+        """
+        return False
+
+    def set_state(self, state: State, message: str = "", **changes: object) -> None:
+        """Update the condition, and notify the reconciler if anything changed."""
+        updated = self._condition.with_(state=state, message=message, **changes)
+        if updated != self._condition:
+            self._condition = updated
+            self.context.on_change()
+
+    def take_over(self, previous: Driver) -> None:
+        """Continue from the state of the ``previous`` driver. See :meth:`can_take_over`."""
+        self._condition = previous._condition
+
+    @abstractmethod
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        """Return what the guard must undo if this node loses the group. The targets are known before any action."""
+
+    @abstractmethod
+    async def adopt(self) -> bool:
+        """Return whether the resource is already running from before this agent started, without changing anything."""
+
+    async def prepare(self) -> None:
+        """Do the work that is invisible to others before the permit arrives.
+
+        A failure is harmless: ``run`` repeats it.
+        """
+        return
+
+    @abstractmethod
+    async def run(self) -> None:
+        """Start the resource and keep it running until cancelled. Return only after it has failed permanently."""
+
+    async def flush(self) -> None:
+        """Write cached data to disk while the resource still serves, which shortens its stop.
+
+        The call may take a long time and may be cancelled.
+        """
+        return
+
+    def can_take_over(self, previous: Driver) -> bool:
+        """Return whether this driver, created from a changed spec, can replace ``previous`` without a stop."""
+        return False
+
+    def kill(self) -> None:
+        """Kill whatever ``run`` may be waiting for, without blocking.
+
+        The caller does this at the start of a forced stop, and then cancels ``run``.
+        """
+        return
+
+    def announce(self) -> None:
+        """Announce the resource again if it runs here, because neighbors may have stale information. Do not block."""
+        return
+
+    @abstractmethod
+    async def stop(self, *, force: bool) -> None:
+        """Stop the resource, and return once nothing of it remains on this machine.
+
+        If ``force`` is true, skip the graceful shutdown. Raise :class:`TemporaryError` naming the blocker, in which
+        case the caller retries.
+        """

@@ -1,0 +1,1 @@
+"""The LoadBalancer resource, implemented with IPVS."""

@@ -1,0 +1,50 @@
+"""Read-only checks that run before hasys stops or changes a PostgreSQL cluster that it did not start."""
+
+from __future__ import annotations
+
+from hasys.resources.driver import PermanentError
+from hasys.resources.postgresql import control_data
+from hasys.resources.postgresql.installation import PostgresCluster
+from hasys.resources.postgresql.server import find_postmasters
+
+
+def check_can_promote(cluster: PostgresCluster, *, is_managed: bool) -> None:
+    """Raise ``PermanentError`` if promoting this data would cut a restore short or create a second primary.
+
+    ``is_managed`` means that hasys has started this data before, and so has written ``standby.signal`` itself.
+    """
+    is_restore = (cluster.data / "recovery.signal").exists()
+    is_standby = (
+        not is_managed and (cluster.data / "standby.signal").exists() and not _was_shut_down_as_primary(cluster)
+    )
+    if not (is_restore or is_standby) or _is_running_as_primary(cluster):
+        return
+    if is_restore:
+        raise PermanentError(
+            f"{cluster.data} is a restored backup that has not finished recovery (recovery.signal exists); "
+            "start PostgreSQL without hasys, wait until it accepts writes, and try again while it runs"
+        )
+    raise PermanentError(
+        f"{cluster.data} is a standby or is still in recovery (standby.signal exists); use the server that runs "
+        "the primary, or promote this one yourself if the primary is gone"
+    )
+
+
+def _was_shut_down_as_primary(cluster: PostgresCluster) -> bool:
+    """Return whether the data comes from a cleanly stopped primary.
+
+    hasys keeps ``standby.signal`` in a primary too, so a cold backup of a primary contains that file.
+    """
+    control = control_data.read_control(cluster)
+    return control is not None and control.is_clean_shutdown and not (cluster.data / "backup_label").exists()
+
+
+def _is_running_as_primary(cluster: PostgresCluster) -> bool:
+    """Return whether a server has this data open for writing. A promotion can leave a signal file behind."""
+    control = control_data.read_control(cluster)
+    return (
+        control is not None
+        and control.state == "in production"
+        and not (cluster.data / "backup_label").exists()
+        and bool(find_postmasters(cluster.data))
+    )

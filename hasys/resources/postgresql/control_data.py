@@ -1,0 +1,214 @@
+"""Read and change the on-disk state of a replica: control data, timeline history and hasys's marker file.
+
+The functions that access files may block, so they are called in threads.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Iterable
+from dataclasses import asdict, dataclass
+from enum import StrEnum
+from pathlib import Path
+
+from hasys.resources.driver import PermanentError
+from hasys.resources.postgresql.installation import PostgresCluster
+from hasys.resources.postgresql.managed_files import copy_file, write_file
+from hasys.util.files import sync_directory
+
+PLACEHOLDER_REASON = "not used here"
+"""The reason that is written to a history file which only reserves a timeline number."""
+FIRST_USER_OID = 16384
+"""Every object that is created after ``initdb`` has at least this OID."""
+_HISTORY = re.compile(r"([0-9A-F]{8})\.history")
+
+
+def parse_lsn(text: str) -> int:
+    """Convert an LSN such as ``0/3000060`` to a byte position."""
+    high, _, low = text.partition("/")
+    return int(high, 16) << 32 | int(low, 16)
+
+
+def format_lsn(position: int) -> str:
+    """Format a byte position as an LSN, the way PostgreSQL does."""
+    return f"{position >> 32:X}/{position & 0xFFFFFFFF:X}"
+
+
+@dataclass(frozen=True, slots=True)
+class ControlData:
+    """The fields of ``pg_controldata`` that hasys uses."""
+
+    system_id: str
+    state: str
+    timeline: int
+    checkpoint: int
+    """The position at which the latest checkpoint begins."""
+    min_recovery_lsn: int
+    """The position to which a standby must replay before it can be read, and so has reached before. 0 for a primary."""
+    min_recovery_timeline: int
+
+    @property
+    def was_primary(self) -> bool:
+        """Whether the server was a primary when it last ran."""
+        return self.state in ("in production", "shut down", "shutting down", "in crash recovery")
+
+    @property
+    def is_clean_shutdown(self) -> bool:
+        """Whether the server was shut down cleanly as a primary."""
+        return self.state == "shut down"
+
+
+def read_control_fields(cluster: PostgresCluster) -> dict[str, str]:
+    """Return all fields of ``pg_controldata``. The result is empty if the data is missing or unreadable."""
+    result = subprocess.run(
+        [cluster.program("pg_controldata"), "-D", cluster.data],
+        capture_output=True,
+        text=True,
+        timeout=30,
+        env={"LC_ALL": "C", "PATH": "/usr/bin:/bin"},
+    )
+    return {key: value.strip() for key, _, value in (line.partition(":") for line in result.stdout.splitlines())}
+
+
+def read_control(cluster: PostgresCluster) -> ControlData | None:
+    """Return the control data, or None if the data is missing or unreadable."""
+    fields = read_control_fields(cluster)
+    try:
+        return ControlData(
+            system_id=fields["Database system identifier"],
+            state=fields["Database cluster state"],
+            timeline=int(fields["Latest checkpoint's TimeLineID"]),
+            checkpoint=parse_lsn(fields["Latest checkpoint location"]),
+            min_recovery_lsn=parse_lsn(fields["Minimum recovery ending location"]),
+            min_recovery_timeline=int(fields["Min recovery ending loc's timeline"]),
+        )
+    except (KeyError, ValueError):
+        return None
+
+
+class MarkerKind(StrEnum):
+    """The special state of a replica that is not an ordinary standby. The values are stored on disk."""
+
+    NONE = ""
+    COPYING = "copying"
+    REWINDING = "rewinding"
+    """After an interrupted clone or rewind the data is inconsistent. It is never started, only cloned again."""
+    PRIMARY = "primary"
+    """hasys promoted this replica, so it may have commits that no other replica has."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaMarker:
+    """The content of the marker file next to the data directory. The field names are its JSON keys.
+
+    The file survives a power loss, and is removed once the replica streams.
+    """
+
+    note: MarkerKind = MarkerKind.NONE
+    line: int = 0
+    """For a primary, the timeline to which it was promoted."""
+    spaces: tuple[str, ...] = ()
+    """During a clone, the tablespace directories that belong to this replica. Nothing else may show that meanwhile."""
+    wal: str = ""
+    """During a clone, the WAL directory if it lies outside the data directory. The link to it is removed meanwhile."""
+    preserved: str = ""
+    """A key that identifies the state of the data that is already in the quarantine."""
+
+
+def read_marker(cluster: PostgresCluster) -> ReplicaMarker:
+    """Return the marker. Raise ``PermanentError`` if it is unreadable, because it is then unknown what it forbids."""
+    file = _marker_path(cluster)
+    try:
+        stored = json.loads(file.read_bytes())
+        spaces, wal, preserved = tuple(stored.get("spaces", ())), stored.get("wal", ""), stored.get("preserved", "")
+        return ReplicaMarker(MarkerKind(stored["note"]), int(stored["line"]), spaces, str(wal), str(preserved))
+    except FileNotFoundError:
+        return ReplicaMarker()
+    except (OSError, ValueError, KeyError, TypeError) as e:
+        raise PermanentError(f"{file} cannot be read ({e}): remove it to have this copy made anew") from None
+
+
+def set_marker(cluster: PostgresCluster, kind: MarkerKind, timeline: int = 0, tablespaces: Iterable[str] = ()) -> None:
+    """Replace the marker durably with one that has these fields."""
+    write_marker(cluster, ReplicaMarker(kind, timeline, tuple(tablespaces)))
+
+
+def write_marker(cluster: PostgresCluster, marker: ReplicaMarker) -> None:
+    """Replace the marker durably. An empty marker has no file."""
+    if marker == ReplicaMarker():
+        _marker_path(cluster).unlink(missing_ok=True)
+        sync_directory(_marker_path(cluster).parent)
+    else:
+        write_file(_marker_path(cluster), json.dumps(asdict(marker)) + "\n", cluster.user)
+
+
+def _marker_path(cluster: PostgresCluster) -> Path:
+    return cluster.data.with_name(f"{cluster.data.name}.hasys")
+
+
+def write_standby_signal(cluster: PostgresCluster) -> None:
+    """Make sure that the next start of this data directory, by anyone, results in a standby."""
+    write_file(cluster.data / "standby.signal", "", cluster.user)
+
+
+def remove_signal_files(cluster: PostgresCluster) -> None:
+    """Let the data start as a primary. ``pg_rewind`` needs single-user recovery, which a standby cannot do."""
+    for name in ("standby.signal", "recovery.signal"):
+        (cluster.data / name).unlink(missing_ok=True)
+
+
+def drop_slots(cluster: PostgresCluster) -> None:
+    """Remove the replication slots of a former primary, as a rewind does. Their consumers use the new primary."""
+    for slot in (cluster.data / "pg_replslot").iterdir():
+        shutil.rmtree(slot)
+
+
+def history_files(cluster: PostgresCluster) -> dict[int, Path]:
+    """Return the timeline history files of this replica, by timeline."""
+    matches = (_HISTORY.fullmatch(name) for name in os.listdir(cluster.data / "pg_wal"))
+    return {int(match[1], 16): cluster.data / "pg_wal" / match[0] for match in matches if match}
+
+
+def parse_history(history: str) -> dict[int, int]:
+    """Parse a timeline history file into the position at which each earlier timeline ended."""
+    rows = (line.split("\t") for line in history.splitlines() if line.strip() and not line.startswith("#"))
+    return {int(row[0]): parse_lsn(row[1]) for row in rows if len(row) > 1}
+
+
+def reserve_timelines(cluster: PostgresCluster, after: int, below: int) -> None:
+    """Write placeholder history files so that the next promotion chooses the timeline ``below``.
+
+    PostgreSQL gives a new timeline the first number that has no history file.
+    """
+    existing = history_files(cluster)
+    for timeline in range(after + 1, below):
+        if timeline not in existing:
+            write_file(
+                cluster.data / "pg_wal" / f"{timeline:08X}.history", f"1\t0/0\t{PLACEHOLDER_REASON}\n", cluster.user
+            )
+
+
+def remove_placeholders(cluster: PostgresCluster) -> None:
+    """Remove the newest history files if they are placeholders, because a standby follows the newest one it has."""
+    for _, file in sorted(history_files(cluster).items(), reverse=True):
+        if PLACEHOLDER_REASON not in file.read_text("utf-8", "replace"):
+            break
+        file.unlink()
+
+
+def restore_partial_segments(cluster: PostgresCluster) -> None:
+    """Copy every ``.partial`` segment back to its plain name.
+
+    With archiving on, PostgreSQL renames the segment in which a timeline ended. A standby that missed two timeline
+    switches within that segment still requests it. The copy is marked as archived, because the archive receives the
+    renamed file.
+    """
+    for partial in (cluster.data / "pg_wal").glob("*.partial"):
+        segment = partial.with_suffix("")
+        if not segment.exists():
+            write_file(partial.with_name("archive_status") / f"{segment.name}.done", "", cluster.user)
+            copy_file(partial, segment, cluster.user)

@@ -1,0 +1,90 @@
+"""Prepare the directories of a replica and check their free space. Tablespaces have the same paths on every node."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import shutil
+from collections.abc import Iterable
+from pathlib import Path
+
+from hasys.resources.driver import PermanentError
+from hasys.resources.postgresql import control_data
+from hasys.resources.postgresql.installation import PostgresCluster
+
+MIN_FREE_BYTES = 1 << 25
+"""The free space below which a server soon fails: two WAL segments."""
+CLONE_HEADROOM_BYTES = 1 << 26
+"""The minimum space that must remain free after a clone."""
+
+
+def check_clone_target(cluster: PostgresCluster, tablespaces: Iterable[str], required_bytes: int) -> tuple[str, ...]:
+    """Return the tablespace directories that belong to this replica and may be emptied for a clone.
+
+    ``tablespaces`` are those of the primary. Raise ``PermanentError`` if one of them holds other files, or if
+    ``required_bytes`` do not fit.
+    """
+    links = [str(link.resolve()) for link in (cluster.data / "pg_tblspc").glob("*") if link.is_symlink()]
+    owned = dict.fromkeys([*links, *control_data.read_marker(cluster).spaces])
+    for directory in tablespaces:
+        if directory not in owned and _list_entries(Path(directory)):
+            raise PermanentError(
+                f"{directory} is not empty, and the primary has a tablespace there: move away what is in it"
+            )
+        owned[directory] = None
+    _check_free_space(cluster, owned, required_bytes)
+    return tuple(owned)
+
+
+def _check_free_space(cluster: PostgresCluster, tablespaces: Iterable[str], required_bytes: int) -> None:
+    """Check the free space if all data is on one file system. With several, PostgreSQL reports a shortage itself."""
+    existing = [directory for directory in (cluster.data, *map(Path, tablespaces)) if directory.exists()]
+    if not existing or len({directory.stat().st_dev for directory in existing}) > 1:
+        return
+    available = shutil.disk_usage(existing[0]).free + sum(map(_allocated_bytes, existing))
+    if available < required_bytes + CLONE_HEADROOM_BYTES:
+        raise PermanentError(
+            f"a copy needs {required_bytes >> 20} MB, and {existing[0]} has room for {available >> 20} MB: nothing was removed"
+        )
+
+
+def create_tablespace_dirs(cluster: PostgresCluster, tablespaces: Iterable[str]) -> None:
+    """Create the tablespace directories. PostgreSQL does not, and exits if it replays a tablespace that has none."""
+    for directory in map(Path, tablespaces):
+        ensure_private_dir(directory, cluster.user)
+
+
+def ensure_private_dir(directory: Path, user: str) -> None:
+    """Create the directory if it is missing, and make it private to ``user``.
+
+    The root of a newly mounted disk belongs to root, and PostgreSQL refuses a directory that others can access.
+    """
+    directory.mkdir(parents=True, exist_ok=True)
+    info, account = directory.stat(), pwd.getpwnam(user)
+    if info.st_uid != account.pw_uid or info.st_mode & 0o027:
+        os.chown(directory, account.pw_uid, account.pw_gid)
+        directory.chmod(0o700)
+
+
+def find_full_directory(cluster: PostgresCluster) -> str:
+    """Return a directory of the cluster whose file system has no space for more WAL, or "" if there is none."""
+    for directory in (cluster.data, cluster.data / "pg_wal", *(cluster.data / "pg_tblspc").glob("*")):
+        if directory.exists() and shutil.disk_usage(directory).free < MIN_FREE_BYTES:
+            return str(directory)
+    return ""
+
+
+def _list_entries(directory: Path) -> list[str]:
+    return os.listdir(directory) if directory.is_dir() else []
+
+
+def _allocated_bytes(directory: Path) -> int:
+    """Return the disk space that a directory tree uses, without following symbolic links."""
+    total = 0
+    for parent, _, names in os.walk(directory):
+        for name in names:
+            try:
+                total += os.lstat(os.path.join(parent, name)).st_blocks * 512
+            except OSError:
+                continue
+    return total

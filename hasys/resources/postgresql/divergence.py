@@ -1,0 +1,227 @@
+"""Find the WAL that a replica has and its primary lacks, and decide how much of the replica must be kept.
+
+The functions that take a cluster read its files. Call them in a thread, while the server is down.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import tempfile
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+
+from hasys.model.database_replicas import ReplicaRecord
+from hasys.resources.postgresql import control_data
+from hasys.resources.postgresql.control_data import ControlData, MarkerKind, ReplicaMarker
+from hasys.resources.postgresql.installation import PostgresCluster
+from hasys.resources.postgresql.upstream import Upstream
+
+_SEGMENT = re.compile(r"([0-9A-F]{8})([0-9A-F]{8})([0-9A-F]{8})")
+_RECORD = re.compile(r"rmgr: (Transaction|LogicalMessage) .*? tx: +(\d+), .*? desc: (.*)")
+_END_OF_WAL = re.compile(r"error in WAL record at ([0-9A-F]+/[0-9A-F]+)|could not find a valid record after")
+"""pg_waldump reports the end of the WAL as an error. After any other error, the number of commits is unknown."""
+
+
+class Preserve(StrEnum):
+    """The part of a replica that goes to the quarantine before the replica is rewound or cloned."""
+
+    NOTHING = "nothing"
+    WAL = "wal"
+    """Only the diverged WAL segments."""
+    EVERYTHING = "everything"
+    """A data directory that can be started."""
+
+
+@dataclass(frozen=True, slots=True)
+class WalSpan:
+    """A range of WAL on one timeline."""
+
+    timeline: int
+    start: int
+    end: int | None = None
+    """None if the range extends to the end of the WAL."""
+
+
+@dataclass(frozen=True, slots=True)
+class WalSegment:
+    """A WAL segment file."""
+
+    name: str
+    timeline: int
+    start: int
+    end: int
+
+
+def history_spans(forks: Mapping[int, int], timeline: int) -> list[WalSpan]:
+    """Return the spans that lead to ``timeline``. ``forks`` has the position at which each ancestor ended."""
+    spans, start = [], 0
+    for ancestor, end in sorted(forks.items()):
+        if ancestor < timeline:
+            spans.append(WalSpan(ancestor, start, end))
+            start = end
+    return [*spans, WalSpan(timeline, start)]
+
+
+def diverged_spans(local: Sequence[WalSpan], upstream: Sequence[WalSpan]) -> list[WalSpan]:
+    """Return the parts of the history ``local`` that are not in the history ``upstream``."""
+    for index, ours in enumerate(local):
+        theirs = upstream[index]
+        if (ours.timeline, ours.start) != (theirs.timeline, theirs.start):
+            return list(local[index:])
+        if theirs.end is not None and (ours.end is None or ours.end > theirs.end):
+            return [WalSpan(ours.timeline, theirs.end, ours.end), *local[index + 1 :]]
+        if ours.end != theirs.end:
+            return list(local[index + 1 :])
+    return []
+
+
+def reuses_timeline(local: Sequence[WalSpan], upstream: Sequence[WalSpan]) -> bool:
+    """Return whether the two histories give the same number to different timelines. Such a replica must be cloned."""
+    starts = {span.timeline: span.start for span in upstream}
+    return any(starts.get(span.timeline, span.start) != span.start for span in local)
+
+
+def was_synchronous_failover(spans: Sequence[WalSpan], record: ReplicaRecord, upstream: Upstream) -> bool:
+    """Return whether the replica that ended the diverged timeline had every synchronously acknowledged commit.
+
+    The store allows only such a replica to take over, unless an operator forces a failover or another site takes over.
+    Both set ``given_up``. A site or a restored store may not have known the newest timelines, but it then skips
+    timeline numbers, so the successor must have the very next number.
+    """
+    if len(spans) > 1:  # A later timeline had a primary of its own, which may have acknowledged commits.
+        return False
+    first = spans[0].timeline
+    return first > record.given_up and first in upstream.forks and first + 1 in (*upstream.forks, upstream.timeline)
+
+
+def choose_what_to_preserve(commits: int | None, *, synchronous: bool, max_sessions: int) -> Preserve:
+    """Decide what to keep of a replica whose diverged WAL has this many commits; None stands for an unknown number.
+
+    ``synchronous`` means that the failover was synchronous and that no stored setting turns ``synchronous_commit``
+    off. The commits were then waiting for the standby. The WAL is kept all the same, because a session can change that
+    setting without leaving a trace. Each session waits for at most one commit, so more commits than sessions prove
+    that some were acknowledged.
+    """
+    if commits == 0:
+        return Preserve.NOTHING
+    return Preserve.WAL if synchronous and (commits is None or commits <= max_sessions) else Preserve.EVERYTHING
+
+
+def local_history(
+    cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, upstream: Upstream
+) -> list[WalSpan] | None:
+    """Return the history of the newest timeline on which this replica has WAL, or None if its history file is lost."""
+    files = {
+        timeline: file.read_text("utf-8", "replace") for timeline, file in control_data.history_files(cluster).items()
+    }
+    forks = {
+        timeline: control_data.parse_history(text)
+        for timeline, text in files.items()
+        if control_data.PLACEHOLDER_REASON not in text
+    }
+    head = max(control.timeline, control.min_recovery_timeline)
+    if marker.note is MarkerKind.PRIMARY and marker.line in forks:
+        head = max(head, marker.line)
+    # The control file names a new timeline only some time after a standby has received WAL on it.
+    replayed = max(control.min_recovery_lsn, control.checkpoint)
+    for timeline in sorted({segment.timeline for segment in list_segments(cluster, upstream.segment_size)}):
+        if not control.was_primary and forks.get(timeline, {}).get(head, -1) >= replayed:
+            head = timeline
+    if head in forks or head == 1:
+        return history_spans(forks.get(head, {}), head)
+    return history_spans(upstream.forks, head) if head in (*upstream.forks, upstream.timeline) else None
+
+
+def list_segments(cluster: PostgresCluster, segment_size: int) -> list[WalSegment]:
+    """Return the segment files in ``pg_wal``, ordered by name. ``segment_size`` is in bytes."""
+    segments = []
+    for match in filter(None, map(_SEGMENT.fullmatch, sorted(os.listdir(cluster.data / "pg_wal")))):
+        start = (int(match[2], 16) << 32) + int(match[3], 16) * segment_size
+        segments.append(WalSegment(match[0], int(match[1], 16), start, start + segment_size))
+    return segments
+
+
+def segments_in_span(cluster: PostgresCluster, span: WalSpan, segment_size: int) -> list[WalSegment]:
+    """Return the segment files that hold WAL of ``span``, without those that are only preallocated."""
+    return [
+        segment
+        for segment in list_segments(cluster, segment_size)
+        if segment.timeline == span.timeline
+        and segment.end > span.start
+        and (span.end is None or segment.start < span.end)
+        and _is_written(cluster, segment)
+    ]
+
+
+def _is_written(cluster: PostgresCluster, segment: WalSegment) -> bool:
+    """Return whether the first page header has the address of the segment. A recycled file has an older one."""
+    with (cluster.data / "pg_wal" / segment.name).open("rb") as file:
+        address = file.read(16)[8:]  # xlp_pageaddr
+    return segment.start in (int.from_bytes(address, "little"), int.from_bytes(address, "big"))
+
+
+def count_commits(
+    cluster: PostgresCluster, control: ControlData, spans: Iterable[WalSpan], segment_size: int
+) -> int | None:
+    """Return the number of user commits in these spans, or None if they cannot all be read."""
+    total = 0
+    for span in spans:
+        if (count := _count_span(cluster, control, span, segment_size)) is None:
+            return None
+        total += count
+    return total
+
+
+def _count_span(cluster: PostgresCluster, control: ControlData, span: WalSpan, segment_size: int) -> int | None:
+    present = segments_in_span(cluster, span, segment_size)
+    if span.end is not None and span.end <= span.start:
+        return 0
+    if not present or present[0].start > span.start:
+        # PostgreSQL removes only WAL that precedes a checkpoint. Without one, no WAL was ever written here.
+        return 0 if not present and max(control.checkpoint + 1, control.min_recovery_lsn) <= span.start else None
+    argv = [
+        cluster.program("pg_waldump"),
+        "-p",
+        str(cluster.data / "pg_wal"),
+        "-s",
+        control_data.format_lsn(span.start),
+    ]
+    argv += ["-e", control_data.format_lsn(span.end)] if span.end is not None else []
+    argv += [present[0].name, present[-1].name]  # Or it may take the segment size from a preallocated file.
+    with tempfile.TemporaryFile("w+", errors="replace") as errors:
+        try:
+            dump = subprocess.Popen(
+                argv, stdout=subprocess.PIPE, stderr=errors, text=True, errors="replace", env={"LC_ALL": "C"}
+            )
+        except OSError:  # Red Hat ships pg_waldump in postgresql-contrib.
+            return None
+        with dump:
+            assert dump.stdout is not None
+            count = count_waldump_commits(dump.stdout)
+        errors.seek(0)
+        end = _END_OF_WAL.search(errors.read())
+    if span.end is not None:
+        return count if dump.returncode == 0 else None
+    if dump.returncode == 0:
+        last_read = present[-1].end
+    elif end is not None:
+        last_read = control_data.parse_lsn(end[1]) if end[1] else span.start - 1
+    else:
+        return None
+    # pg_waldump reports a damaged record like the end of the WAL. It must have got at least to the last checkpoint.
+    return count if last_read >= control.checkpoint else None
+
+
+def count_waldump_commits(records: Iterable[str]) -> int:
+    """Count commits and prepared transactions in the output of ``pg_waldump``, without those of hasys itself."""
+    internal, count = set(), 0
+    for record in filter(None, map(_RECORD.match, records)):
+        manager, transaction, text = record.groups()
+        if manager == "LogicalMessage" and 'prefix "hasys"' in text:
+            internal.add(transaction)
+        elif manager == "Transaction" and text.startswith(("COMMIT", "PREPARE")) and transaction not in internal:
+            count += 1
+    return count

@@ -1,0 +1,131 @@
+"""Driver for PostgreSQL resources, which make the local replica the primary while this node holds the group.
+
+Two safeguards apply. The grant decides which node may serve at all, and a fence kills the server. The store records
+which replicas have every acknowledged commit (hasys/model/database_replicas.py), and the group moves only to one of those.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Protocol
+
+import anyio
+
+from hasys.resources import spec_defaults
+from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.supervision import RestartPolicy
+from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State
+from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
+from hasys.resources.postgresql.replica import PostgresReplica
+from hasys.v1 import objects_pb2 as pb
+
+OPENED = "opened"
+"""The name in a group's runtime records that marks its replica as promoted on this node."""
+
+
+class ReplicaHandle(Protocol):
+    """The agent's handle for the local replica, which follows the primary until the driver takes control."""
+
+    on_change: Callable[[], None]
+
+    @property
+    def cgroup(self) -> Path: ...
+
+    def record_store(self, epoch: int) -> ReplicaRecordStore: ...
+
+    def peers(self) -> Sequence[Peer]: ...
+
+    async def get_replica(self) -> PostgresReplica: ...
+
+    async def stop_following(self) -> None: ...
+
+    async def stop(self, *, force: bool) -> None: ...
+
+
+class PostgreSQLDriver(Driver):
+    """The driver of a PostgreSQL resource."""
+
+    kind = "PostgreSQL"
+    supports_flush = True
+    flush_timeout = 30.0  # The rest of the checkpoint is written during the outage.
+
+    def __init__(
+        self, context: DriverContext, spec: pb.PostgreSQLSpec, paths: ServicePaths, handle: ReplicaHandle
+    ) -> None:
+        """Create the driver. ``paths`` holds the resource's state for this epoch. The replica has separate paths."""
+        super().__init__(context)
+        self._paths = paths
+        self._handle = handle
+        self._first_replica = spec.first_copy
+        self._replica: PostgresReplica | None = None
+        self._allow_alone = spec.alone == pb.PostgreSQLSpec.GoOn
+        self._policy = RestartPolicy(
+            retries=spec_defaults.retries(spec.restart),
+            start_time=spec_defaults.seconds(spec.restart, "start_time"),
+            backoff=spec_defaults.seconds(spec.restart, "backoff"),
+        )
+
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        return (CgroupTarget(str(self._handle.cgroup)),)
+
+    async def adopt(self) -> bool:
+        return self._paths.is_current(self._paths.load_record())
+
+    def can_take_over(self, previous: Driver) -> bool:
+        return isinstance(previous, PostgreSQLDriver) and previous._handle is self._handle
+
+    async def run(self) -> None:
+        """Run the primary, and restart it in place before giving up: it has all commits, as does its synchronous
+        standby.
+        """
+        instance = self.context.instance
+        # The store refuses this too, but only after the server of this node has been stopped and changed.
+        if not self._handle.record_store(instance.epoch).record.primary and self._first_replica not in (
+            "",
+            instance.node,
+        ):
+            raise PermanentError(
+                f"the first copy is that on {self._first_replica}, not on {instance.node} (spec.firstCopy)"
+            )
+        await self._handle.stop_following()
+        replica = self._replica = await self._handle.get_replica()
+        self._handle.on_change = lambda: self._report(replica)
+        self._policy.used = 0
+        while True:
+            self.set_state(State.STARTING, self.condition.message)
+            await self.context.wait_for_permit()
+            self._paths.save_record()
+            started_at = anyio.current_time()
+            result = await replica.run_primary(
+                self._handle.record_store(self.context.instance.epoch),
+                self.context.wait_for_permit,
+                self._handle.peers,
+                self._allow_alone,
+            )
+            delay = self._policy.record_failure(anyio.current_time() - started_at)
+            if delay is None:
+                self.set_state(
+                    State.FAILED, f"{result.cause}: gave up after {self._policy.restarts_text}", exit_code=result.code
+                )
+                return
+            message = f"{result.cause}: restart {self._policy.used} of {self._policy.retries}"
+            count = self.condition.restarts + 1
+            self.set_state(State.STARTING, message, restarts=count, exit_code=result.code)
+            self.context.record_event("ResourceRestarted", message)
+            await anyio.sleep(delay)
+
+    async def flush(self) -> None:
+        """Run a checkpoint before the virtual IP is removed, so that the shutdown checkpoint has little to write."""
+        if self._replica is not None:
+            await self._replica.checkpoint()
+
+    async def stop(self, *, force: bool) -> None:
+        await self._handle.stop(force=force)
+        self._handle.on_change = lambda: None
+        self._paths.delete_record()
+
+    def _report(self, replica: PostgresReplica) -> None:
+        status = replica.status
+        state = State.RUNNING if status.state is ReplicaState.PRIMARY else State.STARTING
+        self.set_state(State.FAILED if replica.is_disk_hung else state, status.message)

@@ -1,0 +1,109 @@
+"""The interfaces that a replica needs from its group and the store, and the status that it reports."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from typing import Protocol
+
+from hasys.model.database_replicas import Change, ReplicaRecord
+
+
+class ReplicaRecordStore(Protocol):
+    """Access to the store's replica record during one run of the group."""
+
+    @property
+    def record(self) -> ReplicaRecord:
+        """The newest record that this node knows, which may be stale.
+
+        After the store has answered :meth:`apply`, even with a refusal, the record is at least as new as that answer.
+        """
+        ...
+
+    @property
+    def epoch(self) -> int:
+        """The epoch of this run of the group."""
+        ...
+
+    async def apply(self, change: Change) -> ReplicaRecord:
+        """Request a change, conditional on the generation of :attr:`record`.
+
+        Raise ``Refused`` if the store rejects it. Any other ``HasysError`` means that there was no answer, so the
+        change may still take effect. A caller learns the outcome by retrying until it gets an answer.
+        """
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Peer:
+    """Another node of the group."""
+
+    name: str
+    host: str
+    """The node's addresses, separated by commas. Its replica listens on the same port as the local one."""
+    is_remote: bool = False
+    """Whether the node is at another site, to which only an operator moves the group.
+
+    Such a node becomes the synchronous standby only if there is no other candidate.
+    """
+    is_destination: bool = False
+    """Whether a planned move is about to go to this node, so that its replica becomes the synchronous standby."""
+
+
+class ReplicaState(StrEnum):
+    """The state of a node's replica. The values are part of the API."""
+
+    STOPPED = "Stopped"
+    """The server is not running, because it was not asked to or was stopped gracefully."""
+    CRASHED = "Crashed"
+    """The server exited by itself."""
+    COPYING = "Copying"
+    """The replica is being cloned from the primary."""
+    REWINDING = "Rewinding"
+    """Changes that were never acknowledged are being removed from the replica."""
+    STARTING = "Starting"
+    """The server is recovering or looking for the primary. ``position`` and ``rest`` show its progress."""
+    FOLLOWING = "Following"
+    """The replica streams from the primary but may not take over."""
+    IN_SYNC = "InStep"
+    """The replica is the synchronous standby. It has every acknowledged commit and may take over."""
+    PROMOTING = "Promoting"
+    """The replica is becoming the primary and does not acknowledge commits yet."""
+    PRIMARY = "Primary"
+    """The replica is the primary and acknowledges commits."""
+    BROKEN = "Broken"
+    """The replica cannot continue without intervention. The message says why and what to do."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaStatus:
+    """The status of a replica.
+
+    The ``on_change`` callback of :class:`hasys.resources.postgresql.replica.PostgresReplica` is called when one of the first four fields
+    changes. The other fields are metrics that are updated every second and must be polled.
+    """
+
+    state: ReplicaState = ReplicaState.STOPPED
+    message: str = ""
+    """A single line for the user that explains the state or says what the replica is waiting for."""
+    line: int = 0
+    """The current timeline, or 0 if it is not known yet."""
+    partner: str = ""
+    """For a primary, the node of the synchronous standby, or "" if there is none."""
+    position: int = 0
+    """The byte position up to which the WAL is on disk."""
+    rest: int = 0
+    """For a standby, the bytes of received WAL that it must replay before it could take over."""
+    rate: float = 0.0
+    """The bytes per second that are replayed or cloned."""
+    lag: int = 0
+    """For a standby, the bytes of WAL that the primary has written and that have not arrived yet."""
+    behind: float = 0.0
+    """For a standby, the age of its data in seconds."""
+    copied: int = 0
+    """The bytes that a running clone has received."""
+    size: int = 0
+    """The expected total size of a running clone, in bytes."""
+
+    def with_(self, **changes: object) -> ReplicaStatus:
+        return replace(self, **changes)  # type: ignore[arg-type]

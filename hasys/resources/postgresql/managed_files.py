@@ -1,0 +1,96 @@
+"""Read and atomically replace the files that hasys writes for PostgreSQL."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import shutil
+from collections.abc import Sequence
+from pathlib import Path
+
+from hasys.util.files import sync_directory, write_new
+
+_BEGIN, _END = "# hasys begins: renewed by hasys, write below", "# hasys ends"
+_CLIENTS_BEGIN = "# hasys clients begin: hasys keeps this block last, so your own rules take precedence"
+_CLIENTS_END = "# hasys clients end"
+
+
+def read_file(path: Path) -> str:
+    """Return the text of a user's file, whatever its encoding, or "" if it is missing. Raise ``OSError`` on failure."""
+    return path.read_text("utf-8", "surrogateescape") if path.exists() else ""
+
+
+def write_file(path: Path, text: str, user: str, mode: int = 0o600, *, durable: bool = True) -> None:
+    """Create or atomically replace a file that belongs to ``user``. Raise ``OSError`` on failure."""
+    account = pwd.getpwnam(user)
+    _replace(path, text, (account.pw_uid, account.pw_gid), mode, durable=durable)
+
+
+def edit_file(path: Path, text: str, user: str) -> None:
+    """Replace the content of one of the user's files, keeping its owner and mode. Raise ``OSError`` on failure."""
+    if not path.exists():
+        write_file(path, text, user, 0o640)
+        return
+    info = path.stat()
+    _replace(path, text, (info.st_uid, info.st_gid), info.st_mode & 0o777, durable=True)
+
+
+def _replace(path: Path, text: str, owner: tuple[int, int], mode: int, *, durable: bool) -> None:
+    path = _resolve_trusted_link(path)
+    temp_file = path.with_name(f".{path.name}.new")
+    temp_file.unlink(missing_ok=True)
+    content = text.encode("utf-8", "surrogateescape")
+    if durable:
+        write_new(temp_file, content, mode)
+    else:
+        temp_file.touch(0o600, exist_ok=False)  # The content may be a secret.
+        temp_file.write_bytes(content)
+    temp_file.chmod(mode)
+    if os.geteuid() == 0:
+        os.chown(temp_file, *owner)
+    temp_file.replace(path)
+    if durable:
+        sync_directory(path.parent)
+
+
+def _resolve_trusted_link(path: Path) -> Path:
+    """Follow ``path`` if it is a symbolic link that root owns.
+
+    Configuration files may be links into the directory of another tool. A link that root did not create could lead
+    anywhere.
+    """
+    return path.resolve() if path.is_symlink() and path.lstat().st_uid == 0 else path
+
+
+def copy_file(source: Path, path: Path, user: str) -> None:
+    """Atomically create ``path`` as a copy of the large file ``source``, owned by ``user``."""
+    temp_file = path.with_name(f".{path.name}.new")
+    with source.open("rb") as reader, temp_file.open("wb") as writer:
+        shutil.copyfileobj(reader, writer, 1 << 20)
+        writer.flush()
+        os.fsync(writer.fileno())
+    temp_file.chmod(0o600)
+    shutil.chown(temp_file, user, pwd.getpwnam(user).pw_gid)
+    temp_file.replace(path)
+    sync_directory(path.parent)
+
+
+def with_managed_blocks(text: str, lines: Sequence[str], trailing: Sequence[str] = ()) -> str:
+    """Return the user's text with ``lines`` in a marked block before it, and ``trailing`` in a marked block after
+    it.
+    """
+    text = "\n".join([_BEGIN, *lines, _END, ""]) + without_managed_blocks(text)
+    if not trailing:
+        return text
+    return text.removesuffix("\n") + "\n".join(["", _CLIENTS_BEGIN, *trailing, _CLIENTS_END, ""])
+
+
+def without_managed_blocks(text: str) -> str:
+    """Return the text as the user wrote it, without the blocks that hasys added."""
+    return _strip_block(_strip_block(text, _BEGIN, _END), _CLIENTS_BEGIN, _CLIENTS_END)
+
+
+def _strip_block(text: str, begin: str, end: str) -> str:
+    before, has_begin, rest = text.partition(begin + "\n")
+    block, has_end, after = rest.partition(end + "\n")
+    return before + (after if has_end else block) if has_begin else text  # An unterminated block may hold user lines.

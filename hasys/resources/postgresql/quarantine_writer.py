@@ -1,0 +1,73 @@
+"""Write the data of a stopped replica to the quarantine of this node.
+
+Entries are stored in ``<data directory>.quarantine``. Every method blocks, and raises ``PermanentError`` if the data
+does not fit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from hasys.resources.driver import PermanentError
+from hasys.resources.postgresql import data_directories, standalone
+from hasys.resources.postgresql.installation import PostgresCluster
+from hasys.resources.postgresql.managed_files import write_file
+from hasys.util.quarantine import NoSpace, Origin, Quarantine, copy_tree, disk_usage
+
+
+@dataclass(frozen=True, slots=True)
+class QuarantineWriter:
+    """The writer of quarantine entries for one replica."""
+
+    quarantine: Quarantine
+    cluster: PostgresCluster
+    group: str
+    resource: str
+
+    def save_cluster(self, reason: str, timeline: int | None = None) -> None:
+        """Save a copy of the whole cluster that can be started."""
+        with self._new_entry(self.cluster.data, reason, standalone.required_space(self.cluster)) as location:
+            standalone.create(self.cluster, location, timeline)
+
+    def save_wal(self, reason: str, names: Sequence[str], instructions: str) -> None:
+        """Save copies of these files from ``pg_wal``, with ``instructions`` as their README."""
+        wal = self.cluster.data / "pg_wal"
+        with self._new_entry(wal, reason, sum(disk_usage(wal / name) for name in names)) as location:
+            data_directories.ensure_private_dir(location / "wal", self.cluster.user)
+            for name in names:
+                copy_tree(wal / name, location / "wal" / name)
+            write_file(location / "README", instructions, self.cluster.user, 0o644)
+
+    def save_files(self, reason: str, files: Sequence[Path]) -> None:
+        """Save copies of files and directories from the top level of the data directory."""
+        with self._new_entry(self.cluster.data, reason, sum(map(disk_usage, files))) as location:
+            data_directories.ensure_private_dir(location / "files", self.cluster.user)
+            for file in files:
+                copy_tree(file, location / "files" / file.name)
+
+    @contextmanager
+    def _new_entry(self, path: Path, reason: str, size: int) -> Iterator[Path]:
+        """Yield the empty directory of a new entry, which is complete when the block ends without an error."""
+        origin = Origin("PostgreSQL", self.group, self.resource, str(path), reason)
+        parent = self.cluster.data.with_name(f"{self.cluster.data.name}.quarantine")
+        if parent.is_symlink() and parent.lstat().st_uid != 0:
+            raise PermanentError(f"{parent} is a symbolic link that root did not create; remove it")
+        # The replica is changed only after its entry is complete, so an interrupted entry holds no unique data.
+        for existing in self.quarantine.entries():
+            if not existing.complete and existing.location.parent == parent:
+                self.quarantine.delete(existing)
+        try:
+            entry = self.quarantine.begin(origin, parent, size)
+        except NoSpace as error:
+            raise PermanentError(str(error)) from None
+        try:
+            yield entry.location
+        except OSError:
+            self.quarantine.delete(entry)
+            raise
+        for directory in (parent, entry.location):  # The server's user must be able to reach the data.
+            directory.chmod(0o755)
+        self.quarantine.finish(entry)

@@ -1,0 +1,201 @@
+"""Rewind or clone a stopped replica whose data cannot follow the primary."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+import anyio
+
+from hasys.model.errors import HasysError
+from hasys.resources.driver import PermanentError, TemporaryError
+from hasys.resources.postgresql import archive, control_data, data_directories, local_config, log_directories, upstream
+from hasys.resources.postgresql.control_data import FIRST_USER_OID, MarkerKind, ReplicaMarker
+from hasys.resources.postgresql.installation import PostgresCluster, read_setting, start_setting_query
+from hasys.resources.postgresql.interfaces import Peer, ReplicaState
+from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS
+from hasys.resources.postgresql.upstream import Upstream
+
+PROGRESS_SECONDS = 2.0
+"""The interval between progress checks during a clone."""
+_WAL_FILES = re.compile(r"\.?[0-9A-F]{8}.*|archive_status|summaries|xlogtemp\..*|RECOVERY(XLOG|HISTORY)")
+_REWIND_STARTED = re.compile(r"need to copy|kB \(\d+%\) copied")
+"""Output showing that pg_rewind began to change files. After a long run only the second pattern remains visible."""
+
+
+async def rewind(context: ReplicaContext, peer: Peer, primary: Upstream) -> str:
+    """Remove the changes that the primary does not have. Return an error message, or "" on success.
+
+    If the rewind fails before it changes anything, the marker identifies the replica as a former primary. The caller
+    must have preserved the data.
+    """
+    context.set_state(ReplicaState.REWINDING, f"takes out what {peer.name} does not have")
+    await context.server.ensure_stopped()
+    fallback_marker = await context.cluster.threads.run(_former_primary_marker, context.cluster)
+    await context.cluster.threads.run(local_config.save, context.cluster)
+    await context.cluster.threads.run(control_data.set_marker, context.cluster, MarkerKind.REWINDING)
+    await context.cluster.threads.run(_save_logs, context.cluster)
+    await context.cluster.threads.run(control_data.remove_signal_files, context.cluster)
+    # Its recovery must keep the WAL that the rewind reads.
+    context.settings.write_standby_settings(wal_keep_size="100TB")
+    await context.cluster.threads.run(data_directories.create_tablespace_dirs, context.cluster, primary.tablespaces)
+    args = [
+        "--progress",
+        "-D",
+        str(context.cluster.data),
+        f"--source-server={upstream.conninfo(context.cluster, peer)} dbname=postgres",
+    ]
+    if context.cluster.version >= 15:
+        args.append(f"--config-file={context.cluster.config}")
+    else:  # Older versions would recover with the configuration in the data directory, which has none.
+        await context.server.run_single_user("select 1;")
+    error = await context.server.run_tool(
+        "pg_rewind", *args, timeout=TOOL_TIMEOUT_SECONDS, environment=upstream.libpq_environment(context.password)
+    )
+    await context.cluster.threads.run(restore_local_files, context.cluster)
+    if not error:
+        await context.cluster.threads.run(archive.mark_inherited_done, context.cluster)
+    elif not _REWIND_STARTED.search(context.server.tool_output):
+        await context.cluster.threads.run(control_data.write_standby_signal, context.cluster)
+        await context.cluster.threads.run(control_data.write_marker, context.cluster, fallback_marker)
+    return error
+
+
+def restore_local_files(cluster: PostgresCluster) -> None:
+    """Put this node's settings and server logs back after a rewind or a clone, also after an interrupted one."""
+    local_config.restore(cluster.data)
+    log_directories.restore(cluster.data)
+
+
+def _save_logs(cluster: PostgresCluster) -> None:
+    configured = ""
+    with suppress(PermanentError, TemporaryError):  # An empty data directory has neither settings nor logs.
+        configured = read_setting(cluster.config.parent, start_setting_query(cluster, "log_directory"))
+    log_directories.save(cluster.data, configured)
+
+
+def _former_primary_marker(cluster: PostgresCluster) -> ReplicaMarker:
+    """Return the marker for this data after the crash recovery of ``pg_rewind``, which makes a standby a primary."""
+    marker, control = control_data.read_marker(cluster), control_data.read_control(cluster)
+    timeline = max(marker.line, control.timeline, control.min_recovery_timeline) if control else marker.line
+    return replace(marker, note=MarkerKind.PRIMARY, line=marker.line if marker.note is MarkerKind.PRIMARY else timeline)
+
+
+async def clone(context: ReplicaContext, peer: Peer, primary: Upstream, cause: str) -> str:
+    """Replace the data with a base backup of the primary. Return an error message, or "" on success.
+
+    ``PermanentError`` is raised only before anything is removed. The caller must have preserved the data.
+    """
+    message = f"is copied from {peer.name}: {cause}"
+    context.set_state(ReplicaState.COPYING, message)
+    await context.server.ensure_stopped()
+    required_bytes = await upstream.query_size(context.cluster, peer, context.password)
+    owned = await context.cluster.threads.run(
+        data_directories.check_clone_target, context.cluster, primary.tablespaces, required_bytes
+    )
+    wal_dir = await context.cluster.threads.run(_wipe, context.cluster, owned, primary.tablespaces)
+    await context.cluster.threads.run(data_directories.create_tablespace_dirs, context.cluster, primary.tablespaces)
+    args = [
+        "-d",
+        upstream.conninfo(context.cluster, peer),
+        "-D",
+        str(context.cluster.data),
+        "-c",
+        "fast",
+        "-X",
+        "stream",
+    ]
+    args.append("--no-clean")  # After a failure, the next attempt must find the WAL directory.
+    args += [*(["--waldir", str(wal_dir)] if wal_dir else [])]
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(_report_progress, context, peer, message)
+        error = await context.server.run_tool(
+            "pg_basebackup",
+            *args,
+            timeout=TOOL_TIMEOUT_SECONDS,
+            environment=upstream.libpq_environment(context.password),
+        )
+        tasks.cancel_scope.cancel()
+    await context.cluster.threads.run(restore_local_files, context.cluster)
+    return error
+
+
+async def _report_progress(context: ReplicaContext, peer: Peer, message: str) -> None:
+    """Update the status with the progress of the clone until cancelled."""
+    previous_bytes = 0
+    while True:
+        await anyio.sleep(PROGRESS_SECONDS)
+        try:
+            primary = await upstream.query_state(context.cluster, peer, context.node, context.password)
+        except HasysError:
+            continue
+        rate = (primary.backup_streamed - previous_bytes) / PROGRESS_SECONDS
+        previous_bytes = primary.backup_streamed
+        context.set_state(
+            ReplicaState.COPYING,
+            message,
+            copied=primary.backup_streamed,
+            size=primary.backup_total,
+            rate=max(0.0, rate),
+        )
+
+
+def find_user_object(cluster: PostgresCluster) -> str:
+    """Describe an object that a user created, judging by the files. Return "" for a freshly initialized cluster."""
+    for database in _list_oids(cluster.data / "base"):
+        if database >= FIRST_USER_OID:
+            return f"database {database}"
+        if any(number >= FIRST_USER_OID for number in _list_oids(cluster.data / "base" / str(database))):
+            return f"a table in database {database}"
+    return "a tablespace" if _list_oids(cluster.data / "pg_tblspc") else ""
+
+
+def _list_oids(directory: Path) -> list[int]:
+    try:
+        return [int(name) for name in os.listdir(directory) if name.isdigit()]
+    except OSError:
+        return []
+
+
+def _wipe(cluster: PostgresCluster, owned: Sequence[str], required: Sequence[str]) -> Path | None:
+    """Remove the files of this replica, and return its WAL directory if that lies outside the data directory.
+
+    ``owned`` are all of its tablespace directories, and ``required`` are those of the primary. The directories
+    themselves stay, because they may be mount points. ``PermanentError`` is raised only before anything is removed.
+    """
+    link, recorded = cluster.data / "pg_wal", control_data.read_marker(cluster).wal
+    wal = link.resolve() if link.is_symlink() else Path(recorded) if recorded else None
+    # A tablespace directory can also hold a cluster of another version, and a WAL disk can hold an archive.
+    version_dir = re.compile(rf"PG_{cluster.version}_\d+")
+    patterns = {**{Path(tablespace): version_dir for tablespace in required}, **({wal: _WAL_FILES} if wal else {})}
+    for directory, pattern in patterns.items():
+        for path in sorted(directory.glob("*")):
+            if not pattern.fullmatch(path.name) and not (path.is_dir() and not any(path.iterdir())):
+                raise PermanentError(
+                    f"{path} is not part of this replica, and a clone needs an empty {directory}; move it"
+                )
+    local_config.save(cluster)
+    control_data.write_marker(cluster, ReplicaMarker(MarkerKind.COPYING, spaces=tuple(owned), wal=str(wal or "")))
+    _save_logs(cluster)
+    for path in (
+        path for tablespace in owned for path in Path(tablespace).glob("*") if version_dir.fullmatch(path.name)
+    ):
+        shutil.rmtree(path)
+    for directory in (*patterns, cluster.data):
+        _empty_directory(directory)
+        data_directories.ensure_private_dir(directory, cluster.user)
+    return wal
+
+
+def _empty_directory(directory: Path) -> None:
+    for entry in os.scandir(directory) if directory.is_dir() else ():
+        if entry.is_dir(follow_symlinks=False):
+            shutil.rmtree(entry.path)
+        else:
+            os.unlink(entry.path)

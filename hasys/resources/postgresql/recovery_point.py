@@ -1,0 +1,53 @@
+"""Determine the time up to which the PostgreSQL replica on this node is known to have every commit."""
+
+from __future__ import annotations
+
+import subprocess
+from datetime import UTC, datetime
+
+from anyio import to_thread
+
+from hasys.resources.postgresql import control_data
+from hasys.resources.postgresql.installation import PostgresCluster
+from hasys.resources.postgresql.sql import QueryFailed, Session
+
+_LAST_REPLAYED_QUERY = """
+select floor(extract(epoch from greatest(pg_last_xact_replay_timestamp(), checkpoint_time)))::bigint
+from pg_control_checkpoint()
+"""
+
+
+def is_usable(cluster: PostgresCluster, system_id: str) -> bool:
+    """Return whether the data directory holds a consistent replica of the cluster with this system identifier."""
+    control = control_data.read_control(cluster)
+    is_inconsistent = control_data.read_marker(cluster).note in (
+        control_data.MarkerKind.COPYING,
+        control_data.MarkerKind.REWINDING,
+    )
+    return control is not None and control.system_id == system_id and not is_inconsistent
+
+
+async def recovery_point(cluster: PostgresCluster) -> int:
+    """Return the time in seconds since 1970, by the primary's clock, or 0 if it cannot be determined.
+
+    The result is a lower bound. A server that is down or still starting is judged by its last restartpoint.
+    """
+    session = Session(cluster)
+    try:
+        return int(await session.query_value(_LAST_REPLAYED_QUERY))
+    except QueryFailed:
+        return await to_thread.run_sync(_last_restartpoint, cluster)
+    finally:
+        session.close()
+
+
+def _last_restartpoint(cluster: PostgresCluster) -> int:
+    # pg_controldata prints local time without a zone.
+    environment = {"LC_ALL": "C", "TZ": "UTC", "PATH": "/usr/bin:/bin"}
+    argv = [cluster.program("pg_controldata"), "-D", str(cluster.data)]
+    output = subprocess.run(argv, capture_output=True, text=True, timeout=30, env=environment, check=False).stdout
+    for line in output.splitlines():
+        name, _, value = line.partition(":")
+        if name == "Time of latest checkpoint":
+            return int(datetime.strptime(value.strip(), "%a %b %d %H:%M:%S %Y").replace(tzinfo=UTC).timestamp())
+    return 0

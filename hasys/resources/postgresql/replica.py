@@ -1,0 +1,189 @@
+"""The interface through which the agent controls this node's replica of a database."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from subprocess import SubprocessError
+
+import anyio
+from anyio import to_thread
+
+from hasys.model.errors import HasysError
+from hasys.resources.application.service import ServiceExit, ServicePaths, StartFailed
+from hasys.resources.driver import PermanentError, TemporaryError
+from hasys.resources.postgresql import control_data, data_directories, rebuild, unlogged
+from hasys.resources.postgresql.backup import BaseBackup
+from hasys.resources.postgresql.control_data import MarkerKind
+from hasys.resources.postgresql.installation import PostgresCluster
+from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, ReplicaStatus
+from hasys.resources.postgresql.primary import PrimaryRole
+from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
+from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.server import PostgresServer
+from hasys.resources.postgresql.settings import ROLE, ManagedConfig
+from hasys.resources.postgresql.sql import QueryFailed, Session
+from hasys.resources.postgresql.standby import StandbyRole
+from hasys.resources.postgresql.write_probe import WriteProbe
+from hasys.util.quarantine import Quarantine
+
+REPLICA_GROUP_PREFIX = ".copies."
+"""A prefix for the group name in a replica's paths, so that a cleanup of the group leaves its records alone."""
+STOP_TIMEOUT_SECONDS = 60.0
+"""The time that a graceful stop may take before the remaining processes are killed."""
+EXIT_TIMEOUT_SECONDS = 1.0
+"""The time to wait for an unresponsive server to exit by itself."""
+
+
+class PostgresReplica:
+    """This node's replica of one database.
+
+    The object lives as long as the agent, and adopts a server that an earlier agent started. The caller runs at most
+    one of :meth:`run_standby`, :meth:`run_primary` and :meth:`stop` at a time. Cancelling one of them leaves the server
+    running.
+    """
+
+    def __init__(
+        self,
+        cluster: PostgresCluster,
+        paths: ServicePaths,
+        node: str,
+        password: str,
+        on_change: Callable[[], None],
+        record_event: Callable[[str, str], None] = lambda reason, cause: None,
+        clients: Callable[[], Sequence[str]] = tuple,
+        *,
+        quarantine: Quarantine,
+    ) -> None:
+        """Create the replica.
+
+        ``on_change`` is called when :attr:`status` changes. ``record_event`` receives the reason and the one-line cause
+        of an event (PartnerJoined, PartnerDropped, CommitUnconfirmed, CommitsDropped, ForeignStart). ``clients``
+        returns the networks whose clients may log in with a password.
+        """
+        run_dir = paths.records.directory.parent  # Only root can access this directory.
+        runtime_file = (
+            run_dir.with_name(f"{run_dir.name}-postgresql") / f"{paths.instance.group}-{paths.instance.name}.conf"
+        )
+        settings = ManagedConfig(cluster, runtime_file, clients)
+
+        def on_foreign_start(cause: str) -> None:
+            if settings.persistent_file.exists():  # A running server is expected when hasys first adopts it.
+                record_event("ForeignStart", cause)
+
+        server, write_probe = PostgresServer(cluster, paths, settings.main_file, on_foreign_start), WriteProbe(cluster)
+        quarantine_writer = QuarantineWriter(
+            quarantine, cluster, paths.instance.group.removeprefix(REPLICA_GROUP_PREFIX), paths.instance.name
+        )
+        self._context = ReplicaContext(
+            cluster, node, password, server, settings, write_probe, quarantine_writer, on_change, record_event
+        )
+
+    @property
+    def status(self) -> ReplicaStatus:
+        return self._context.status
+
+    @property
+    def is_disk_hung(self) -> bool:
+        """Whether this is a primary whose disk no longer completes writes. It resumes when the disk does."""
+        return bool(self._context.write_probe.error)
+
+    @property
+    def backup(self) -> BaseBackup:
+        """The interface for copying the replica's files while it is a standby."""
+        return BaseBackup(self._context.cluster, lambda: self.status)
+
+    async def run_standby(self, store: ReplicaRecordStore, get_primary: Callable[[], Peer | None]) -> None:
+        """Run as a standby of the recorded primary until cancelled, starting, rewinding or cloning as needed.
+
+        ``get_primary`` returns the node that the replica record names, or None if that is this node or no node.
+        Failures are shown in :attr:`status` and retried. If a retry cannot help, set the state to ``Broken`` and raise
+        ``PermanentError``.
+        """
+        try:
+            await StandbyRole(self._context, store, get_primary).run()
+        except PermanentError as e:
+            self._context.set_state(ReplicaState.BROKEN, str(e))
+            raise
+
+    async def run_primary(
+        self,
+        store: ReplicaRecordStore,
+        wait_for_permit: Callable[[], Awaitable[None]],
+        peers: Callable[[], Sequence[Peer]],
+        allow_alone: bool,
+    ) -> ServiceExit:
+        """Become the primary and run until cancelled. :attr:`status` shows Primary once commits are acknowledged.
+
+        If the server exits by itself, return how it exited. Calling the method again restarts it in place. Raise
+        ``PermanentError`` if a restart cannot help, and ``Refused`` if the store does not allow this replica to be the
+        primary. Raise ``TemporaryError`` for other failures, such as a full disk, on which the server would crash
+        repeatedly.
+
+        ``wait_for_permit`` is awaited before the promotion. If ``allow_alone`` is false, commits wait for a synchronous
+        standby instead of being acknowledged by a single replica.
+        """
+        context = self._context
+        try:
+            await PrimaryRole(context, store, wait_for_permit).run(peers, allow_alone)
+        except StartFailed as e:
+            result = ServiceExit(str(e), e.code)
+        except QueryFailed as e:
+            result = await self._diagnose_failure(e)
+        except (OSError, SubprocessError) as e:
+            context.set_state(ReplicaState.CRASHED, str(e))
+            raise TemporaryError(f"{context.cluster.data}: {e}") from None
+        except HasysError as e:
+            context.set_state(ReplicaState.BROKEN if isinstance(e, PermanentError) else context.status.state, str(e))
+            raise
+        context.set_state(ReplicaState.CRASHED, result.cause)
+        with anyio.move_on_after(EXIT_TIMEOUT_SECONDS):
+            if full_dir := await to_thread.run_sync(
+                data_directories.find_full_directory, context.cluster, abandon_on_cancel=True
+            ):
+                raise TemporaryError(f"{result.cause}: the disk with {full_dir} is full")
+        return result
+
+    async def _diagnose_failure(self, error: QueryFailed) -> ServiceExit:
+        """Return why the server did not answer. If it is still running it is useless, so kill it."""
+        with anyio.move_on_after(EXIT_TIMEOUT_SECONDS):
+            return await self._context.server.wait_for_exit()
+        await self._context.server.kill()
+        return ServiceExit(str(error))
+
+    async def stop(self, *, force: bool) -> None:
+        """Stop the server gracefully, or at once if ``force`` is true. Raise ``TemporaryError`` naming what remains."""
+        server = self._context.server
+        if force or self.is_disk_hung or not server.is_running():
+            await server.kill(allow_hung=True)
+        else:
+            await server.stop(STOP_TIMEOUT_SECONDS)
+        self._context.write_probe.reset()
+        self._context.set_state(ReplicaState.STOPPED)
+
+    async def unmanage(self, *, was_primary: bool) -> None:
+        """Return the stopped cluster to the distribution's control. Call :meth:`stop` first.
+
+        Only the last primary (``was_primary``) becomes writable. Any other replica remains a standby, which an
+        administrator may promote.
+        """
+        context = self._context
+        await context.cluster.threads.run(rebuild.restore_local_files, context.cluster)
+        await context.cluster.threads.run(unlogged.restore_init_forks, context.cluster)
+        is_restore = await context.cluster.threads.run((context.cluster.data / "recovery.signal").exists)
+        if was_primary and not is_restore:  # Opening a restore would end its recovery early.
+            await context.cluster.threads.run(control_data.remove_signal_files, context.cluster)
+            await context.server.run_single_user(f"drop role {ROLE};")  # Do not leave an unknown superuser.
+        await context.cluster.threads.run(context.settings.uninstall)  # Last, because it allows starts again.
+        await context.cluster.threads.run(control_data.set_marker, context.cluster, MarkerKind.NONE)
+
+    async def checkpoint(self) -> None:
+        """Write the dirty buffers of a serving primary, which shortens its stop. May overlap :meth:`run_primary`."""
+        if self.status.state is not ReplicaState.PRIMARY or self.is_disk_hung:
+            return
+        session = Session(self._context.cluster)
+        try:
+            await session.query("checkpoint", timeout=STOP_TIMEOUT_SECONDS)
+        except QueryFailed:
+            return  # The shutdown checkpoint does the work instead.
+        finally:
+            session.close()

@@ -1,0 +1,46 @@
+"""The state and components that the primary and standby roles of a replica share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from hasys.resources.postgresql.installation import PostgresCluster
+from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
+from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
+from hasys.resources.postgresql.server import PostgresServer
+from hasys.resources.postgresql.settings import ManagedConfig
+from hasys.resources.postgresql.write_probe import WriteProbe
+
+
+@dataclass
+class ReplicaContext:
+    """The components and status of one replica on this node."""
+
+    cluster: PostgresCluster
+    node: str
+    password: str
+    server: PostgresServer
+    settings: ManagedConfig
+    write_probe: WriteProbe
+    quarantine_writer: QuarantineWriter
+    on_change: Callable[[], None]
+    record_event: Callable[[str, str], None]
+    """Record an event, given its reason and a one-line cause."""
+    status: ReplicaStatus = field(default_factory=ReplicaStatus)
+
+    def set_state(self, state: ReplicaState, message: str = "", **fields: object) -> None:
+        """Update the status, and call ``on_change`` if a reported field has changed.
+
+        Fields that are not given keep their values. A change of state resets them, except for the timeline and the
+        position.
+        """
+        previous = self.status
+        base = previous if previous.state is state else ReplicaStatus(line=previous.line, position=previous.position)
+        self.status = base.with_(state=state, message=message, **fields)
+        if _reported_fields(previous) != _reported_fields(self.status):
+            self.on_change()
+
+
+def _reported_fields(status: ReplicaStatus) -> tuple[object, ...]:
+    return status.state, status.message, status.line, status.partner

@@ -1,0 +1,449 @@
+"""Start, adopt and stop the server process of a replica in its cgroup, and run PostgreSQL's tools on its data."""
+
+from __future__ import annotations
+
+import math
+import os
+import pwd
+import re
+import signal
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from subprocess import SubprocessError
+from types import MappingProxyType
+
+import anyio
+
+from hasys.linux.disks.process_holders import is_hung
+from hasys.linux.procfs import read_value, started_at
+from hasys.model.error_output import best_error_line
+from hasys.resources.application import output_files, process, script_runner
+from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS
+from hasys.resources.application.process import CommandSpec, Process
+from hasys.resources.application.service import ServiceExit, ServicePaths, StartFailed
+from hasys.resources.driver import TemporaryError
+from hasys.resources.postgresql.control_data import read_control_fields
+from hasys.resources.postgresql.installation import PostgresCluster
+from hasys.resources.postgresql.server_log import CollectorLog
+from hasys.resources.postgresql.settings import FALLBACK_DATABASE
+from hasys.resources.postgresql.shutdown import ShutdownTracker
+from hasys.resources.postgresql.sql import SESSION_SETTINGS, QueryFailed, Session
+from hasys.resources.postgresql.standby_limits import insufficient_limits
+
+POLL_SECONDS = 0.01
+"""The interval between checks for readiness."""
+RECOVERY_STALL_SECONDS = 120.0
+"""The time without progress after which a recovery counts as broken."""
+TOOL_TIMEOUT_SECONDS = 7 * 24 * 3600.0
+"""The timeout for a tool that recovers or copies data. It is effectively unlimited."""
+SHUTDOWN_POLL_SECONDS = 1.0
+"""The interval between checks during a shutdown. A WAL sender advances within this time if its standby does."""
+LOG_TIMEOUT_SECONDS = 0.4
+"""The time to wait for the logging collector, and then for its file."""
+FOREIGN_STOP_SECONDS = 600.0
+"""The timeout for stopping a server that was started outside hasys."""
+_FATAL_LABELS, _DETAIL_LABELS = ("FATAL:", "PANIC:", "치명적오류:", "손상:"), ("DETAIL:", "HINT:", "상세정보:", "힌트:")
+"""The labels of log messages in English and Korean, because the user chooses the language of the log."""
+_LOG_LINE_PREFIX = re.compile(rf"^.*?(?={'|'.join((*_FATAL_LABELS, *_DETAIL_LABELS))})")
+_IS_SUPERUSER_QUERY = """
+select count(*) > 0 from pg_stat_activity join pg_roles on pg_roles.oid = usesysid
+where pid = pg_backend_pid() and rolsuper
+"""
+_APPEND_TO_LOG_SCRIPT = 'log=$1; shift; exec "$@" >>"$log" 2>&1'
+
+
+class PostgresServer:
+    """The server of one replica, whether it is running or not. Its methods must not be called concurrently."""
+
+    def __init__(
+        self, cluster: PostgresCluster, paths: ServicePaths, config_file: Path, on_foreign_start: Callable[[str], None]
+    ) -> None:
+        """Create the server object.
+
+        ``config_file`` is the file that the server reads first. ``on_foreign_start`` is called when a server is found
+        that was started outside hasys.
+        """
+        self.cluster = cluster
+        self._config_file = config_file
+        self.paths = paths
+        self.session = Session(cluster)
+        self.sync_session = Session(cluster, synchronous=True)
+        """A session whose commits wait like those of clients.
+
+        Both sessions connect at startup, because clients may use up all connection slots later.
+        """
+        self.tool_output = ""
+        """The output of the last tool that was run."""
+        self.is_starting = False
+        """Whether the server was started and is not yet known to be up."""
+        self.check_limits = False
+        """Whether the next start checks for limits that are too low.
+
+        The check takes time, so it follows only a failure.
+        """
+        self._on_foreign_start = on_foreign_start
+        self._process: Process | None = None
+        self._log_offset = 0
+        self._collector_log = CollectorLog(cluster)
+        self._last_progress = (0, ""), 0.0, 0.0
+        """The last observed recovery progress, the time of that observation, and the time of the last change."""
+
+    def is_running(self) -> bool:
+        """Return whether the server is running, even if an earlier agent started it."""
+        if self._process is None:
+            record = self.paths.load_record()
+            pid, started = record.get("pid"), record.get("started")
+            if isinstance(pid, int) and isinstance(started, int):
+                self._process = process.adopt(pid, started, self.paths.cgroup)
+        postmaster = self._process
+        if postmaster is None or postmaster.exited or started_at(postmaster.pid) != postmaster.start_ticks:
+            return False
+        return not is_hung(postmaster.pid)
+
+    def is_outdated(self) -> bool:
+        """Return whether an update has replaced the server's executable since its start."""
+        try:
+            return self._process is not None and os.readlink(f"/proc/{self._process.pid}/exe").endswith(" (deleted)")
+        except OSError:
+            return False
+
+    async def wait_for_exit(self) -> ServiceExit:
+        """Wait until the server exits by itself."""
+        assert self._process is not None, "nothing was started"
+        code = await self._process.wait()
+        cause = await self._cause_of_exit() if code else ""
+        return ServiceExit(process.describe_exit(code) + (f": {cause}" if cause else ""), code)
+
+    async def _cause_of_exit(self) -> str:
+        with anyio.move_on_after(LOG_TIMEOUT_SECONDS):  # The collector outlives the server to write its last lines.
+            while any(": logger" in _process_title(pid) for pid in self.paths.cgroup.pids()):  # noqa: ASYNC110
+                await anyio.sleep(POLL_SECONDS)
+        return await self.last_error()
+
+    async def last_error(self) -> str:
+        """Return the last serious message since the start, from the logging collector's file if there is one."""
+        collected = ""
+        with anyio.move_on_after(LOG_TIMEOUT_SECONDS):
+            collected = await self.cluster.threads.run(self._collector_log.tail)
+        return extract_error(collected or self.log_tail())
+
+    def reload(self) -> None:
+        """Signal the server to reload its configuration."""
+        if self._process is not None:
+            self._process.signal(signal.SIGHUP)
+
+    async def start(self, settings: Mapping[str, str] = MappingProxyType({})) -> None:
+        """Start the server with ``settings`` that override every file.
+
+        Use :meth:`wait_until_ready` to see it come up.
+
+        Raise ``PermanentError`` or ``TemporaryError`` if it cannot be started.
+        """
+        await self.ensure_stopped()
+        await self.cluster.threads.run(_create_socket_dir, self.cluster)
+        self._log_offset = output_files.file_size(self._log_file())
+        await self.cluster.threads.run(self._collector_log.mark_start)
+        argv = [self.cluster.program("postgres"), "-D", str(self.cluster.data)]
+        argv += ["-c", f"config_file={self._config_file}"]
+        limits = await self.cluster.threads.run(insufficient_limits, self.cluster) if self.check_limits else {}
+        argv += [arg for name, value in {**limits, **settings}.items() for arg in ("-c", f"{name}={value}")]
+        if self.cluster.log is not None:
+            argv = ["/bin/sh", "-c", _APPEND_TO_LOG_SCRIPT, "hasys-log", str(self.cluster.log), *argv]
+        self._process = await process.start(self._build_command(argv), self.paths.cgroup, self._output_pipe())
+        self.paths.save_record(pid=self._process.pid, started=self._process.start_ticks)
+        self._last_progress = (0, ""), anyio.current_time(), anyio.current_time()
+        self.is_starting = True
+
+    async def wait_until_ready(
+        self, on_progress: Callable[[str], None] = lambda where: None, timeout: float = math.inf
+    ) -> bool:
+        """Wait until the server accepts queries, for as long as its recovery makes progress.
+
+        Return False if it is not ready after ``timeout`` seconds. Raise ``StartFailed`` with the server's own error
+        message if it fails. ``on_progress`` receives the current recovery activity.
+        """
+        assert self._process is not None, "nothing was started"
+        deadline = anyio.current_time() + timeout
+        while (await self._read_pid_file())[7:8] != ["ready"]:
+            with anyio.move_on_after(POLL_SECONDS) as scope:
+                await self._process.wait()
+            if not scope.cancelled_caught:
+                result = await self.wait_for_exit()
+                self.check_limits = True
+                raise StartFailed(f"it did not start: {result.cause}", result.code)
+            if anyio.current_time() >= deadline:
+                return False
+            await self._check_progress(on_progress)
+        if self.is_starting:  # Connect before clients take all slots.
+            self.is_starting = False
+            for session in (self.session, self.sync_session):
+                with suppress(QueryFailed):
+                    await session.query("select")
+        return True
+
+    async def verify_sessions(self) -> None:
+        """Reconnect any session that has lost its superuser privileges.
+
+        If our role was dropped and recreated, older connections silently lose their privileges. Raise ``QueryFailed``
+        on failure, with a SQLSTATE if a new connection is denied too.
+        """
+        for session in (self.session, self.sync_session):
+            if not await session.query_value(_IS_SUPERUSER_QUERY):
+                session.close()
+                await session.query("select")
+
+    @property
+    def role(self) -> str:
+        """The database role that our sessions log in as."""
+        return self.session.role
+
+    def switch_role(self, role: str) -> None:
+        """Log in as ``role`` from the next query on."""
+        for session in (self.session, self.sync_session):
+            session.close()
+            session.role = role
+
+    async def _check_progress(self, on_progress: Callable[[str], None]) -> None:
+        """Check the recovery at most twice a second.
+
+        Raise ``StartFailed`` after :data:`RECOVERY_STALL_SECONDS` without progress.
+        """
+        now, (previous, checked_at, advanced_at) = anyio.current_time(), self._last_progress
+        if now < checked_at + 0.5:
+            return
+        progress = await self.cluster.threads.run(_recovery_progress, tuple(self.paths.cgroup.pids()))
+        if progress != previous:
+            on_progress(progress[1])
+            advanced_at = now
+        self._last_progress = progress, now, advanced_at
+        if now > advanced_at + RECOVERY_STALL_SECONDS:
+            raise StartFailed(
+                f"its recovery has not moved for {RECOVERY_STALL_SECONDS:g} s: {self.log_tail().strip()[-200:]}"
+            )
+
+    def log_tail(self) -> str:
+        """Return the end of the server's output since its start."""
+        return output_files.tail(self._log_file(), self._log_offset)
+
+    async def stop(self, timeout: float) -> None:
+        """Do a fast shutdown, which ends sessions and sends all WAL to the standbys. Kill after ``timeout`` seconds."""
+        if self.is_running():
+            assert self._process is not None
+            self._process.signal(signal.SIGINT)
+            with anyio.move_on_after(timeout):
+                async with anyio.create_task_group() as tasks:
+                    tasks.start_soon(self._expedite_shutdown, tasks.cancel_scope)
+                    await self._process.wait()
+                    tasks.cancel_scope.cancel()
+        await self.kill()
+
+    async def _expedite_shutdown(self, wait: anyio.CancelScope) -> None:
+        """Terminate processes that delay a shutdown without protecting a commit.
+
+        Cancel ``wait`` if only the archiver remains.
+        """
+        shutdown = ShutdownTracker()
+        while True:
+            await anyio.sleep(SHUTDOWN_POLL_SECONDS)
+            state = ""
+            with suppress(OSError, SubprocessError):
+                state = (await self.cluster.threads.run(read_control_fields, self.cluster)).get(
+                    "Database cluster state", ""
+                )
+            titles = {pid: _process_title(pid) for pid in self.paths.cgroup.pids()}
+            for pid in shutdown.observe(state, titles, anyio.current_time()):
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGTERM)
+            if shutdown.is_overdue(anyio.current_time()):
+                wait.cancel()
+
+    async def kill(self, *, allow_hung: bool = False) -> None:
+        """Kill the server and wait until no process is left. Raise ``TemporaryError`` naming any that remain.
+
+        If ``allow_hung`` is true, killed processes that hang in the kernel may remain. They no longer run, but may
+        still complete a write, so :meth:`ensure_stopped` waits for them.
+        """
+        self.disconnect()
+        if self.is_running():
+            assert self._process is not None
+            self._process.signal(signal.SIGKILL)
+        pids = self.paths.cgroup.pids()
+        await self.paths.cgroup.destroy(allow_hung_after=HUNG_AFTER_SECONDS if allow_hung else math.inf)
+        if self.paths.cgroup.is_populated():
+            return
+        if self._process is not None:
+            await self._process.wait()
+            self._process = None
+        await process.wait_until_reaped(pids)
+        self.paths.delete_record()
+
+    def disconnect(self) -> None:
+        """Close our connections and leave the server as it is."""
+        self.is_starting = False
+        self.session.close()
+        self.sync_session.close()
+
+    async def ensure_stopped(self) -> None:
+        """Stop every server on this data and remove stale lock files, as is required before files are changed.
+
+        Raise ``TemporaryError`` if a server does not exit.
+        """
+        await self.kill()
+        deadline, signalled = anyio.current_time() + FOREIGN_STOP_SECONDS, set[int]()
+        while pids := await self.cluster.threads.run(find_postmasters, self.cluster.data):
+            if not signalled:
+                self._on_foreign_start(f"process {pids[0]} ran it without hasys, and was asked to end")
+            for pid in set(pids) - signalled:
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGINT)
+            signalled.update(pids)
+            if anyio.current_time() > deadline:
+                raise TemporaryError(f"process {pids[0]} uses {self.cluster.data} and does not end")
+            await anyio.sleep(0.1)
+        await self.cluster.threads.run(self._remove_lock_files)
+
+    def _remove_lock_files(self) -> None:
+        (self.cluster.data / "postmaster.pid").unlink(missing_ok=True)
+        for directory in self.cluster.sockets:
+            socket = directory / f".s.PGSQL.{self.cluster.port}"
+            lock = socket.with_name(f"{socket.name}.lock")
+            owner = read_value(lock).splitlines()[1:2]
+            if not owner or not find_postmasters(Path(owner[0])):  # Otherwise another cluster now has the port.
+                socket.unlink(missing_ok=True)
+                lock.unlink(missing_ok=True)
+
+    async def run_tool(
+        self, tool: str, *args: str, timeout: float, environment: Mapping[str, str] | None = None, statements: str = ""
+    ) -> str:
+        """Run a PostgreSQL tool on the data of a stopped server. Return an error message, or "" on success.
+
+        Cancellation kills the tool.
+        """
+        output_file = self.paths.output_file()
+        self.paths.outputs.drain(output_file)
+        offset = output_files.file_size(output_file)
+        command = self._build_command([self.cluster.program(tool), *args], environment)
+        if statements:
+            pipe_prefix = ("/bin/sh", "-c", 'printf "%s\\n" "$STATEMENTS" | exec "$@"', "hasys-type")
+            environment = {**command.environment, "STATEMENTS": statements}
+            command = replace(command, argv=(*pipe_prefix, *command.argv), environment=environment)
+        result = await script_runner.run(command, self.paths.cgroup, self._output_pipe(), timeout)
+        self.paths.outputs.drain(output_file)
+        self.tool_output = output_files.tail(output_file, offset)
+        if result.code == 0:
+            return ""
+        lines = [line.strip() for line in self.tool_output.splitlines() if line.strip()]
+        return f"{tool}: {lines[-1] if lines else result.cause}"
+
+    async def run_single_user(self, *statements: str) -> str:
+        """Run statements in single-user mode, while the server is down. Return an error message, or "" on success.
+
+        A statement that PostgreSQL rejects does not count as a failure.
+        """
+        settings = [f"config_file={self.cluster.config}", "synchronous_standby_names="]
+        settings.append("wal_keep_size=100TB")  # hasys's default is not read here, and replicas need the WAL.
+        settings += [f"{name}={value}" for name, value in SESSION_SETTINGS.items()]
+        options = [arg for setting in settings for arg in ("-c", setting)]
+        args = ["--single", "-D", str(self.cluster.data), *options, FALLBACK_DATABASE]
+        return await self.run_tool("postgres", *args, timeout=TOOL_TIMEOUT_SECONDS, statements="\n".join(statements))
+
+    def _build_command(self, argv: list[str], environment: Mapping[str, str] | None = None) -> CommandSpec:
+        return CommandSpec(tuple(argv), self.cluster.user, "/", {"LC_MESSAGES": "C", **(environment or {})})
+
+    def _log_file(self) -> Path:
+        if self.cluster.log is not None:
+            return self.cluster.log
+        file = self.paths.output_file()
+        self.paths.outputs.drain(file)
+        return file
+
+    def _output_pipe(self) -> Path:
+        return output_files.pipe_path(self.paths.output_file())
+
+    async def has_stale_endpoint(self) -> bool:
+        """Return whether the server runs on a different port or socket than its settings now specify."""
+        endpoint = (await self._read_pid_file())[3:5]
+        return (
+            len(endpoint) == 2
+            and self.is_running()
+            and endpoint != [str(self.cluster.port), str(self.cluster.socket_dir)]
+        )
+
+    async def _read_pid_file(self) -> list[str]:
+        """Return the lines of postmaster.pid if it belongs to this server.
+
+        The fourth line is the port, the fifth the socket directory, and the eighth the status.
+        """
+        content = await self.cluster.threads.run(read_value, self.cluster.data / "postmaster.pid")
+        lines = [line.strip() for line in content.splitlines()]
+        return lines if self._process is not None and lines[:1] == [str(self._process.pid)] else []
+
+
+def _create_socket_dir(cluster: PostgresCluster) -> None:
+    """Create the socket directory as ``pg_ctlcluster`` does, because /run is empty after a boot.
+
+    Any member of the owning group may create a socket there.
+    """
+    if not cluster.socket_dir.exists():
+        account = pwd.getpwnam(cluster.user)
+        cluster.socket_dir.mkdir(parents=True)
+        os.chown(cluster.socket_dir, account.pw_uid, account.pw_gid)
+        cluster.socket_dir.chmod(0o2775)
+
+
+def extract_error(log_text: str) -> str:
+    """Return the last fatal error in a server's output, with its details."""
+    lines = [_LOG_LINE_PREFIX.sub("", line).strip() for line in log_text.splitlines()]
+    fatal = [number for number, line in enumerate(lines) if line.startswith(_FATAL_LABELS)]
+    if not fatal:
+        return best_error_line(log_text)
+    details = [line for line in lines[fatal[-1] + 1 :] if line.startswith(_DETAIL_LABELS)]
+    return " ".join([lines[fatal[-1]], *details[:2]])
+
+
+def _process_title(pid: int) -> str:
+    """Return the title of a process, or "" if the process is gone."""
+    try:
+        return Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode("utf-8", "replace").strip()
+    except OSError:
+        return ""
+
+
+def _recovery_progress(pids: tuple[int, ...]) -> tuple[int, str]:
+    """Return a counter of the work that the startup process has done, and the activity in its title.
+
+    The counter includes CPU time, because the process first syncs every data file, which may take minutes and reads
+    nothing. CPU time is left out while the process waits for more WAL, because it does no work then.
+    """
+    for pid in pids:
+        try:
+            if "startup" in (title := _process_title(pid)):
+                io_fields = Path(f"/proc/{pid}/io").read_text().split()
+                io_bytes, activity = int(io_fields[1]) + int(io_fields[3]), title.rpartition("startup")[2].strip()
+                cpu_times = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[11:13]
+                return io_bytes + (0 if activity.startswith("waiting") else sum(map(int, cpu_times))), activity
+        except (OSError, ValueError, IndexError):
+            continue
+    return 0, ""
+
+
+def find_postmasters(data: Path) -> list[int]:
+    """Return the PIDs of the top-level ``postgres`` processes that serve this data directory.
+
+    They are recognized by their working directory. Their executable may have been replaced, and a child may have a
+    lower PID than its parent.
+    """
+    parents = {}
+    for entry in os.scandir("/proc"):
+        if entry.name.isdigit():
+            try:
+                program = os.readlink(f"/proc/{entry.name}/exe").removesuffix(" (deleted)")
+                if program.endswith("/postgres") and os.path.samefile(f"/proc/{entry.name}/cwd", data):
+                    parents[int(entry.name)] = int(
+                        read_value(f"/proc/{entry.name}/stat").rpartition(") ")[2].split()[1]
+                    )
+            except (OSError, IndexError):
+                continue  # The process has exited.
+    return [pid for pid, parent in parents.items() if parent not in parents]

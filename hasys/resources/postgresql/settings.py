@@ -1,0 +1,418 @@
+"""Write the PostgreSQL configuration that hasys controls.
+
+The persistent file lies next to the user's configuration and is fail-safe: no commit is acknowledged and no primary is
+followed. It ends by including the runtime file below /run, so a reboot reverts to the safe settings. A third file, also
+below /run, holds defaults. The server reads it before the user's files, so the user's values take precedence.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+import os
+import pwd
+import re
+import subprocess
+import sys
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from hasys.linux import procfs
+from hasys.resources.driver import PermanentError
+from hasys.resources.postgresql import retention
+from hasys.resources.postgresql.installation import MANAGED_CONFIG_NAME, PostgresCluster
+from hasys.resources.postgresql.managed_files import (
+    edit_file,
+    read_file,
+    with_managed_blocks,
+    without_managed_blocks,
+    write_file,
+)
+
+ROLE = "hasys"
+"""The database role that hasys uses for the local server, and that standbys use for their primary."""
+DATABASE, FALLBACK_DATABASE = "postgres", "template1"
+"""The database that hasys connects to, and the fallback if that was dropped or rejects connections.
+
+While hasys is connected to the fallback, it cannot be used as the template for a new database.
+"""
+BLOCK_COMMITS = '"closed by hasys"'
+"""A value of ``synchronous_standby_names`` that matches no standby, so that every commit waits."""
+_STANDBY_TIMING = {
+    "wal_receiver_timeout": "5s",
+    "wal_receiver_status_interval": "1s",
+    "wal_retrieve_retry_interval": "200ms",
+}
+"""The timing of a standby. On a primary these settings govern the user's subscriptions, so they are not applied."""
+_NO_LONGER_FORCED = ("wal_keep_size", "max_slot_wal_keep_size", "wal_sender_timeout", *_STANDBY_TIMING)
+"""The settings that earlier releases wrote to the persistent file."""
+_TLS_SETTINGS = ("ssl", "ssl_cert_file", "ssl_key_file")
+DEFAULT_WAL_SENDERS = 10
+"""PostgreSQL's default number of WAL senders. A clone uses two of them."""
+SYNCFS_VERSION, SYNCFS_KERNEL = 14, (5, 8)
+"""The first PostgreSQL version that can use syncfs after a crash, and the first Linux whose syncfs reports errors.
+
+Syncing file by file takes 10 s for an empty database, and minutes for one with many tables.
+"""
+_TIMELINE_SETTING = "recovery_target_timeline"
+_RECOVERY_TARGETS = [f"recovery_target{what}" for what in ("", "_name", "_time", "_xid", "_lsn")]
+"""Settings that a restore leaves behind.
+
+A primary ignores them, but a server that starts as a standby would stop there.
+"""
+_FORMER_STANDBY = ("primary_slot_name", "archive_cleanup_command", "recovery_end_command")
+"""Settings that remain from a server's time as a standby. A primary ignores them, but hasys starts every server as a
+standby, where they would name a missing slot, delete the WAL archive, or run at each promotion."""
+NO_TRIGGER_FILE_VERSION = 16
+"""The first PostgreSQL version without promote_trigger_file."""
+_INCLUDE_CONF_D = re.compile(r"\s*include_dir\b\s*=?\s*'conf\.d'")
+_PASSWORDLESS_RULE = re.compile(r"^[ \t]*host[^#\n]*[ \t](trust|ident)\b", re.M)
+"""A network rule of pg_hba.conf that asks for no secret. It must not admit the superuser that hasys adds."""
+_START_CONF_MARKER = "# hasys starts and stops this cluster"
+_WAS_MANUAL = "# previous mode: manual\n"
+_LOOPBACK_ADDRESSES = {"localhost", "127.0.0.1", "::1", ""}
+_WILDCARD_ADDRESSES = {"*", "0.0.0.0", "::"}  # noqa: S104  # Only compared, never bound.
+
+
+@dataclass(frozen=True, slots=True)
+class ManagedConfig:
+    """The configuration files that hasys manages for one replica on this node."""
+
+    cluster: PostgresCluster
+    runtime_file: Path
+    """The file with the settings for the current role. Its directory is created on demand."""
+    clients: Callable[[], Sequence[str]] = tuple
+    """A function that returns the networks whose clients may log in with a password."""
+
+    @property
+    def persistent_file(self) -> Path:
+        directory = self.cluster.config.parent
+        return (
+            directory / "conf.d" / MANAGED_CONFIG_NAME
+            if self.cluster.is_debian_layout
+            else directory / MANAGED_CONFIG_NAME
+        )
+
+    @property
+    def main_file(self) -> Path:
+        """The top-level configuration file of a server that hasys starts."""
+        return self.runtime_file.with_suffix(".main")
+
+    @property
+    def _defaults_file(self) -> Path:
+        return self.runtime_file.with_suffix(".defaults")
+
+    @property
+    def _password_file(self) -> Path:
+        """The password file. The password is not a setting, because PostgreSQL logs every setting that changes."""
+        return self.runtime_file.with_suffix(".pass")
+
+    @property
+    def _include_line(self) -> str:
+        """The line that includes the persistent file."""
+        name = self.persistent_file.relative_to(self.cluster.config.parent)
+        return f"include_if_exists = '{name}'  # by hasys; keep it last\n"
+
+    def primary_conninfo(self, host: str, node: str, password: str) -> str:
+        """Write the password file and return the ``primary_conninfo`` for connecting to ``host`` as ``node``."""
+        self._create_runtime_dir()
+        write_file(self._password_file, f"*:*:*:{ROLE}:{password}\n", self.cluster.user, durable=False)
+        return (
+            f"host={host} port={self.cluster.port} user={ROLE} passfile={_quote(self._password_file, chr(92))} "
+            f"application_name={node} sslmode=require channel_binding=require connect_timeout=3 "
+            "options='-c wal_sender_timeout=5s'"  # Only for this connection. Other consumers may need longer.
+        )
+
+    def write_standby_settings(self, **settings: str) -> None:
+        """Replace the runtime settings, which override the persistent ones. A running server needs a reload.
+
+        ``recovery_target_timeline`` is read only at startup, and a running server reports a change of it as an error.
+        Its value is therefore kept unless it is given.
+        """
+        self._write_runtime({**_STANDBY_TIMING, **settings})
+
+    def write_primary_settings(self, standby_names: str) -> None:
+        """Replace the runtime settings with those of a primary whose commits wait for ``standby_names``."""
+        self._write_runtime({"synchronous_standby_names": standby_names})
+
+    def _write_runtime(self, settings: dict[str, str]) -> None:
+        if _TIMELINE_SETTING not in settings and (
+            match := re.search(rf"^{_TIMELINE_SETTING} = '(.*)'$", self.read_runtime_file(), re.M)
+        ):
+            settings[_TIMELINE_SETTING] = match[1]
+        self._create_runtime_dir()
+        write_file(self.runtime_file, _render_settings(settings), self.cluster.user, durable=False)
+
+    def write_main_file(self, replacement: Mapping[str, str] | None = None) -> None:
+        """Write the main file, which includes the defaults, the user's configuration and the persistent file.
+
+        If ``replacement`` is given, those settings take the place of the user's configuration.
+        """
+        content = f"include = {_quote(self.cluster.config)}\n"
+        if replacement is not None:
+            content = f"{_render_settings(replacement)}include_if_exists = {_quote(self.persistent_file)}\n"
+        content = f"include_if_exists = {_quote(self._defaults_file)}\n{content}"
+        self._create_runtime_dir()
+        write_file(
+            self.main_file, f"# written by hasys: it begins with this file\n{content}", self.cluster.user, durable=False
+        )
+
+    def read_main_file(self) -> str:
+        """Return the text that :meth:`write_main_file` last wrote."""
+        return procfs.read_value(self.main_file)
+
+    def read_runtime_file(self) -> str:
+        """Return the text of the runtime settings."""
+        return procfs.read_value(self.runtime_file)
+
+    @property
+    def managed_paths(self) -> list[str]:
+        """The files that hold hasys's settings, under the names by which the server knows them."""
+        return [str(self.persistent_file), str(self.runtime_file), str(self._defaults_file)]
+
+    def altered_settings(self) -> list[str]:
+        """Return the hasys settings that someone has set with ``ALTER SYSTEM``, which overrides every other file."""
+        managed = set(re.findall(r"^(\w+) = ", f"{read_file(self.persistent_file)}{self.read_runtime_file()}", re.M))
+        altered = (line.partition("=")[0].strip() for line in read_file(self._auto_conf).splitlines())
+        return [name for name in altered if name in managed and name not in _NO_LONGER_FORCED]
+
+    @property
+    def _auto_conf(self) -> Path:
+        return self.cluster.data / "postgresql.auto.conf"
+
+    def write_persistent(self) -> None:
+        """Write the persistent file, the defaults and the main file.
+
+        The server must be down or be reloaded afterwards.
+
+        Raise ``OSError`` or ``PermanentError`` on failure.
+        """
+        cluster = self.cluster
+        previous = read_file(self.persistent_file)
+        settings = {
+            "synchronous_standby_names": BLOCK_COMMITS,
+            "primary_conninfo": "",
+            "recovery_target_timeline": "latest",
+            **dict.fromkeys((*_RECOVERY_TARGETS, *_FORMER_STANDBY), ""),
+            "restart_after_crash": "off",
+            "hot_standby": "on",
+            "wal_log_hints": "on",
+            "fsync": "on",
+            "full_page_writes": "on",
+        }
+        if not cluster.ssl or "ssl_cert_file" in previous:
+            settings |= self._ensure_certificate()
+        if cluster.version < NO_TRIGGER_FILE_VERSION:
+            settings["promote_trigger_file"] = ""  # Only hasys may promote a standby.
+        if cluster.version >= SYNCFS_VERSION and _kernel_version() >= SYNCFS_KERNEL:
+            settings["recovery_init_sync_method"] = "syncfs"
+        addresses = {address.strip() for address in cluster.listen.split(",")}
+        requirements = {
+            "wal_level": ("replica", cluster.level == "minimal"),
+            "max_wal_senders": (str(DEFAULT_WAL_SENDERS), cluster.senders < DEFAULT_WAL_SENDERS // 2),
+            # A virtual IP is added after the server starts, so clients can reach it only if it listens on all
+            # addresses.
+            "listen_addresses": (
+                "*",
+                addresses <= _LOOPBACK_ADDRESSES or (bool(self.clients()) and not addresses & _WILDCARD_ADDRESSES),
+            ),
+        }
+        managed = {*settings, "restore_command"}
+        self._remove_from_auto_conf(managed | {name for name, (_, unmet) in requirements.items() if unmet})
+        settings |= {name: value for name, (value, unmet) in requirements.items() if unmet or name in previous}
+        text = "# Written by hasys at each start; your own settings belong into postgresql.conf.\n" + _render_settings(
+            settings
+        )
+        self.persistent_file.parent.mkdir(exist_ok=True)
+        self._write(self.persistent_file, text + f"include_if_exists = {_quote(self.runtime_file)}\n")
+        self.ensure_included_last()
+        self._write_defaults()
+        self.write_main_file()
+
+    def refresh(self, has_certificate: bool) -> bool:
+        """Update the files of a running server, and return whether it must reload them.
+
+        Raise ``OSError`` on failure.
+
+        ``has_certificate`` is true if the user's own files turn TLS on, which makes the certificate of hasys obsolete.
+        """
+        changed = self._write_defaults()
+        obsolete = {*_NO_LONGER_FORCED, *(_TLS_SETTINGS if has_certificate else ())}
+        if (after := _without_settings(before := read_file(self.persistent_file), obsolete)) != before:
+            self._write(self.persistent_file, after)
+            changed = True
+        return changed
+
+    def _write_defaults(self) -> bool:
+        text = _render_settings(retention.default_settings(retention.measure(self.cluster.data)))
+        if text == read_file(self._defaults_file):
+            return False
+        self._create_runtime_dir()
+        write_file(self._defaults_file, text, self.cluster.user, durable=False)
+        return True
+
+    def write_access_rules(self, hosts: Iterable[str], owner: str = "") -> bool:
+        """Update pg_hba.conf and pg_ident.conf, and return whether anything changed.
+
+        The local agent logs in by peer authentication, and the replicas on ``hosts`` by password. If ``owner`` names
+        the bootstrap superuser, the agent may also log in as that user until the next call.
+
+        PostgreSQL uses the first rule that matches. The rules for the hasys role therefore precede the user's rules,
+        and the rules for ``clients`` follow them.
+        """
+        addresses = [address for host in hosts for address in host.split(",")]  # A node may have several.
+        sources = [
+            "samehost",
+            *(
+                address + ("/128" if ":" in address else "/32" if address[-1].isdigit() else "")
+                for address in addresses
+            ),
+        ]
+        local_rules = [f"local all {ROLE} peer map={ROLE}"]
+        if owner:
+            local_rules.append(f"local {DATABASE},{FALLBACK_DATABASE} {owner} peer map={ROLE}")
+        host_rules = [
+            f"hostssl {database} {ROLE} {source} scram-sha-256"
+            for source in sources
+            for database in ("all", "replication")
+        ]
+        if _PASSWORDLESS_RULE.search(without_managed_blocks(read_file(self.cluster.hba))):
+            host_rules += [f"host {database} {ROLE} all reject" for database in ("all", "replication")]
+        clients = [f"hostssl all all {network} scram-sha-256" for network in self.clients()]
+        agents = dict.fromkeys((pwd.getpwuid(os.geteuid()).pw_name, "root"))
+        ident_maps = [f"{ROLE} {name} {ROLE}" for name in agents]
+        ident_maps += [f"{ROLE} {name} {owner}" for name in (*agents, owner) if owner]
+        changed = False
+        for file, lines, trailing in (
+            (self.cluster.hba, local_rules + host_rules, clients),
+            (self.cluster.ident, ident_maps, []),
+        ):
+            if (after := with_managed_blocks(before := read_file(file), lines, trailing)) != before:
+                self._edit(file, after)
+                changed = True
+        return changed
+
+    def disable_autostart(self) -> None:
+        """Prevent both a boot and ``pg_ctlcluster`` from starting the cluster, so that only hasys starts it."""
+        file = self.cluster.config.parent / "start.conf"
+        if file.exists() and "disabled" not in (mode := re.sub(r"#.*", "", read_file(file))):
+            self._edit(file, f"{_START_CONF_MARKER}\n{_WAS_MANUAL if 'manual' in mode else ''}disabled\n")
+
+    def uninstall(self) -> None:
+        """Remove everything that hasys added to the configuration, returning the cluster to the distribution."""
+        start, config = self.cluster.config.parent / "start.conf", self.cluster.config
+        if _START_CONF_MARKER in (text := read_file(start)):
+            self._edit(start, "manual\n" if _WAS_MANUAL in text else "auto\n")
+        if self._include_line in (text := read_file(config)):
+            self._edit(config, text.replace(self._include_line, ""))
+        for file in (self.cluster.hba, self.cluster.ident):
+            if file.exists():
+                self._edit(file, without_managed_blocks(read_file(file)))
+        tls_files = [config.parent / name for name in ("hasys.crt", "hasys.key")]
+        for file in (
+            self.persistent_file,
+            self.runtime_file,
+            self.main_file,
+            self._defaults_file,
+            self._password_file,
+            *tls_files,
+        ):
+            file.unlink(missing_ok=True)
+
+    def _write(self, file: Path, text: str, mode: int = 0o640) -> None:
+        write_file(file, text, self.cluster.user, mode)
+
+    def _edit(self, file: Path, text: str) -> None:
+        edit_file(file, text, self.cluster.user)
+
+    def ensure_included_last(self) -> bool:
+        """Make the server read the persistent file last, and return whether anything changed.
+
+        Debian's conf.d suffices if nothing follows it in the user's file. Otherwise an include line is appended to that
+        file.
+        """
+        text = read_file(self.cluster.config)
+        directives = [line for line in text.splitlines() if line.partition("#")[0].strip()]
+        conf_d_is_last = (
+            self.cluster.is_debian_layout
+            and directives
+            and _INCLUDE_CONF_D.match(directives[-1])
+            and not self._has_later_file()
+        )
+        if text.endswith(self._include_line) or conf_d_is_last:
+            return False
+        self._edit(self.cluster.config, text.replace(self._include_line, "").rstrip("\n") + "\n" + self._include_line)
+        return True
+
+    def _has_later_file(self) -> bool:
+        """Return whether PostgreSQL reads another file in conf.d after ours."""
+        return any(file.name > MANAGED_CONFIG_NAME for file in self.persistent_file.parent.glob("[!.]*.conf"))
+
+    def _create_runtime_dir(self) -> None:
+        self.runtime_file.parent.mkdir(mode=0o711, parents=True, exist_ok=True)
+
+    def _remove_from_auto_conf(self, names: Collection[str]) -> None:
+        """Remove these settings from postgresql.auto.conf, which overrides every other file."""
+        if (after := _without_settings(before := read_file(self._auto_conf), names)) != before:
+            self._write(self._auto_conf, after, 0o600)
+
+    def _ensure_certificate(self) -> Mapping[str, str]:
+        """Create a self-signed certificate for this node if there is none, and return the TLS settings.
+
+        The password authenticates the server through ``channel_binding``.
+        """
+        directory = self.cluster.config.parent
+        certificate, key = directory / "hasys.crt", directory / "hasys.key"
+        if not (certificate.exists() and key.exists()):
+            result = subprocess.run(
+                [sys.executable, "-m", "hasys.resources.postgresql.certificate"],
+                capture_output=True,
+                text=True,
+                timeout=30,
+            )
+            if result.returncode:
+                raise PermanentError(
+                    f"no certificate for {self.cluster.name} could be made: {result.stderr.strip()[-200:]}"
+                )
+            self._write(key, result.stdout.partition("-----BEGIN CERT")[0], 0o600)
+            self._write(certificate, "-----BEGIN CERT" + result.stdout.partition("-----BEGIN CERT")[2])
+        return {"ssl": "on", "ssl_cert_file": str(certificate), "ssl_key_file": str(key)}
+
+
+def _render_settings(settings: Mapping[str, str]) -> str:
+    return "".join(f"{name} = {_quote(value)}\n" for name, value in settings.items())
+
+
+def _without_settings(text: str, names: Collection[str]) -> str:
+    """Return the text of a generated settings file without the lines that set ``names``."""
+    return "".join(line for line in text.splitlines(keepends=True) if line.partition("=")[0].strip() not in names)
+
+
+def _kernel_version() -> tuple[int, ...]:
+    return tuple(int(number) for number in re.findall(r"\d+", os.uname().release)[:2])
+
+
+def _quote(value: object, escape: str = "'") -> str:
+    """Quote a value for a configuration file. For a connection string, pass a backslash as ``escape``."""
+    return "'" + str(value).replace("\\", "\\\\").replace("\n", "\\n").replace("'", f"{escape}'") + "'"
+
+
+def scram_verifier(password: str, salt: bytes = b"") -> str:
+    """Return the SCRAM verifier of a password, so that the password itself appears in no statement and no log."""
+    salt, rounds = salt or os.urandom(16), 4096
+    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, rounds)
+    client_key = hmac.digest(salted, b"Client Key", "sha256")
+    server_key = hmac.digest(salted, b"Server Key", "sha256")
+    stored_key, encoded = (
+        hashlib.sha256(client_key).digest(),
+        [base64.b64encode(part).decode() for part in (salt, server_key)],
+    )
+    return f"SCRAM-SHA-256${rounds}:{encoded[0]}${base64.b64encode(stored_key).decode()}:{encoded[1]}"
+
+
+def matches_password(stored: str, password: str) -> bool:
+    """Return whether the ``stored`` SCRAM verifier was derived from ``password``."""
+    matched = re.fullmatch(r"SCRAM-SHA-256\$4096:([^$]+)\$.+", stored)
+    return matched is not None and hmac.compare_digest(stored, scram_verifier(password, base64.b64decode(matched[1])))

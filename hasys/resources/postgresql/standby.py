@@ -1,0 +1,509 @@
+"""Run a replica as a standby of the current primary, and rewind or clone it when it cannot stream."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from subprocess import SubprocessError
+from typing import NoReturn
+
+import anyio
+
+from hasys.resources.application.service import StartFailed
+from hasys.resources.driver import PermanentError, TemporaryError
+from hasys.resources.postgresql import (
+    archive,
+    config_errors,
+    control_data,
+    data_directories,
+    preservation,
+    rebuild,
+    unlogged,
+    upstream,
+)
+from hasys.resources.postgresql.config_maintenance import refresh_standby
+from hasys.resources.postgresql.control_data import MarkerKind, ReplicaMarker
+from hasys.resources.postgresql.decisions import (
+    RejoinMethod,
+    can_modify_data,
+    choose_rejoin_method,
+    is_ancestor,
+    is_wal_removed,
+)
+from hasys.resources.postgresql.divergence import Preserve
+from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
+from hasys.resources.postgresql.locales import find_missing_locale
+from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.server import find_postmasters
+from hasys.resources.postgresql.setting_overrides import is_overridden, restore_precedence
+from hasys.resources.postgresql.sql import QueryFailed
+from hasys.resources.postgresql.standby_limits import insufficient_limits
+from hasys.resources.postgresql.upstream import Upstream, UpstreamUnavailable
+
+POLL_SECONDS = 0.2
+"""The interval between checks of the standby."""
+RECHECK_SECONDS = 1.0
+"""The delay before the primary is asked why a standby does not stream, and before a failed step is retried."""
+MAX_FAILURES = 3
+"""The number of consecutive failed starts after which the replica counts as broken."""
+STOP_TIMEOUT_SECONDS = 60.0
+"""The timeout for stopping the server."""
+PACKAGE_UPDATE_SECONDS = 30.0
+"""The time that an update of the PostgreSQL package may take."""
+MISSING_WAL_SECONDS = 3.0
+"""The time that recovery waits for one WAL segment before the primary is asked whether it still has it."""
+_WAITING_FOR_SEGMENT = re.compile(r"waiting for [0-9A-F]{8}([0-9A-F]{8})([0-9A-F]{8})")
+_DIGITS = re.compile(r"[0-9A-F/]+")
+_STANDBY_STATUS_QUERY = """
+select pg_is_in_recovery() as recovers,
+  coalesce((pg_last_wal_receive_lsn() - '0/0')::bigint, 0) as received,
+  coalesce((pg_last_wal_replay_lsn() - '0/0')::bigint, 0) as replayed,
+  coalesce(extract(epoch from now() - pg_last_xact_replay_timestamp()), 0)::float8 as age,
+  greatest((select timeline_id from pg_control_checkpoint()),
+           (select min_recovery_end_timeline from pg_control_recovery())) as settled,
+  pg_is_wal_replay_paused() as paused,
+  r.pid as receiver, coalesce(r.received_tli, 0) as line, coalesce((r.latest_end_lsn - '0/0')::bigint, 0) as there
+from (select 1) as one left join pg_stat_wal_receiver r on r.status = 'streaming'
+"""
+
+
+class StandbyRole:
+    """The standby role of one replica, which runs until cancelled."""
+
+    def __init__(
+        self, context: ReplicaContext, store: ReplicaRecordStore, get_primary: Callable[[], Peer | None]
+    ) -> None:
+        self._context, self._store, self._get_primary = context, store, get_primary
+        self._failed_starts = 0
+        self._receiver_pid = 0
+        self._accepted_pid = 0
+        """The WAL receiver for which the primary has confirmed that it has the WAL that this standby needs."""
+        self._streamed_at = anyio.current_time()
+        self._followed_peer: Peer | None = None
+        self._streamed_timeline = 0
+        """The newest timeline that was streamed. PostgreSQL records the timeline in its control file only later."""
+        self._wal_removed = False
+        """Whether the primary has removed the WAL that this standby needs."""
+        self._recovery_activity = "", 0.0
+        """The activity that the startup process reports, and the time at which it began."""
+        self._paused = False
+        self._failed_queries = 0
+        """The number of consecutive failed queries to a running server."""
+        self._config_error, self._config_checked_at = "", 0.0
+        """The error in the user's configuration, and the time of the last check for one."""
+        self._library_warning = ""
+        """A warning about extensions and collation versions in which this server differs from the primary."""
+        self._compared_stream: tuple[Peer | None, int] = None, 0
+        """The primary and the WAL receiver for which the libraries were last compared."""
+        self._outdated_since: float | None = None
+        """The time since which the running executable has differed from the installed one."""
+        self._may_have_marker = True
+        """Whether a marker file may exist next to the data directory."""
+        self._rebuilt = False
+        """Whether the replica was rewound or cloned and has not streamed yet.
+
+        A start that fails for another reason must not trigger a second rebuild.
+        """
+
+    async def run(self) -> NoReturn:
+        """Follow the primary until cancelled. Raise ``PermanentError`` if the replica is broken."""
+        while True:
+            peer = self._get_primary()
+            try:
+                # Also diagnose a server that died at once.
+                if self._context.server.is_running() or self._context.server.is_starting:
+                    await self._check_running(peer)
+                elif peer is not None:
+                    await self._rejoin(peer)
+                else:
+                    self._context.set_state(ReplicaState.STOPPED, "no other copy is the primary")
+            except UpstreamUnavailable as e:
+                self._context.set_state(ReplicaState.STARTING, str(e))
+                # The port may have changed on all nodes.
+                await self._context.cluster.threads.run(self._context.cluster.refresh)
+                await self._stop_if_port_changed()
+            except (OSError, SubprocessError, TemporaryError) as e:  # The disk is full or hangs.
+                self._context.set_state(ReplicaState.STARTING, f"{self._context.cluster.data}: {e}")
+                await anyio.sleep(RECHECK_SECONDS)
+            except QueryFailed as e:
+                self._context.server.session.close()  # It is exiting or busy. The next check decides.
+                self._failed_queries += 1
+                if self._failed_queries >= MAX_FAILURES:
+                    self._context.set_state(ReplicaState.STARTING, str(e))
+                await self._stop_if_port_changed()
+            except StartFailed as e:
+                # If it hangs, clone it.
+                self._failed_starts, self._rebuilt = self._failed_starts + 1, self._rebuilt and e.code is not None
+                await self._context.server.kill()
+                if self._failed_starts >= MAX_FAILURES:
+                    raise PermanentError(str(e)) from None
+                self._context.set_state(ReplicaState.STARTING, str(e))
+            await anyio.sleep(POLL_SECONDS)
+
+    async def _stop_if_port_changed(self) -> None:
+        """Stop a server whose port has changed since its start, because it can neither be reached nor reach others."""
+        if await self._context.server.has_stale_endpoint():
+            await self._context.server.stop(STOP_TIMEOUT_SECONDS)
+
+    async def _rejoin(self, peer: Peer) -> None:
+        """Turn a stopped server into a standby of ``peer``, rewinding or cloning it if necessary."""
+        context = self._context
+        await context.cluster.threads.run(self._protect_foreign_server, peer)
+        await context.server.ensure_stopped()
+        await context.cluster.threads.run(unlogged.restore_init_forks, context.cluster)
+        await context.cluster.threads.run(rebuild.restore_local_files, context.cluster)
+        control = await context.cluster.threads.run(control_data.read_control, context.cluster)
+        marker = await context.cluster.threads.run(control_data.read_marker, context.cluster)
+        try:
+            primary = await upstream.query_state(context.cluster, peer, context.node, context.password)
+        except UpstreamUnavailable:
+            if (
+                control is None
+                or marker.note is not MarkerKind.NONE
+                or control.was_primary
+                or control.system_id != self._store.record.system
+                or self._is_unmanaged(marker)
+            ):
+                raise
+            await self._start(peer)  # A plain standby may be needed before the primary is back.
+            return
+        if primary.version != context.cluster.version:
+            raise PermanentError(
+                f"PostgreSQL {context.cluster.version} cannot follow {primary.version} on {peer.name}: "
+                "one major version on all nodes"
+            )
+        if missing := await context.cluster.threads.run(find_missing_locale, primary.locales):
+            raise PermanentError(
+                f"the databases on {peer.name} are in {missing}, which this node does not know: make it known "
+                "('dpkg-reconfigure locales' on Debian), or nobody could connect here"
+            )
+        if control is not None and not await context.cluster.threads.run(
+            self._is_reusable, control, marker, peer, primary
+        ):
+            control = None
+        method = RejoinMethod.CLONE if self._wal_removed else choose_rejoin_method(control, marker, primary)
+        if self._rebuilt:
+            await self._resume(peer, primary, marker)
+        elif method is RejoinMethod.FOLLOW:
+            await self._preserve(peer, primary, marker, rewrites=False)
+            await self._resume(peer, primary, marker)
+        elif method is RejoinMethod.WAIT:
+            context.set_state(ReplicaState.REWINDING, f"waits for the first checkpoint on {peer.name}")
+        elif self._store.record.line != primary.timeline:  # An outdated record proves nothing about this data.
+            context.set_state(
+                ReplicaState.STARTING, f"waits until the store confirms timeline {primary.timeline} of {peer.name}"
+            )
+        elif await self._request_release(peer, primary):
+            await self._rebuild(peer, primary, method, marker, self._clone_reason(control, marker.note))
+
+    async def _resume(self, peer: Peer, primary: Upstream, marker: ReplicaMarker) -> None:
+        """Start streaming with the data as it is."""
+        cluster = self._context.cluster
+        await cluster.threads.run(data_directories.create_tablespace_dirs, cluster, primary.tablespaces)
+        if marker.note is MarkerKind.PRIMARY:
+            await cluster.threads.run(control_data.drop_slots, cluster)
+        await self._start(peer)
+
+    async def _preserve(
+        self, peer: Peer, primary: Upstream, marker: ReplicaMarker, *, rewrites: bool
+    ) -> preservation.Verdict:
+        """Quarantine the data that would be lost. Raise ``PermanentError`` if there is no space for it."""
+        context = self._context
+        if marker.note is MarkerKind.PRIMARY:
+            await archive.catch_up(context, primary)
+        context.set_state(ReplicaState.STARTING, f"keeps any data that {peer.name} lacks")
+        preserve = partial(preservation.preserve, context.quarantine_writer, self._store.record, primary, peer.name)
+        return await context.cluster.threads.run(lambda: preserve(is_new=self._is_unmanaged(marker), rewrites=rewrites))
+
+    def _is_reusable(
+        self, control: control_data.ControlData, marker: ReplicaMarker, peer: Peer, primary: Upstream
+    ) -> bool:
+        """Return whether this data shares a history with the primary.
+
+        Raise ``PermanentError`` if it is unrelated and someone may still need it.
+        """
+        cluster = self._context.cluster
+        if self._is_unrelated(control, marker, peer, primary.system_id):
+            return False
+        return (cluster.data / "pg_wal").is_dir() and not preservation.needs_clone(cluster, control, marker, primary)
+
+    def _protect_foreign_server(self, peer: Peer) -> None:
+        """Raise ``PermanentError`` before hasys stops a running server whose data it would then refuse to replace."""
+        cluster = self._context.cluster
+        marker = control_data.read_marker(cluster)
+        if (
+            self._is_unmanaged(marker)
+            and find_postmasters(cluster.data)
+            and (control := control_data.read_control(cluster))
+        ):
+            self._is_unrelated(control, marker, peer, self._store.record.system or control.system_id)
+
+    def _is_unrelated(
+        self, control: control_data.ControlData, marker: ReplicaMarker, peer: Peer, system_id: str
+    ) -> bool:
+        """Return whether this data is not a replica of the cluster ``system_id``.
+
+        Raise ``PermanentError`` if it has tables.
+        """
+        cluster = self._context.cluster
+        if control.system_id == system_id and not (control.was_primary and self._is_unmanaged(marker)):
+            return False
+        if user_object := rebuild.find_user_object(cluster):
+            raise PermanentError(
+                f"{cluster.data} is no copy of the cluster on {peer.name}, and holds {user_object}: "
+                "move the directory away if nobody needs it"
+            )
+        return True
+
+    def _is_unmanaged(self, marker: ReplicaMarker) -> bool:
+        """Return whether hasys has never managed this data, or has since returned it to the distribution."""
+        return marker.note is MarkerKind.NONE and not self._context.settings.persistent_file.exists()
+
+    def _clone_reason(self, control: control_data.ControlData | None, kind: MarkerKind) -> str:
+        if kind in (MarkerKind.COPYING, MarkerKind.REWINDING):
+            return "it was half-made"
+        if control is None:
+            return "it has no data of this cluster"
+        if self._wal_removed:
+            return "the primary has removed the log that it needs"
+        return "it was opened without hasys"
+
+    async def _request_release(self, peer: Peer, primary: Upstream) -> bool:
+        """Return whether the replica's files may be changed. If not, ask the primary to drop this standby.
+
+        Files may be changed only when no commit waits for this replica and it is not allowed to take over.
+        """
+        context = self._context
+        if can_modify_data(context.node, self._store.record, primary):
+            return True
+        context.set_state(ReplicaState.STARTING, f"waits until {peer.name} does without it")
+        await upstream.query_state(context.cluster, peer, context.node, context.password, release=True)
+        return False
+
+    async def _rebuild(
+        self, peer: Peer, primary: Upstream, method: RejoinMethod, marker: ReplicaMarker, clone_reason: str
+    ) -> None:
+        """Preserve diverged data, rewind or clone the replica, and start it. A failed rewind falls back to a clone."""
+        context = self._context
+        verdict = await self._preserve(peer, primary, marker, rewrites=True)
+        error = await rebuild.rewind(context, peer, primary) if method is RejoinMethod.REWIND else clone_reason
+        new_marker = await context.cluster.threads.run(control_data.read_marker, context.cluster)
+        if error and method is RejoinMethod.REWIND and new_marker.note is MarkerKind.PRIMARY:
+            latest = await upstream.query_state(context.cluster, peer, context.node, context.password)
+            if latest.timeline != primary.timeline:
+                return  # The primary went down, which is no reason to discard this data.
+        if error:
+            error = await rebuild.clone(context, peer, primary, error)
+        if error:
+            context.set_state(ReplicaState.COPYING, f"{error}: from the start")
+            await anyio.sleep(RECHECK_SECONDS)
+            return
+        if verdict.keep is Preserve.WAL and verdict.commits:
+            context.record_event(
+                "CommitsDropped", f"{verdict.commits} that nobody had confirmed; it follows {peer.name}"
+            )
+        self._wal_removed, self._rebuilt = False, True
+        await self._start(peer)
+
+    async def _start(self, peer: Peer) -> None:
+        context = self._context
+        context.set_state(ReplicaState.STARTING)
+        self._may_have_marker, self._recovery_activity = True, ("", 0.0)
+        await context.cluster.threads.run(self._prepare_files)
+        self._set_primary(peer, recovery_target_timeline="latest")
+        await context.server.start()
+        self._streamed_at = anyio.current_time()
+
+    def _prepare_files(self) -> None:
+        context = self._context
+        context.settings.write_persistent()
+        context.settings.write_access_rules(())
+        context.settings.disable_autostart()
+        control_data.remove_placeholders(context.cluster)
+        control_data.write_standby_signal(context.cluster)
+
+    def _set_primary(self, peer: Peer | None, **settings: str) -> None:
+        """Make the server stream from ``peer``, or from no node if it is None."""
+        context = self._context
+        conninfo = context.settings.primary_conninfo(peer.host, context.node, context.password) if peer else ""
+        context.settings.write_standby_settings(primary_conninfo=conninfo, **settings)
+        context.server.reload()
+        self._followed_peer = peer
+
+    async def _check_running(self, peer: Peer | None) -> None:
+        """Check a running server once, update the status, and stop the server if it needs a restart or a rebuild."""
+        context = self._context
+        if peer != self._followed_peer:
+            if await context.cluster.threads.run(unlogged.has_hidden_forks, context.cluster):
+                # It was started for promotion and must not replay WAL like that.
+                await context.server.stop(STOP_TIMEOUT_SECONDS)
+                return
+            self._set_primary(peer)
+            self._config_checked_at = -config_errors.CHECK_SECONDS  # An error may block the reload.
+        if not await context.server.wait_until_ready(self._on_recovery, RECHECK_SECONDS):
+            await self._check_recovery(peer)
+            self._streamed_at = anyio.current_time()  # Nothing can stream yet.
+            return
+        row = (await context.server.session.query(_STANDBY_STATUS_QUERY))[0]
+        self._failed_queries = 0
+        if not row["recovers"]:
+            context.set_state(ReplicaState.STARTING, "it was a primary: stops")
+            await context.server.stop(STOP_TIMEOUT_SECONDS)
+            return
+        if (
+            row["paused"]
+            and not self._paused
+            and await context.cluster.threads.run(insufficient_limits, context.cluster)
+        ):
+            context.server.check_limits = True  # The primary raised its limits. Restart with the same.
+            await context.server.stop(STOP_TIMEOUT_SECONDS)
+            return
+        self._paused = row["paused"]
+        now, receiver = anyio.current_time(), row["receiver"] or 0
+        if now >= self._config_checked_at + config_errors.CHECK_SECONDS:
+            await context.server.verify_sessions()
+            if await is_overridden(context.server, context.settings, "primary_conninfo"):
+                await restore_precedence(context.server, context.settings)
+            self._config_error, self._config_checked_at = (
+                await config_errors.bypass_config_errors(context.server, context.settings),
+                now,
+            )
+            await refresh_standby(context)
+        is_sync_standby = self._store.record.partner == context.node
+        position = row["received"] or row["replayed"]
+        if receiver not in (0, self._accepted_pid) and receiver == self._receiver_pid:
+            if peer is None or await self._can_stream(peer, row["line"], row["replayed"], position):
+                self._accepted_pid = receiver
+            else:
+                receiver = 0
+        self._receiver_pid = row["receiver"] or 0
+        is_streaming = receiver != 0 and receiver == self._accepted_pid
+        if is_streaming:
+            self._streamed_at, self._failed_starts, self._rebuilt = now, 0, False
+            self._streamed_timeline = max(self._streamed_timeline, row["line"])
+            await self._clear_marker()
+            await self._compare_libraries(peer)
+        metrics = {
+            "position": position,
+            "line": row["line"] or row["settled"],
+            "rest": max(0, row["received"] - row["replayed"]),
+            "lag": max(0, row["there"] - position),
+            "behind": row["age"] if row["there"] > row["replayed"] else 0.0,
+        }
+        if is_sync_standby or is_streaming:
+            message = "its replay is paused: select pg_wal_replay_resume()" if self._paused else ""
+            message = (
+                (message or self._config_error or self._library_warning)
+                if is_streaming
+                else "the primary does not answer"
+            )
+            context.set_state(ReplicaState.IN_SYNC if is_sync_standby else ReplicaState.FOLLOWING, message, **metrics)
+        if peer is not None and self._is_outdated(now):
+            primary = await upstream.query_state(context.cluster, peer, context.node, context.password)
+            if await self._request_release(peer, primary):
+                await context.server.stop(STOP_TIMEOUT_SECONDS)
+        elif not receiver and now > self._streamed_at + RECHECK_SECONDS and peer is not None:
+            # A new receiver gets a second check.
+            self._streamed_at = now
+            await self._diagnose_not_streaming(
+                peer, max(row["settled"], self._streamed_timeline), row["replayed"], position
+            )
+
+    async def _can_stream(self, peer: Peer, timeline: int, replayed: int, position: int) -> bool:
+        """Return whether a connected WAL receiver will make progress.
+
+        The status "streaming" does not prove that. PostgreSQL shows it before the primary has accepted the request, and
+        a standby that has diverged streams the end of its old timeline again and again in the same process.
+        """
+        context = self._context
+        try:
+            primary = await upstream.query_state(
+                context.cluster, peer, context.node, context.password, position=position
+            )
+        except UpstreamUnavailable:
+            return timeline >= self._store.record.line  # The primary may have no free connection.
+        return is_ancestor(timeline, replayed, primary) and not is_wal_removed(position, primary)
+
+    async def _compare_libraries(self, peer: Peer | None) -> None:
+        """Compare extensions and collations with the primary once per stream.
+
+        An update of either side ends the stream.
+        """
+        if peer is None or self._compared_stream == (peer, self._receiver_pid):
+            return
+        self._compared_stream, context = (peer, self._receiver_pid), self._context
+        with suppress(UpstreamUnavailable):
+            local = await context.server.session.query_value(upstream.LIBRARIES_QUERY)
+            self._library_warning = await upstream.compare_libraries(context.cluster, peer, context.password, local)
+
+    async def _check_recovery(self, peer: Peer | None) -> None:
+        """Stop a server that is not readable yet if it has diverged, or waits for WAL that the primary has removed."""
+        context = self._context
+        control = await context.cluster.threads.run(control_data.read_control, context.cluster)
+        if peer is None or control is None:
+            return
+        primary = await upstream.query_state(context.cluster, peer, context.node, context.password)
+        if needed := self._awaited_position(primary.segment_size):
+            primary = await upstream.query_state(context.cluster, peer, context.node, context.password, position=needed)
+        self._wal_removed = is_wal_removed(needed, primary)
+        is_stuck = self._wal_removed or not is_ancestor(
+            control.min_recovery_timeline or control.timeline, control.min_recovery_lsn, primary
+        )
+        if is_stuck and await self._request_release(peer, primary):
+            self._rebuilt = False
+            await context.server.stop(STOP_TIMEOUT_SECONDS)
+
+    def _on_recovery(self, activity: str) -> None:
+        if activity != self._recovery_activity[0]:
+            self._recovery_activity = activity, anyio.current_time()
+        self._context.set_state(ReplicaState.STARTING, f"recovers: {activity}")
+
+    def _awaited_position(self, segment_size: int) -> int:
+        """Return the start of the WAL segment for which the recovery has been waiting for a while, or 0."""
+        activity, since = self._recovery_activity
+        match = _WAITING_FOR_SEGMENT.search(activity)
+        if match is None or anyio.current_time() < since + MISSING_WAL_SECONDS:
+            return 0
+        return (int(match[1], 16) << 32) + int(match[2], 16) * segment_size
+
+    async def _diagnose_not_streaming(self, peer: Peer, timeline: int, replayed: int, position: int) -> None:
+        """Find out why the standby does not stream, and stop it if it has diverged or its WAL is gone."""
+        context = self._context
+        try:
+            primary = await upstream.query_state(
+                context.cluster, peer, context.node, context.password, position=position
+            )
+        except UpstreamUnavailable:
+            if self._store.record.partner == context.node:
+                return  # The synchronous standby may be needed for a failover.
+            raise
+        self._wal_removed = is_wal_removed(position, primary)
+        if self._wal_removed or not is_ancestor(timeline, replayed, primary):
+            if await self._request_release(peer, primary):
+                self._rebuilt = False
+                await context.server.stop(STOP_TIMEOUT_SECONDS)
+            return
+        await restore_precedence(context.server, context.settings)  # Another tool may have rewritten the user's file.
+        if self._store.record.partner != context.node:
+            error = await context.server.last_error()
+            message = f"does not stream from {peer.name} yet{': ' if error else ''}{error}"
+            # Ignore changing PIDs and positions.
+            if _DIGITS.sub("", message) != _DIGITS.sub("", context.status.message):
+                context.set_state(ReplicaState.STARTING, message)
+
+    def _is_outdated(self, now: float) -> bool:
+        """Return whether the executable was replaced so long ago that the package update must be complete."""
+        if not self._context.server.is_outdated():
+            self._outdated_since = None
+            return False
+        self._outdated_since = now if self._outdated_since is None else self._outdated_since
+        return now > self._outdated_since + PACKAGE_UPDATE_SECONDS
+
+    async def _clear_marker(self) -> None:
+        """Remove the marker file, which is obsolete once the standby streams."""
+        cluster = self._context.cluster
+        if self._may_have_marker and (await cluster.threads.run(control_data.read_marker, cluster)) != ReplicaMarker():
+            await cluster.threads.run(control_data.set_marker, cluster, MarkerKind.NONE)
+        self._may_have_marker = False

@@ -1,0 +1,314 @@
+"""Manage the primary's synchronous standby, which is the one other replica that has every acknowledged commit.
+
+When a standby is added, the store is updated last. When one is dropped, the store is updated first. At every moment the
+store therefore names only a standby that commits wait for, and that standby may safely take over.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+import anyio
+
+from hasys.model.database_replicas import Pair
+from hasys.model.errors import Refused
+from hasys.resources.postgresql.authentication import ACCESS_DENIED_SQLSTATES, repair_access
+from hasys.resources.postgresql.config_errors import bypass_config_errors
+from hasys.resources.postgresql.decisions import (
+    MAX_LAG_SECONDS,
+    AckStall,
+    CommitSample,
+    WalSample,
+    sync_candidates,
+    track_stall,
+    unacknowledged_commits,
+)
+from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
+from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.setting_overrides import restore_precedence
+from hasys.resources.postgresql.settings import BLOCK_COMMITS
+from hasys.resources.postgresql.slots import SlotTracker
+from hasys.resources.postgresql.sql import QueryFailed
+from hasys.resources.postgresql.store_updates import apply_with_retry
+from hasys.resources.postgresql.synchronous_standbys import PrimarySnapshot, SyncStandbyNames
+from hasys.resources.postgresql.upstream import RELEASE_REQUEST_PREFIX
+
+POLL_SECONDS = 0.2
+"""The interval between checks of the primary."""
+BLOCK_TIMEOUT_SECONDS, CATCH_UP_TIMEOUT_SECONDS = 3.0, 2.0
+"""The limits on how long commits wait while a standby is added.
+
+The first applies until a waiting commit is observed, and the second until the new standby has caught up.
+"""
+MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 2.0, 30.0
+"""The bounds of the backoff after a standby was dropped or could not be added.
+
+Every attempt delays commits briefly. The backoff doubles after each failure, and is reset after the maximum has passed
+without one.
+"""
+POSITION_UPDATE_SECONDS = 60.0
+"""The interval at which the store is told the position that every failover candidate has reached."""
+
+RECONNECT_TIMEOUT_SECONDS = 30.0
+"""The time within which a busy server must answer again."""
+ACCESS_CHECK_SECONDS = 10.0
+"""The interval between checks that the other replicas can log in."""
+SLOT_CHECK_SECONDS = 1.0
+"""The interval between checks of the replication slots."""
+
+
+class SyncReplication:
+    """The manager of synchronous replication for a promoted primary, for as long as that primary runs."""
+
+    def __init__(
+        self,
+        context: ReplicaContext,
+        store: ReplicaRecordStore,
+        sync_names: SyncStandbyNames,
+        peers: Callable[[], Sequence[Peer]],
+        allow_alone: bool,
+    ) -> None:
+        """Create the manager. If ``allow_alone`` is true, commits continue when no other replica is reachable."""
+        self._context, self._store, self._sync_names, self._peers, self._allow_alone = (
+            context,
+            store,
+            sync_names,
+            peers,
+            allow_alone,
+        )
+        self._no_standby_value = "" if allow_alone else BLOCK_COMMITS
+        self.standby = ""
+        self._wal_samples: deque[WalSample] = deque()
+        self._stall: AckStall | None = None
+        self._commit_samples: deque[CommitSample] = deque(maxlen=3)
+        self._waiting_at_join: frozenset[int] = frozenset()
+        """The backends that were already waiting when the standby was added.
+
+        The standby had their commits, and its next reply releases them.
+        """
+        self._retry_at, self._backoff = 0.0, MIN_BACKOFF_SECONDS
+        self._recorded_at = anyio.current_time()
+        self._superseded = ""
+        self._next_access_check = 0.0
+        self._config_error = ""
+        """The error in the user's configuration, if there is one."""
+        self._slots, self._next_slot_check = SlotTracker(context.server.session, context.record_event), 0.0
+
+    async def run(self) -> None:
+        """Manage the standby until cancelled. Raise ``QueryFailed`` if the server stops answering."""
+        while True:
+            try:
+                await self._reconcile_forever()
+            except QueryFailed:
+                await self._reconnect()
+
+    async def _reconnect(self) -> None:
+        """Reconnect and resume.
+
+        Someone may have terminated all sessions and used up their connection slots, which is no reason to stop the
+        server.
+        """
+        deadline = anyio.current_time() + RECONNECT_TIMEOUT_SECONDS
+        while True:
+            try:
+                return await self.resume()
+            except QueryFailed as e:
+                if not self._context.server.is_running() or (
+                    anyio.current_time() > deadline and not e.may_serve_others
+                ):
+                    raise
+                self._context.set_state(self._context.status.state, str(e))
+                if e.sqlstate.startswith(ACCESS_DENIED_SQLSTATES):
+                    with suppress(QueryFailed):
+                        await repair_access(self._context, self._peers())
+            await anyio.sleep(POLL_SECONDS)
+
+    async def _reconcile_forever(self) -> None:
+        while True:
+            if anyio.current_time() >= self._next_access_check:
+                self._next_access_check = anyio.current_time() + ACCESS_CHECK_SECONDS
+                await repair_access(self._context, self._peers())
+                self._config_error = await bypass_config_errors(self._context.server, self._context.settings)
+            snapshot = await self._sync_names.snapshot()
+            if await self._has_drifted(snapshot):
+                if self.standby or anyio.current_time() >= self._retry_at:  # Otherwise a repair has just failed.
+                    await self._repair_drift(snapshot)
+            elif not self._superseded:
+                await self._update_standby(snapshot, anyio.current_time())
+            if anyio.current_time() >= self._next_slot_check and not self._superseded:
+                self._next_slot_check = anyio.current_time() + SLOT_CHECK_SECONDS
+                with suppress(QueryFailed):  # The next snapshot shows whether the server has failed.
+                    await self._slots.reconcile(self._context.status.line)
+            self._report(snapshot)
+            await anyio.sleep(POLL_SECONDS)
+
+    async def resume(self) -> None:
+        """Continue from the state that an earlier agent left, whose last request to the store may still be in
+        flight.
+        """
+        snapshot = await self._sync_names.snapshot()
+        self.standby, self._waiting_at_join = self._store.record.partner, snapshot.waiting
+        self._sync_names.value = snapshot.standby_names
+        if not snapshot.is_overridden and snapshot.standby_names != (
+            f'"{self.standby}"' if self.standby else self._no_standby_value
+        ):
+            await self._drop_standby("another agent had begun to change the partner", ())
+
+    async def _update_standby(self, snapshot: PrimarySnapshot, now: float) -> None:
+        """Add, drop or replace the synchronous standby as the current state requires."""
+        self._wal_samples.append(WalSample(now, snapshot.flush_lsn))
+        while len(self._wal_samples) > 2 and self._wal_samples[1].at <= now - MAX_LAG_SECONDS:
+            self._wal_samples.popleft()
+        peers = self._peers()
+        nodes, remote = [peer.name for peer in peers], {peer.name for peer in peers if peer.is_remote}
+        eligible = sync_candidates(snapshot.standbys, tuple(self._wal_samples), now, nodes, remote)
+        destination = next((peer.name for peer in peers if peer.is_destination), "")
+        eligible.sort(key=lambda name: name != destination)
+        if self.standby:
+            self._report_unacknowledged(snapshot)
+            self._stall = track_stall(self._stall, bool(snapshot.waiting), snapshot.flushed(self.standby), now)
+            candidates = [name for name in eligible if name != self.standby]
+            if f"{RELEASE_REQUEST_PREFIX}{self.standby}" in snapshot.session_names:
+                await self._drop_standby("its copy must be made anew", candidates)
+            elif self.standby not in nodes:
+                await self._drop_standby("its node has left the group", candidates)
+            elif destination in candidates and now >= self._retry_at:
+                await self._drop_standby(f"a planned move goes to {destination}", candidates)
+            elif self.standby in remote and self.standby != destination and candidates and candidates[0] not in remote:
+                await self._drop_standby(f"{candidates[0]} is back, at the site of the primary", candidates)
+            elif self._stall is not None and self._stall.has_timed_out(now) and (candidates or self._allow_alone):
+                await self._drop_standby("commits wait, and it confirms nothing", candidates)
+            elif now > self._recorded_at + POSITION_UPDATE_SECONDS:
+                await self._record_position()
+        elif eligible and now >= self._retry_at:
+            await self._add_standby(eligible[0])
+
+    async def _record_position(self) -> None:
+        position = 0
+        with anyio.move_on_after(CATCH_UP_TIMEOUT_SECONDS):
+            position = await self._sync_names.wait_for_flush(self.standby)
+        if position:
+            await self._update_record(Pair(self.standby, position))
+
+    def _report_unacknowledged(self, snapshot: PrimarySnapshot) -> None:
+        self._commit_samples.append(CommitSample(snapshot.waiting, snapshot.flushed(self.standby)))
+        if count := len(unacknowledged_commits(self._commit_samples) - self._waiting_at_join):
+            cause = f"{count} that {self.standby} had not confirmed: a query was cancelled, or its session ended"
+            self._context.record_event("CommitUnconfirmed", cause)
+        self._waiting_at_join &= snapshot.waiting
+
+    async def _add_standby(self, node: str) -> None:
+        """Make ``node`` the synchronous standby of a primary that has none.
+
+        Commits are blocked first. Once the store records two replicas, no commit may be acknowledged by one alone.
+        """
+        if not (await self._sync_names.block_commits(BLOCK_TIMEOUT_SECONDS) and await self._switch_to(node)):
+            await self._continue_without_standby()
+
+    async def _switch_to(self, node: str) -> bool:
+        """Make commits wait for ``node`` and record it in the store. Return False if it does not catch up in time.
+
+        Commits must already be waiting, either for no standby or for a previous one that the store no longer names.
+        """
+        position = await self._sync_names.require_standby(node, CATCH_UP_TIMEOUT_SECONDS)
+        if position is None:
+            return False
+        # From here on only the store's answer can end the need for this standby, because the request may take effect
+        # late.
+        if await self._update_record(Pair(node, position)):
+            self.standby, self._stall = node, None
+            self._commit_samples.clear()
+            self._waiting_at_join = (await self._sync_names.snapshot()).waiting
+            self._context.record_event("PartnerJoined", f"{node} has every confirmed commit, and may take over")
+        return True
+
+    async def _drop_standby(self, cause: str, candidates: Sequence[str]) -> None:
+        """Drop the synchronous standby, and switch to the first of ``candidates`` if there is one.
+
+        The store is updated first, so that no commit is acknowledged without a standby that could still be given the
+        group.
+        """
+        if not await self._update_record(Pair("", await self._sync_names.emit_wal_record())):
+            return
+        dropped, self.standby, self._stall = self.standby, "", None
+        if dropped:
+            self._context.record_event("PartnerDropped", f"{dropped} may not take over any more: {cause}")
+        if not (candidates and await self._switch_to(candidates[0])):
+            await self._continue_without_standby()
+
+    async def _continue_without_standby(self) -> None:
+        """Extend the backoff, and let commits proceed or wait according to ``allow_alone``."""
+        now = anyio.current_time()
+        self._backoff = (
+            MIN_BACKOFF_SECONDS
+            if now > self._retry_at + MAX_BACKOFF_SECONDS
+            else min(2 * self._backoff, MAX_BACKOFF_SECONDS)
+        )
+        self._retry_at = now + self._backoff
+        if self._allow_alone:
+            await self._sync_names.disable()
+        else:
+            await self._sync_names.set_value(self._no_standby_value)
+
+    async def _update_record(self, change: Pair) -> bool:
+        """Apply ``change`` in the store. Return False if this node was superseded and must change nothing more."""
+        try:
+            await apply_with_retry(self._store, change)
+        except Refused as e:
+            self._superseded = str(e)
+            return False
+        self._recorded_at = anyio.current_time()
+        return True
+
+    async def _has_drifted(self, snapshot: PrimarySnapshot) -> bool:
+        """Return whether someone else has changed the durability settings.
+
+        The check is repeated after a reload, because the server may simply not have read our change yet.
+        """
+        for _ in range(3):
+            if (
+                snapshot.is_crash_safe
+                and not snapshot.is_overridden
+                and snapshot.standby_names == self._sync_names.value
+            ):
+                return False
+            self._context.server.reload()
+            await anyio.sleep(POLL_SECONDS / 2)
+            snapshot = await self._sync_names.snapshot()
+        return True
+
+    async def _repair_drift(self, snapshot: PrimarySnapshot) -> None:
+        """Drop the standby and restore the settings.
+
+        The store is updated first, because commits that were acknowledged since the change may exist only on this
+        replica.
+        """
+        if not await self._update_record(Pair("", await self._sync_names.emit_wal_record())):
+            return
+        dropped, self.standby, self._stall = self.standby, "", None
+        cause = (
+            f"synchronous_standby_names was {snapshot.standby_names!r}"
+            if snapshot.is_crash_safe
+            else "fsync or full_page_writes was off"
+        )
+        self._context.record_event("PartnerDropped", f"{dropped or 'nobody'} may not take over any more: {cause}")
+        await restore_precedence(self._context.server, self._context.settings)
+        await self._continue_without_standby()
+
+    def _report(self, snapshot: PrimarySnapshot) -> None:
+        message, state = self._superseded or self._context.write_probe.error, ReplicaState.PRIMARY
+        if not message and self._stall is not None and self._stall.has_timed_out(anyio.current_time()):
+            message = f"commits wait for {self.standby}, which confirms nothing"
+        if self._config_error:
+            message = f"{message}; {self._config_error}" if message else self._config_error
+        if not message and self._context.server.is_outdated():
+            message = "PostgreSQL was updated: a switchover ends what runs of the old one"
+        if not message and snapshot.is_archive_failing:
+            message = "archive_command fails: the log grows until the disk is full; PostgreSQL's own log says why"
+        if self._slots.warning:
+            message = f"{message}; {self._slots.warning}" if message else self._slots.warning
+        if not self.standby and not self._allow_alone:
+            message, state = "commits wait until another copy has joined", ReplicaState.PROMOTING
+        self._context.set_state(state, message, partner=self.standby, position=snapshot.flush_lsn)

@@ -1,0 +1,124 @@
+"""Keep unlogged tables across the restart of a primary that was shut down cleanly.
+
+hasys starts every server as a standby and then promotes it, to get a new timeline. PostgreSQL treats that as a recovery
+and empties every relation that has an init fork. After a clean shutdown there is no WAL to replay and the relations are
+intact, so their init forks are renamed until the promotion is over. ``<data directory>.unlogged`` exists meanwhile.
+
+Any other use of the data must call :func:`restore_init_forks` first, so that PostgreSQL empties the relations after a
+crash.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+
+import anyio
+
+from hasys.resources.postgresql import control_data
+from hasys.resources.postgresql.installation import PostgresCluster
+from hasys.resources.postgresql.managed_files import write_file
+from hasys.resources.postgresql.server import PostgresServer
+from hasys.util.files import sync_directory
+
+log = logging.getLogger(__name__)
+
+_SUFFIX = ".hasys"
+_GIST_PAGE_ID = (0xFF81).to_bytes(2, sys.byteorder)
+"""The last two bytes of every page of a GiST index."""
+_REINDEX_SQL = """
+do $$ declare name regclass; begin
+  for name in select c.oid from pg_class c join pg_am a on a.oid = c.relam
+    where c.relpersistence = 'u' and c.relkind = 'i' and a.amname = 'gist'
+  loop execute format('reindex index %s', name); end loop;
+end $$
+"""
+_OPTIONS = (
+    "-c synchronous_commit=local -c default_transaction_read_only=off -c statement_timeout=0 -c search_path=pg_catalog"
+    # A client that holds the table's lock may be waiting for a commit that only the end of the promotion releases.
+    " -c lock_timeout=5s"
+)
+
+
+def hide_init_forks(cluster: PostgresCluster) -> None:
+    """Hide the init forks of a stopped server that is about to be promoted, if it was shut down cleanly."""
+    control = control_data.read_control(cluster)
+    if control is None or not control.was_primary:  # Forks that an interrupted start has hidden are still intact.
+        return
+    restore_init_forks(cluster)
+    if control.is_clean_shutdown and (forks := _find(cluster, "*_init")):
+        write_file(_marker(cluster), "", cluster.user)
+        for fork in forks:
+            fork.rename(fork.with_suffix(_SUFFIX))
+        _sync_directories(forks)
+
+
+def restore_init_forks(cluster: PostgresCluster) -> list[Path]:
+    """Give hidden init forks their names back, and return them."""
+    if not has_hidden_forks(cluster):
+        return []
+    hidden, forks = _find(cluster, f"*_init{_SUFFIX}"), []
+    for file in hidden:
+        if file.with_name(file.stem.removesuffix("_init")).exists():
+            forks.append(file.rename(file.with_suffix("")))
+        else:  # A client dropped the relation right after the promotion.
+            file.unlink()
+    _sync_directories(hidden)
+    _marker(cluster).unlink()
+    return forks
+
+
+async def finish_promotion(server: PostgresServer) -> None:
+    """Restore the init forks of a server that was just promoted, and rebuild its unlogged GiST indexes.
+
+    These indexes order their page splits by a counter that PostgreSQL resets in every recovery.
+    """
+    cluster = server.cluster
+    for oid in await cluster.threads.run(
+        lambda: {int(fork.parent.name) for fork in restore_init_forks(cluster) if _is_gist(fork)}
+    ):
+        name = await server.session.query_value("select datname from pg_database where oid = $1", oid)
+        argv = [
+            cluster.program("psql"),
+            "-Xqw",
+            "-h",
+            str(cluster.socket_dir),
+            "-p",
+            str(cluster.port),
+            "-U",
+            server.role,
+        ]
+        environment = {"PGDATABASE": name, "PGOPTIONS": _OPTIONS}
+        result = await anyio.run_process([*argv, "-c", _REINDEX_SQL], env=environment, cwd="/", check=False)
+        if result.returncode:
+            log.warning("%s: REINDEX the unlogged GiST indexes of %s: %r", cluster.name, name, result.stderr)
+
+
+def has_hidden_forks(cluster: PostgresCluster) -> bool:
+    """Return whether :func:`hide_init_forks` has hidden init forks that are not restored yet."""
+    return _marker(cluster).exists()
+
+
+def has_unlogged_relations(cluster: PostgresCluster) -> bool:
+    """Return whether the cluster has any unlogged relation."""
+    return bool(_find(cluster, "*_init"))
+
+
+def _find(cluster: PostgresCluster, pattern: str) -> list[Path]:
+    tablespaces = ("base", f"pg_tblspc/*/PG_{cluster.version}_*")
+    return [file for tablespace in tablespaces for file in cluster.data.glob(f"{tablespace}/*/{pattern}")]
+
+
+def _is_gist(fork: Path) -> bool:
+    return fork.read_bytes().endswith(_GIST_PAGE_ID)
+
+
+def _sync_directories(files: Iterable[Path]) -> None:
+    for directory in {file.parent for file in files}:
+        sync_directory(directory)
+
+
+def _marker(cluster: PostgresCluster) -> Path:
+    return cluster.data.with_name(f"{cluster.data.name}.unlogged")

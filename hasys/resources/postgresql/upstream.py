@@ -1,0 +1,220 @@
+"""Query the state of the primary on another node.
+
+The queries run through ``psql``, because the client library of this process does not support channel binding, which
+ties the password to the server's certificate.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from anyio import to_thread
+
+from hasys.model.errors import HasysError
+from hasys.resources.postgresql.control_data import parse_history
+from hasys.resources.postgresql.installation import PostgresCluster
+from hasys.resources.postgresql.interfaces import Peer
+from hasys.resources.postgresql.settings import ROLE
+from hasys.resources.postgresql.sql import SESSION_SETTINGS
+
+QUERY_TIMEOUT_SECONDS = 5.0
+"""The timeout for a query."""
+SIZE_TIMEOUT_SECONDS = 300.0
+"""The timeout for the size query, which examines every file of the primary."""
+RELEASE_REQUEST_PREFIX = "hasys leaves: "
+"""The prefix of the application name by which a standby asks that commits no longer wait for it.
+
+Its node name follows.
+"""
+LIBRARIES_QUERY = """
+select json_build_object(
+  'extensions', (select coalesce(json_agg(name order by name), '[]') from pg_available_extensions),
+  'sorts', (select coalesce(string_agg(kind || ' ' || version, ', ' order by kind), '') from (
+    select case collprovider when 'c' then 'glibc' else 'ICU' end as kind,
+      max(pg_collation_actual_version(oid)) as version
+    from pg_collation
+    where (collprovider = 'c' or collname = 'und-x-icu') and collprovider::text in (
+      select coalesce(to_jsonb(d) ->> 'datlocprovider', 'c') from pg_database d
+      where datcollate !~ '^(C|POSIX)([.]|$)' or to_jsonb(d) ->> 'datlocprovider' = 'i')
+    group by collprovider) as used))::text
+"""
+"""A query for what a server has besides its data: extensions, and the versions of the collation libraries in use."""
+_STATE_QUERY = """
+with here as (
+  select case when not pg_is_in_recovery() then substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8) end as line,
+    {reached}::bigint as reached, (select setting::bigint from pg_settings where name = 'wal_segment_size') as segment
+)
+select json_build_object(
+  'system', (select system_identifier::text from pg_control_system()),
+  'version', current_setting('server_version_num')::int / 10000,
+  'recovers', pg_is_in_recovery(),
+  'settled', (select timeline_id from pg_control_checkpoint()),
+  'names', current_setting('synchronous_standby_names'),
+  'line', line,
+  'oldest', (select min(substr(name, 9)) from pg_ls_waldir() where name ~ '^[0-9A-F]{24}$'),
+  'segment', segment,
+  'kept', (select coalesce(json_agg(('x' || substr(name, 1, 8))::bit(32)::int), '[]') from pg_ls_waldir()
+    where name ~ '^[0-9A-F]{24}$' and substr(name, 9) = lpad(upper(to_hex(reached >> 32)), 8, '0')
+      || lpad(upper(to_hex((reached & 4294967295) / segment)), 8, '0')),
+  'history', pg_read_file('pg_wal/' || line || '.history', 0, 1000000, true),
+  'spaces', (select coalesce(json_agg(pg_tablespace_location(oid)), '[]') from pg_tablespace
+    where pg_tablespace_location(oid) like '/%'),
+  'locales', (select json_agg(distinct name) from pg_database, lateral (values (datcollate), (datctype)) as l (name)),
+  'asynchronous', exists (select from pg_db_role_setting, unnest(setconfig) as setting
+    where setting ~* '^synchronous_commit=(off|local|false|no|0)$'),
+  'files', (select json_agg(name) from pg_ls_dir('.') as name),
+  'arrived', (select coalesce(max(backup_streamed), 0) from pg_stat_progress_basebackup),
+  'size', (select coalesce(max(backup_total), 0) from pg_stat_progress_basebackup))
+from here
+"""
+
+
+class UpstreamUnavailable(HasysError):
+    """The primary did not answer. The message gives the details."""
+
+
+@dataclass(frozen=True, slots=True)
+class Upstream:
+    """The state of a primary, as seen by a replica that wants to follow it."""
+
+    version: int
+    system_id: str
+    timeline: int
+    """The timeline that the primary writes."""
+    checkpoint_timeline: int
+    """The timeline of the last checkpoint, which the control file names."""
+    standby_names: str
+    """The value of ``synchronous_standby_names``."""
+    oldest_lsn: int
+    """The first position for which the primary still has WAL."""
+    forks: Mapping[int, int]
+    """The position at which each earlier timeline in its history ended."""
+    segment_size: int = 1 << 24
+    """The size of a WAL segment in bytes."""
+    retained_timelines: frozenset[int] = frozenset()
+    """The timelines for which the primary still has the segment with the requested position."""
+    tablespaces: tuple[str, ...] = ()
+    """The tablespace directories, which have the same paths on every replica."""
+    locales: tuple[str, ...] = ()
+    """The locales of the databases. A node that lacks one cannot open that database."""
+    backup_streamed: int = 0
+    """The bytes that the primary has sent for a running base backup."""
+    backup_total: int = 0
+    has_asynchronous_commits: bool = False
+    """Whether a role or a database has a ``synchronous_commit`` setting that does not wait for the standby."""
+    files: frozenset[str] = frozenset()
+    """The names at the top level of the primary's data directory."""
+
+
+async def query_state(
+    cluster: PostgresCluster, peer: Peer, node: str, password: str, *, position: int = 0, release: bool = False
+) -> Upstream:
+    """Return the state of the primary on ``peer``. Raise :class:`UpstreamUnavailable` on failure.
+
+    ``position`` is where this replica needs WAL from. If ``release`` is true, also ask the primary to stop waiting for
+    this node, whose files are about to be changed.
+    """
+    return await to_thread.run_sync(
+        _query_state, cluster, peer, node, password, position, release, abandon_on_cancel=True
+    )
+
+
+async def query_size(cluster: PostgresCluster, peer: Peer, password: str) -> int:
+    """Return the size of the primary's data in bytes. Raise :class:`UpstreamUnavailable` on failure."""
+    sql = "select sum(pg_tablespace_size(oid))::bigint from pg_tablespace"
+    return int(await to_thread.run_sync(_psql, cluster, peer, "hasys", password, sql, SIZE_TIMEOUT_SECONDS))
+
+
+async def compare_libraries(cluster: PostgresCluster, peer: Peer, password: str, local_json: str) -> str:
+    """Describe the extensions and collations of the primary that clients would miss here after a failover.
+
+    ``local_json`` is this server's result of :data:`LIBRARIES_QUERY`. Raise :class:`UpstreamUnavailable` on failure.
+    """
+    remote = json.loads(
+        await to_thread.run_sync(_psql, cluster, peer, "hasys", password, LIBRARIES_QUERY, QUERY_TIMEOUT_SECONDS)
+    )
+    local, warnings = json.loads(local_json), []
+    if missing := sorted(set(remote["extensions"]) - set(local["extensions"])):
+        warnings.append(f"install the extensions that {peer.name} has: {', '.join(missing)}")
+    if remote["sorts"] != local["sorts"]:
+        versions = f"by {local['sorts'] or 'bytes'} here, and by {remote['sorts'] or 'bytes'} on {peer.name}"
+        warnings.append(f"text is sorted {versions}: after a takeover, REINDEX what has text in it")
+    return "; ".join(warnings)
+
+
+def conninfo(cluster: PostgresCluster, peer: Peer) -> str:
+    """Return the libpq connection string for the primary.
+
+    A client that only waits for a reply notices a power loss there only through TCP keepalives. These settings make
+    that take 11 s instead of two hours.
+    """
+    keepalives = "keepalives_idle=5 keepalives_interval=2 keepalives_count=3"
+    return f"host={peer.host} port={cluster.port} user={ROLE} {keepalives}"
+
+
+def _query_state(
+    cluster: PostgresCluster, peer: Peer, node: str, password: str, position: int, release: bool
+) -> Upstream:
+    application_name = f"{RELEASE_REQUEST_PREFIX}{node}" if release else "hasys"
+    sql = ("select pg_sleep(0.3);" if release else "") + _STATE_QUERY.replace("{reached}", str(position))
+    reply = json.loads(_psql(cluster, peer, application_name, password, sql, QUERY_TIMEOUT_SECONDS))
+    if reply["recovers"] or reply["line"] is None:  # It may have been promoted during the query.
+        raise UpstreamUnavailable(f"the copy on {peer.name} is no primary yet")
+    return _parse_state(reply)
+
+
+def _psql(cluster: PostgresCluster, peer: Peer, application_name: str, password: str, sql: str, timeout: float) -> str:
+    """Run ``sql`` on the primary and return the last line of the result."""
+    environment = {**libpq_environment(password), "PGAPPNAME": application_name, "PATH": "/usr/bin:/bin", "LC_ALL": "C"}
+    argv = [cluster.program("psql"), "-XAtqw", "-d", f"{conninfo(cluster, peer)} dbname=postgres"]
+    try:
+        result = subprocess.run(
+            [*argv, "-c", sql], capture_output=True, text=True, timeout=timeout, env=environment, cwd="/"
+        )
+    except subprocess.TimeoutExpired:
+        raise UpstreamUnavailable(f"the copy on {peer.name} does not answer within {timeout:g} s") from None
+    if result.returncode:
+        errors = [line.strip() for line in result.stderr.splitlines() if line.strip()]
+        raise UpstreamUnavailable(
+            f"the copy on {peer.name} does not answer: {errors[-1] if errors else result.returncode}"
+        )
+    return result.stdout.splitlines()[-1]
+
+
+def _parse_state(reply: Mapping[str, Any]) -> Upstream:
+    oldest = str(reply["oldest"])
+    segment_size = int(str(reply["segment"]))
+    return Upstream(
+        version=int(reply["version"]),
+        system_id=str(reply["system"]),
+        timeline=int(str(reply["line"]), 16),
+        checkpoint_timeline=int(str(reply["settled"])),
+        standby_names=str(reply["names"]),
+        oldest_lsn=(int(oldest[:8], 16) << 32) + int(oldest[8:], 16) * segment_size,
+        forks=parse_history(str(reply["history"] or "")),
+        segment_size=segment_size,
+        retained_timelines=frozenset(reply["kept"]),
+        tablespaces=tuple(reply["spaces"]),
+        locales=tuple(reply["locales"]),
+        backup_streamed=int(str(reply["arrived"])),
+        backup_total=int(str(reply["size"])),
+        has_asynchronous_commits=bool(reply["asynchronous"]),
+        files=frozenset(reply["files"]),
+    )
+
+
+def libpq_environment(password: str) -> dict[str, str]:
+    """Return the connection settings for PostgreSQL's tools as environment variables, which other users cannot see."""
+    return {
+        "PGPASSWORD": password,
+        "PGSSLMODE": "require",
+        "PGCHANNELBINDING": "require",
+        "PGCONNECT_TIMEOUT": "3",
+        "PGPASSFILE": os.devnull,
+        "PGOPTIONS": " ".join(f"-c {name}=" + value.replace(" ", "\\ ") for name, value in SESSION_SETTINGS.items()),
+    }

@@ -1,0 +1,1 @@
+"""The ReplicatedDirectory resource. Its data path is in :mod:`hasys.directories`."""

@@ -1,0 +1,107 @@
+"""Inspect and tear down the mount points of replicated directories on this machine.
+
+Every function may block and must be called in a thread.
+"""
+
+from __future__ import annotations
+
+import grp
+import os
+import pwd
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from itertools import islice
+from pathlib import Path
+
+from hasys.directories.storage import bypass_detection, standby_view
+from hasys.linux.disks import process_holders
+from hasys.linux.disks.process_holders import HolderCriteria
+from hasys.linux.fuse import mount
+from hasys.model import mounts
+
+MAX_SCANNED_ENTRIES = 200
+"""The maximum number of directory entries that a scan examines."""
+_INTERNAL_NAMES = frozenset({".hasys", "lost+found"})
+
+
+def describe_bypassers(paths: Sequence[str]) -> str:
+    """Describe the processes and containers that could write to ``paths`` without going through a worker, or return
+    "".
+    """
+    return bypass_detection.describe_openers(dict.fromkeys(paths, ()))
+
+
+def describe_holders(paths: Sequence[str], kill: bool) -> str:
+    """Describe the processes that use the file systems served at ``paths``, and kill them if ``kill`` is true."""
+    table = bypass_detection.mount_table(Path(mounts.MOUNTINFO_PATH))
+    devices = frozenset(m.device for m in table if m.type == "fuse.hasys" and m.point in paths)
+    criteria = HolderCriteria(devices=devices)
+    holders = (
+        process_holders.find_holders(criteria) or process_holders.find_mapping_holders(criteria) if devices else []
+    )
+    if kill:
+        spared = process_holders.protected_pids()
+        for holder in holders:
+            if holder.pid not in spared:
+                process_holders.kill(holder, None)
+    return bypass_detection.format_processes(holders)
+
+
+def abort(paths: Collection[str]) -> None:
+    """Fail all requests and unmount the file systems. The underlying files are not changed."""
+    for path in paths:
+        for _ in range(4):
+            if path not in mount.mount_points(path):
+                break
+            mount.force_unmount(path)
+
+
+def disconnect(paths: Collection[str]) -> None:
+    """Fail all requests, so that programs which wait for a reply can exit. The mounts remain."""
+    for path in paths:
+        if path in mount.mount_points(path):
+            mount.abort_connection(path)
+
+
+def uncover(paths: Collection[str]) -> None:
+    """Turn ``paths`` back into ordinary directories."""
+    for path in paths:
+        with suppress(OSError):
+            standby_view.unmount(path)
+
+
+def has_files(paths: Mapping[str, Collection[str]]) -> bool:
+    """Return whether the directories contain anything but empty and excluded directories.
+
+    ``paths`` maps each directory to its exclusions.
+    """
+    scanned = 0
+    for path, exclude in paths.items():
+        ignored = {*_INTERNAL_NAMES, *exclude}
+        for directory, subdirs, files in os.walk(path):
+            relative = os.path.relpath(directory, path).removeprefix(".").lstrip("/")
+            subdirs[:] = [name for name in subdirs if f"{relative}/{name}".lstrip("/") not in ignored]
+            scanned += len(subdirs)
+            if files or scanned > MAX_SCANNED_ENTRIES:
+                return True
+    return False
+
+
+def owner_names(paths: Sequence[str]) -> Mapping[str, str]:
+    """Return the local names of the users and groups that own these directories and their direct entries."""
+    names: dict[str, str] = {}
+    for path in paths:
+        with suppress(OSError):
+            for entry in (path, *(child.path for child in islice(os.scandir(path), MAX_SCANNED_ENTRIES))):
+                with suppress(OSError):
+                    status = os.lstat(entry)
+                    names.setdefault(f"user {status.st_uid}", _name_of(pwd.getpwuid, status.st_uid))
+                    names.setdefault(f"group {status.st_gid}", _name_of(grp.getgrgid, status.st_gid))
+    return names
+
+
+def _name_of(lookup: Callable[[int], Sequence[object]], number: int) -> str:
+    try:
+        return str(lookup(number)[0])
+    except KeyError:
+        return "nobody"

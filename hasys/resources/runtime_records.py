@@ -1,0 +1,54 @@
+"""Record under ``runDir`` what was started, so that the next agent can adopt it. The records end with a reboot."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+from pathlib import Path
+from typing import Any
+
+from hasys.linux.procfs import boot_id
+
+
+class RuntimeRecords:
+    """A directory with one JSON file per resource.
+
+    Files are replaced by rename, so a reader sees either the old or the new record. They are not synced, because a
+    power loss also ends whatever they describe.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.boot_id = boot_id()
+
+    def read(self, group: str, name: str) -> dict[str, Any] | None:
+        """Return the record of a resource, or None if it is missing, unreadable or from an earlier boot."""
+        try:
+            raw = json.loads(self._path(group, name).read_bytes())
+        except (OSError, ValueError, RecursionError):
+            return None
+        return raw if isinstance(raw, dict) and raw.get("boot") == self.boot_id else None
+
+    def read_group(self, group: str) -> list[dict[str, Any]]:
+        """Return every record of the group."""
+        names = sorted(file.stem for file in (self.directory / group).glob("*.json"))
+        return [record for name in names if (record := self.read(group, name))]
+
+    def write(self, group: str, name: str, record: dict[str, Any]) -> None:
+        file = self._path(group, name)
+        file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        temp_file = file.with_suffix(".new")
+        temp_file.write_text(json.dumps({**record, "boot": self.boot_id}))
+        os.replace(temp_file, file)
+
+    def delete(self, group: str, name: str) -> None:
+        self._path(group, name).unlink(missing_ok=True)
+
+    def delete_group(self, group: str) -> None:
+        directory = self.directory / group
+        if directory.is_dir():
+            shutil.rmtree(directory, ignore_errors=True)
+
+    def _path(self, group: str, name: str) -> Path:
+        return self.directory / group / f"{name}.json"

@@ -1,0 +1,1 @@
+"""The SystemdUnit resource: a systemd service that runs where its group runs."""

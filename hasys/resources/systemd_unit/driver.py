@@ -1,0 +1,397 @@
+"""Driver for SystemdUnit resources, which run a systemd service while this node holds the group.
+
+A drop-in below /run, written before the first start, gives hasys control over the service:
+
+- systemd does not restart the service by itself.
+- systemd starts the service only while the agent is alive, or after hasys has stopped it gracefully. A fence kills the
+  agent first. After that nothing can start the service here, whether a socket, a timer, a package upgrade or a queued
+  job.
+- When the machine shuts down, systemd leaves the service running until the node has handed its groups over.
+
+The guard kills the processes without involving systemd. Its plan names the cgroup that systemd reports for the unit.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import math
+import os
+import signal
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import anyio
+
+from hasys.resources import spec_defaults
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, terminate
+from hasys.resources.application.service import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
+from hasys.resources.application.supervision import SupervisedDriver, command_fingerprint
+from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
+from hasys.resources.systemd_unit import unit_rules
+from hasys.resources.systemd_unit.systemctl import RELOAD_TIMEOUT_SECONDS, Systemctl, UnitStatus
+from hasys.v1 import objects_pb2
+
+log = logging.getLogger(__name__)
+
+START_LINK = "hasys.holder"
+"""A symbolic link next to the drop-in. It points to the live agent, or to / when hasys does not object to a start."""
+LEGACY_DROP_IN = "50-hasys.conf"
+"""The drop-in of versions before 0.2, which the operator's drop-ins could override."""
+TIMEOUT_MARGIN_SECONDS = 5.0
+"""The amount by which systemd's timeouts exceed those of the manifest, so that hasys times out first."""
+
+
+def create_systemd_unit_driver(
+    context: DriverContext,
+    spec: objects_pb2.SystemdUnitSpec,
+    paths: ServicePaths,
+    cgroup_root: Path,
+    systemctl: Systemctl,
+) -> SupervisedDriver:
+    """Return the driver for a SystemdUnit. ``cgroup_root`` is the mount point of the cgroup file system."""
+    paths = replace(paths, fingerprint=command_fingerprint(objects_pb2.SystemdUnitSpec(unit=spec.unit)))
+    recorded = paths.load_record().get("cgroup")
+    cgroup_path = recorded if isinstance(recorded, str) else str(cgroup_root / UnitStatus({}).cgroup_path(spec.unit))
+    paths = replace(paths, cgroup=Cgroup(Path(cgroup_path)))
+    return SupervisedDriver(context, SystemdService(paths, spec, cgroup_root, systemctl, context), spec.restart)
+
+
+class SystemdService(Service):
+    """A service that is controlled through ``systemctl``. If systemd does not answer, its cgroup is consulted."""
+
+    inherits_environment = False
+
+    def __init__(
+        self,
+        paths: ServicePaths,
+        spec: objects_pb2.SystemdUnitSpec,
+        cgroup_root: Path,
+        systemctl: Systemctl,
+        context: DriverContext,
+    ) -> None:
+        super().__init__(paths)
+        self._unit = spec.unit
+        self._cgroup_root = cgroup_root
+        self._systemctl = systemctl
+        self._context = context
+        self._start_timeout = spec_defaults.seconds(spec, "start_timeout")
+        self._stop_timeout = spec_defaults.seconds(spec, "stop_timeout")
+        self._interval = spec_defaults.seconds(spec, "check_interval")
+        self._timeouts = [
+            (name, spec_defaults.seconds(spec, field) + TIMEOUT_MARGIN_SECONDS)
+            for name, field in (("TimeoutStartSec", "start_timeout"), ("TimeoutStopSec", "stop_timeout"))
+            if spec.HasField(field)  # type: ignore[arg-type]  # Both are fields of the spec.
+        ]
+        self._triggers: Sequence[UnitStatus] = ()
+        self._risks = ""
+        """The risks that the last event reported."""
+        self._needs_reload = False
+        """Whether a drop-in was written that systemd may not have loaded."""
+
+    async def adopt(self) -> bool:
+        if self._systemctl.availability_error() or not self.paths.is_current(self.paths.load_record()):
+            return False
+        if self.paths.cgroup.is_populated():
+            return True
+        try:
+            return (await self._query_unit()).is_active
+        except TemporaryError:  # No process is left that could be stopped.
+            return False
+
+    def take_over(self, previous: Service) -> None:
+        super().take_over(previous)
+        self.paths = replace(self.paths, cgroup=previous.paths.cgroup)
+        if isinstance(previous, SystemdService):
+            self._triggers, self._risks = previous._triggers, previous._risks
+
+    # ------------------------------------------------------------------------------------------------ start
+
+    async def start(self) -> None:
+        if refusal := await preflight_error(self._unit, self._systemctl):
+            raise PermanentError(refusal)
+        status = await self._query_unit()
+        self._needs_reload |= not any(
+            path.endswith(f".d/{unit_rules.DROP_IN_NAME}") for path in status.get_list("DropInPaths")
+        )
+        if await self._install_drop_in(status):
+            status = await self._query_unit()
+        await self._update_cgroup(status)
+        await self._context.wait_for_permit()  # The guard now knows the unit's cgroup.
+        self._triggers = await self._triggers_of(status)
+        enabled_triggers = [trigger["Id"] for trigger in self._triggers if unit_rules.is_enabled(trigger)]
+        self._save_record(status)
+        if status.is_exiting:
+            await self._expedite_exit()
+        await self._systemctl.call("reset-failed", "--", self._unit)
+        code, output = 1, ""
+        with anyio.move_on_after(self._start_timeout):
+            code, output = await self._systemctl.call("start", "--", *enabled_triggers, self._unit, timeout=math.inf)
+        if code and not output:
+            output = f"did not start within {self._start_timeout:g} s"
+            await self.stop_gracefully()  # The next start would join this job and might wait forever.
+        if code:
+            await self._capture_journal()
+            raise StartFailed(f"{self._unit}: {output}", code)
+        status = await self._query_unit()
+        if status["ConditionResult"] == "no" and not status.is_active_or_pending:
+            raise StartFailed(f"{self._unit} was not started: a Condition...= of the unit does not hold on this node")
+        await self._update_cgroup(status)
+        if error := await self._check_cgroup(status):
+            await self.stop_gracefully()
+            raise PermanentError(error)
+
+    async def _check_cgroup(self, status: UnitStatus) -> str:
+        """Return why a fence could not kill the running unit, or an empty string if it could."""
+        if status["SubState"] != "running" or self.paths.cgroup.path.is_dir():
+            return ""
+        again = await self._query_unit()  # The cgroup also vanishes briefly when the unit exits or restarts.
+        if again["SubState"] != "running" or (self._cgroup_root / again.cgroup_path(self._unit)).is_dir():
+            return ""
+        return (
+            f"{self._unit} has no cgroup below {self._cgroup_root}, so a fence could not kill it: "
+            "boot with systemd.unified_cgroup_hierarchy=1"
+        )
+
+    async def _expedite_exit(self) -> None:
+        """Wait briefly for the remains of a dead service to exit, then kill them.
+
+        Otherwise the next start would have to wait for the unit's full stop timeout.
+        """
+        with anyio.move_on_after(min(DEFAULT_GRACE_SECONDS, self._stop_timeout)):
+            while (await self._query_unit()).is_exiting:  # noqa: ASYNC110  # systemd sends no event.
+                await anyio.sleep(self._interval)
+            return
+        await self._systemctl.call("kill", "--signal=SIGKILL", "--", self._unit)
+
+    async def _install_drop_in(self, status: UnitStatus) -> bool:
+        """Write the drop-in and its link, and reload systemd if needed. Return whether systemd was reloaded."""
+        directory = self._systemctl.runtime_dir / f"{status['Id'] or self._unit}.d"
+        file, legacy, link = directory / unit_rules.DROP_IN_NAME, directory / LEGACY_DROP_IN, directory / START_LINK
+        node_unit = self._systemctl.node_unit
+        text = unit_rules.render_drop_in(
+            self.paths.instance.group, f"{directory.name}/{START_LINK}", node_unit, self._timeouts
+        )
+        try:
+            directory.mkdir(parents=True, exist_ok=True)
+            _replace_symlink(link, self._systemctl.agent_sentinel)
+            if not self._needs_reload and not legacy.exists() and file.exists() and file.read_text() == text:
+                return False
+            self._needs_reload = True
+            temp_file = file.with_suffix(".new")
+            temp_file.write_text(text)
+            os.replace(temp_file, file)
+            legacy.unlink(missing_ok=True)
+        except OSError as e:
+            raise PermanentError(f"{file}: {e.strerror}") from None
+        code, output = await self._systemctl.call("daemon-reload", timeout=RELOAD_TIMEOUT_SECONDS)
+        if code:
+            raise TemporaryError(f"systemctl daemon-reload: {output}")
+        self._needs_reload = False
+        return True
+
+    async def _update_cgroup(self, status: UnitStatus) -> None:
+        """Record the unit's cgroup. If it has changed, notify the reconciler so that the guard's plan is updated."""
+        cgroup = Cgroup(self._cgroup_root / status.cgroup_path(self._unit))
+        if cgroup.path != self.paths.cgroup.path:
+            self.paths = replace(self.paths, cgroup=cgroup)
+            if self.paths.load_record():
+                self._save_record(status)
+            self._context.on_change()
+
+    def _save_record(self, status: UnitStatus) -> None:
+        unit = status["Id"] or self._unit
+        self.paths.save_record(unit=unit, cgroup=str(self.paths.cgroup.path), triggers=status.get_list("TriggeredBy"))
+
+    # ------------------------------------------------------------------------------------------------ monitoring
+
+    async def wait_for_exit(self) -> ServiceExit:
+        self._set_start_link(self._systemctl.agent_sentinel)
+        try:
+            while True:
+                result = await self._check_unit()
+                if result is not None:
+                    return result
+                await anyio.sleep(self._interval)
+        finally:  # An agent that stops gracefully, perhaps for a downgrade, must leave the unit startable.
+            self._allow_start()
+
+    async def _check_unit(self) -> ServiceExit | None:
+        """Check the unit once. Return its exit if it has stopped, or None otherwise."""
+        try:
+            status = await self._query_unit()
+        except TemporaryError as e:
+            if not self.paths.cgroup.is_populated():
+                return ServiceExit(f"no process of {self._unit} is left; {e}")
+            self._set_message(str(e))
+            return None
+        if status.is_restarting or status.is_exiting or not status.is_active_or_pending:
+            exit_status = status["ExecMainStatus"]
+            code = int(exit_status) if exit_status.isdecimal() else None
+            await self._capture_journal()
+            return ServiceExit(f"{self._unit} is {status['ActiveState']} ({status['Result'] or 'unknown'})", code)
+        try:
+            await self._reconcile_unit(status)
+        except (PermanentError, TemporaryError) as e:  # The unit still serves, so report and retry.
+            self._set_message(str(e))
+        return None
+
+    async def _capture_journal(self) -> None:
+        """Copy the end of the unit's journal to the output file, so that a failure shows it as for any other
+        program.
+        """
+        journal = await self._systemctl.journal_tail(self._unit)
+        with contextlib.suppress(OSError):
+            self.log_file.write_text(journal)
+
+    async def _reconcile_unit(self, status: UnitStatus) -> None:
+        """Repair the drop-in and report risks. The unit may have changed: ``systemctl revert`` removes all drop-ins."""
+        await self._update_cgroup(status)
+        if await self._install_drop_in(status):
+            status = await self._query_unit()
+        self._triggers = self._triggers or await self._triggers_of(status)
+        risks = "; ".join(
+            filter(None, (await self._check_cgroup(status), *unit_rules.find_risks(status, self._triggers)))
+        )
+        self._set_message(risks)
+        if risks not in ("", self._risks):
+            self._risks = risks
+            self._context.record_event("RiskFound", risks)
+
+    def _set_message(self, message: str) -> None:
+        """Set the warning that is shown while the unit runs."""
+        status = ServiceStatus(message=message)
+        if status != self.status:
+            self.status = status
+            self.on_change()
+
+    async def _triggers_of(self, status: UnitStatus) -> Sequence[UnitStatus]:
+        names = status.get_list("TriggeredBy")
+        return await self._systemctl.show(*names) if names else ()
+
+    async def _query_unit(self) -> UnitStatus:
+        """Return the status of the unit. Raise ``TemporaryError`` on failure."""
+        return (await self._systemctl.show(self._unit))[0]
+
+    # ------------------------------------------------------------------------------------------------ stop
+
+    async def stop_gracefully(self) -> str:
+        with anyio.move_on_after(self._stop_timeout):
+            status = await self._query_unit()
+            stop_args: tuple[str, ...] = ("stop", "--")
+            if await self._is_node_stopping():
+                # With normal ordering this job would wait for the node's unit to stop, which in turn waits for this
+                # job.
+                stop_args = ("stop", "--job-mode=ignore-dependencies", "--")
+                dependents = [
+                    name for relation in ("BoundBy", "RequiredBy", "ConsistsOf") for name in status.get_list(relation)
+                ]
+                if dependents:
+                    await self._systemctl.call(*stop_args, *dependents, timeout=math.inf)
+            code, output = await self._systemctl.call(
+                *stop_args, *status.get_list("TriggeredBy"), self._unit, timeout=math.inf
+            )
+            return f"{self._unit}: {output}" if code else ""
+        return f"{self._unit} did not stop within {self._stop_timeout:g} s: killed"
+
+    async def _is_node_stopping(self) -> bool:
+        """Return whether the unit of this node is being stopped or is about to be."""
+        if not self._systemctl.node_unit:
+            return False
+        node = (await self._systemctl.show(self._systemctl.node_unit))[0]
+        return node.has_job and node["ActiveState"] in ("active", "deactivating")
+
+    async def stop(self, *, force: bool) -> str:
+        error = ""
+        if self._systemctl.availability_error():
+            self.paths.delete_record()
+            return error
+        try:
+            error = await self._stop_via_systemd(force=force)
+        except TemporaryError as e:
+            error = str(e)
+            if not force:
+                await terminate(self.paths.cgroup, signal.SIGTERM, self._stop_timeout)
+        if self.paths.cgroup.is_populated():
+            self.paths.cgroup.kill()
+            raise TemporaryError(f"processes of {self._unit} are still there")
+        self._allow_start()
+        self.paths.delete_record()
+        return error
+
+    def _allow_start(self) -> None:
+        self._set_start_link(Path("/"))
+
+    def _set_start_link(self, target: Path) -> None:
+        _retarget_start_link(self._systemctl, str(self.paths.load_record().get("unit", self._unit)), target)
+
+    async def _stop_via_systemd(self, *, force: bool) -> str:
+        error = ""
+        status = await self._query_unit()
+        if not (status.is_active_or_pending or status["TriggeredBy"]):
+            return error
+        if not force:
+            error = await self.stop_gracefully()
+        if (await self._query_unit()).is_active_or_pending:
+            await self._systemctl.call("kill", "--signal=SIGKILL", "--", self._unit)
+            with anyio.move_on_after(DEFAULT_GRACE_SECONDS):
+                await self.stop_gracefully()  # So that systemd shows it as stopped, not failed.
+        return error
+
+
+async def preflight_error(unit: str, systemctl: Systemctl) -> str:
+    """Return why the unit cannot run in a group on this node and how to fix that, or "" if it can.
+
+    Raise ``TemporaryError`` if systemd does not answer.
+    """
+    if error := systemctl.availability_error():
+        return error
+    status = (await systemctl.show(unit))[0]
+    return unit_rules.find_obstacle(unit, status, _generator_link(unit, status, systemctl))
+
+
+def _generator_link(unit: str, status: UnitStatus, systemctl: Systemctl) -> Path | None:
+    """Return the link through which a systemd generator enables the unit. ``systemctl disable`` does not remove it."""
+    if status["UnitFileState"] != "enabled-runtime":
+        return None
+    links = systemctl.runtime_dir.parent.glob("generator*/*.*/*")
+    return next((link for link in links if link.name in (unit, status["Id"])), None)
+
+
+async def clean_up_after_fence(systemctl: Systemctl, records: Iterable[Mapping[str, object]]) -> None:
+    """Tell systemd to stop the units in ``records`` and their triggers, after the guard has killed their processes."""
+    for record in records:
+        unit = record.get("unit")
+        if isinstance(unit, str) and not systemctl.availability_error():
+            try:
+                await systemctl.call("stop", "--", *_recorded_triggers(record), unit)
+            except TemporaryError as e:
+                log.warning("%s stays forbidden to systemd: %s", unit, e)
+            else:
+                _retarget_start_link(systemctl, unit, Path("/"))
+
+
+def _recorded_triggers(record: Mapping[str, object]) -> list[str]:
+    """Return the units that can activate the recorded unit."""
+    names = record.get("triggers")
+    return [str(name) for name in names] if isinstance(names, list) else []
+
+
+def _retarget_start_link(systemctl: Systemctl, unit: str, target: Path) -> None:
+    """Allow systemd to start the unit for as long as ``target`` exists. A target of / allows it indefinitely."""
+    link = systemctl.runtime_dir / f"{unit}.d" / START_LINK
+    if link.is_symlink():
+        with contextlib.suppress(OSError):  # Without free space the link stays as it is.
+            _replace_symlink(link, target)
+
+
+def _replace_symlink(link: Path, target: Path) -> None:
+    """Point ``link`` at ``target`` atomically."""
+    if link.is_symlink() and link.readlink() == target:
+        return
+    temp_link = link.with_suffix(".new")
+    temp_link.unlink(missing_ok=True)
+    temp_link.symlink_to(target)
+    os.replace(temp_link, link)

@@ -1,0 +1,1 @@
+"""The VirtualIP resource: addresses, routes and neighbor announcements."""

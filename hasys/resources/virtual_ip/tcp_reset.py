@@ -1,0 +1,74 @@
+"""Reset the TCP connections of an address that is about to leave this machine, so that the peers notice.
+
+A peer that is idle or waiting for a reply would otherwise never learn that the address has moved. The new machine does
+not know the connection, but sends a reset only when the peer transmits. The message layouts come from sock_diag(7) and
+linux/inet_diag.h.
+"""
+
+from __future__ import annotations
+
+import errno
+import socket
+import struct
+import time
+from collections.abc import Iterable
+
+from hasys.linux.netlink import MAX_BATCH_REQUESTS, Netlink, Request, attribute
+
+NETLINK_SOCK_DIAG = 4
+SOCK_DIAG_BY_FAMILY, SOCK_DESTROY = 20, 21
+INET_DIAG_REQ_BYTECODE, INET_DIAG_BC_JMP, INET_DIAG_BC_S_COND = 1, 1, 7
+OPEN_STATES = 1 << 1 | 1 << 3 | 1 << 4 | 1 << 8
+"""The states in which the peer has not acknowledged our FIN: ESTABLISHED, SYN_RECV, FIN_WAIT1 and CLOSE_WAIT."""
+TIMEOUT_SECONDS = 1.0
+"""The longest time for which resets delay the removal of an address. It suffices for about 30,000 connections."""
+_DIAG_REQUEST = struct.Struct("=BBxxI48s")  # family, protocol, states, socket ID
+_SOCKET_ID = slice(4, 52)
+_BYTECODE_OP = struct.Struct("=BBH")  # opcode, jump if true, jump if false
+_HOST_CONDITION = struct.Struct("=BBxxi")  # family, prefix length, port
+
+
+def reset_connections(addresses: Iterable[str]) -> int:
+    """Reset every connection of these local addresses, and return how many were found.
+
+    Raise ``OSError`` on failure, including when the kernel lacks CONFIG_INET_DIAG_DESTROY.
+    """
+    deadline, bytecode = time.monotonic() + TIMEOUT_SECONDS, attribute(INET_DIAG_REQ_BYTECODE, _build_filter(addresses))
+    kernel, sockets = Netlink(NETLINK_SOCK_DIAG), []
+    try:
+        for family in (socket.AF_INET, socket.AF_INET6):  # Dual-stack sockets are listed as AF_INET6.
+            request = _DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, OPEN_STATES, bytes(48)) + bytecode
+            socket_ids = [reply[_SOCKET_ID] for reply in kernel.dump(SOCK_DIAG_BY_FAMILY, request)]
+            sockets += [
+                _DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, OPEN_STATES, socket_id) for socket_id in socket_ids
+            ]
+        for start in range(0, len(sockets), MAX_BATCH_REQUESTS):
+            requests = [
+                Request(SOCK_DESTROY, 0, payload, (errno.ENOENT,))
+                for payload in sockets[start : start + MAX_BATCH_REQUESTS]
+            ]
+            if errno.EOPNOTSUPP in kernel.change(requests):
+                raise OSError(errno.EOPNOTSUPP, "this kernel ends no connections")
+            if time.monotonic() > deadline:
+                break
+    finally:
+        kernel.close()
+    return len(sockets)
+
+
+def _build_filter(addresses: Iterable[str]) -> bytes:
+    """Return inet_diag bytecode that matches sockets with any of these local addresses.
+
+    The bytecode is a sequence of tests. Each is followed by a jump to the end, which a failing test skips.
+    """
+    tests = []
+    for address in addresses:
+        family = socket.AF_INET6 if ":" in address else socket.AF_INET
+        packed = socket.inet_pton(family, address)
+        size = _BYTECODE_OP.size + _HOST_CONDITION.size + len(packed)
+        test = _BYTECODE_OP.pack(INET_DIAG_BC_S_COND, size, size + _BYTECODE_OP.size)
+        tests.append(test + _HOST_CONDITION.pack(family, 8 * len(packed), -1) + packed)
+    code = tests.pop()
+    for test in reversed(tests):
+        code = test + _BYTECODE_OP.pack(INET_DIAG_BC_JMP, _BYTECODE_OP.size, _BYTECODE_OP.size + len(code)) + code
+    return code

@@ -1,0 +1,76 @@
+"""Query and change DRBD on this machine. State is always read from the kernel, and changed only by ``drbdadm``."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from hasys.linux import drbd
+from hasys.linux.drbd import DrbdPaths
+from hasys.model.drbd import Volume
+from hasys.model.errors import HasysError
+from hasys.resources.system_commands import CommandHung, CommandRunner
+
+STATUS_TIMEOUT_SECONDS = 10.0
+"""The timeout for a status query."""
+DEMOTE_TIMEOUT_SECONDS = 30.0
+"""The timeout for demoting a volume when no driver is involved."""
+
+
+class DrbdAdmin:
+    """The DRBD operations that drivers and the orphan cleanup need."""
+
+    def __init__(self, paths: DrbdPaths | None = None) -> None:
+        self._paths = paths or DrbdPaths()
+        self._runner = CommandRunner()
+
+    async def status(self, resource: str, device: str) -> Volume:
+        """Return the current state of the volume.
+
+        Raise ``VolumeDown`` if no part of the volume can be Primary, and ``HasysError`` for any other failure.
+        """
+        return await drbd.read_volume(resource, device, self._run, self._paths)
+
+    async def set_role(self, role: str, resource: str, timeout: float) -> str:
+        """Make the resource ``primary`` or ``secondary`` within ``timeout`` seconds. Return an error message or "".
+
+        The change is never forced, because only an operator may decide to lose data. Raise ``HasysError`` if
+        ``drbdadm`` cannot be run or times out.
+        """
+        code, output = await self._run((self._paths.program("drbdadm"), role, resource), timeout)
+        if code == 0:
+            return ""
+        lines = [line.strip() for line in output.splitlines()]
+        error = next((line for line in reversed(lines) if line and not line.startswith("Command '")), "no reason given")
+        return f"drbdadm {role} {resource}: {error[:200]} (exit status {code})"
+
+    async def demote_stray(
+        self, resource: str, device: str, kill_holders: Callable[[], Awaitable[object]] | None = None
+    ) -> str:
+        """Demote a volume that must not be Primary here, unless it is in use.
+
+        Return a description of what was found.
+
+        If the first attempt fails, ``kill_holders`` is called to end the processes that use the volume.
+        """
+        try:
+            if not (await self.status(resource, device)).is_primary:
+                return ""
+            error = await self.set_role("secondary", resource, DEMOTE_TIMEOUT_SECONDS)
+            if error and kill_holders is not None:
+                await kill_holders()
+                error = await self.set_role("secondary", resource, DEMOTE_TIMEOUT_SECONDS)
+        except HasysError:  # The volume is down, or its state is unknown.
+            return ""
+        return f"{resource} was Primary" + (f" and stays so: {error}" if error else "")
+
+    async def _run(self, argv: tuple[str, ...], timeout: float = STATUS_TIMEOUT_SECONDS) -> tuple[int | None, str]:
+        """Run a DRBD tool. Raise ``HasysError`` on a timeout; a process that hangs in the kernel is abandoned."""
+        try:
+            code, output = await self._runner.run(argv, timeout)
+        except CommandHung as e:
+            raise HasysError(f"an earlier question to DRBD ({e})") from None
+        except OSError as e:
+            raise HasysError(f"{argv[0]}: {e.strerror}: install drbd-utils on this node") from None
+        if code is None:
+            raise HasysError(f"{argv[0]} did not answer within {timeout:g} s")
+        return code, output

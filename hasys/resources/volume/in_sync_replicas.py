@@ -1,0 +1,83 @@
+"""Record in the store which replicas of a ReplicatedVolume are in sync. The group moves only to those.
+
+DRBD alone cannot know this. A replica that lost its peer, or was powered off, considers itself up to date. DRBD's
+remedy is the ``fence-peer`` handler, which marks that replica as outdated but must reach its node exactly when that
+node is unreachable. The store needs only a majority, which the node that runs the group has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Protocol
+
+import anyio
+
+from hasys.model.database_replicas import Change, Lead, Pair
+from hasys.model.drbd import Volume
+from hasys.model.errors import HasysError, NotFound, Refused
+from hasys.resources.driver import ResourceInstance
+from hasys.resources.postgresql.interfaces import ReplicaRecordStore
+
+STORE_TIMEOUT_SECONDS = 3.0
+"""The timeout for the store. Under a quorum override a group runs without a majority, and nothing is recorded."""
+RETRY_SECONDS = 0.1
+"""The delay before a request to the store is retried."""
+
+
+class VolumeRecord(Protocol):
+    """Access to the store's replica record for one volume."""
+
+    def record_store(self, epoch: int) -> ReplicaRecordStore: ...
+
+    def other_nodes(self) -> Sequence[str]: ...
+
+
+class InSyncRecorder:
+    """The writer of a volume's replica record, used by the node on which the volume is Primary."""
+
+    def __init__(self, instance: ResourceInstance, uid: str, volume_record: VolumeRecord) -> None:
+        """Create the recorder. The resource's ``uid`` gives a resource that is recreated under an old name a new
+        history.
+        """
+        self._instance, self._uid = instance, uid
+        self._volume_record, self._store = volume_record, volume_record.record_store(instance.epoch)
+
+    @property
+    def in_sync_peer(self) -> str:
+        """The other node that may take over according to the last record, or "" if there is none."""
+        return self._store.record.partner
+
+    async def update(self, volume: Volume) -> None:
+        """Record any change, unless the store times out. Raise :class:`Refused` if another replica is authoritative."""
+        with anyio.move_on_after(STORE_TIMEOUT_SECONDS):
+            while not await self._try_update(volume):  # noqa: ASYNC110  # There is no event to wait for.
+                await anyio.sleep(RETRY_SECONDS)
+
+    async def _try_update(self, volume: Volume) -> bool:
+        """Send the required changes once. Return False if the attempt should be repeated."""
+        generation = self._store.record.generation
+        try:
+            for change in self._required_changes(volume):
+                await self._store.apply(change)
+        except NotFound:  # The store has an earlier version, or the resource is gone.
+            return True
+        except Refused:
+            record = self._store.record
+            if not record.can_serve(self._instance.node):
+                raise
+            return record.generation == generation  # The store learns of a quorum override only later.
+        except HasysError:
+            return False
+        return True
+
+    def _required_changes(self, volume: Volume) -> Iterator[Change]:
+        others, record = self._volume_record.other_nodes(), self._store.record
+        system = self._uid if len(others) == 1 else ""  # One record cannot describe three replicas.
+        if not system and not record.system:
+            return
+        if (record.system, record.primary, record.epoch) != (system, self._instance.node, self._instance.epoch):
+            yield Lead(record.number, system, 0)
+        in_sync = any(peer.is_in_sync for peer in volume.replicas)
+        in_sync_peer = others[0] if system and in_sync else ""
+        if self._store.record.partner != in_sync_peer:
+            yield Pair(in_sync_peer, 0)

@@ -1,0 +1,199 @@
+"""Inspect and unmount the file systems of this machine. State is always read from the kernel.
+
+Anything that may block on a disk runs in a child process. A child that hangs in the kernel is abandoned, and the disk
+then counts as in use.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Collection, Iterator
+from pathlib import Path
+
+from hasys.linux import procfs
+from hasys.linux.disks import device as devices
+from hasys.linux.disks import kernel_holders
+from hasys.linux.disks.device import Disk
+from hasys.linux.disks.related_mounts import is_mount_of
+from hasys.model import mounts
+from hasys.model.mounts import Mount
+from hasys.resources.system_commands import CommandHung, CommandRunner
+
+PROBE_TIMEOUT_SECONDS = 1.0
+"""The timeout for one probe of a disk."""
+MAX_ERROR_CHARS = 500
+"""The maximum length of a program's output in an error message."""
+EXT_TYPES = ("ext2", "ext3", "ext4")
+_LIST_CLAIMED_SCRIPT = """
+import errno, os, sys
+for path in sys.argv[1:]:
+    try:
+        os.close(os.open(path, os.O_RDONLY | os.O_EXCL | os.O_NONBLOCK))
+    except OSError as e:
+        if e.errno == errno.EBUSY:
+            print(path)
+"""
+_WRITE_PROBE_SCRIPT = "import os, sys; os.open(sys.argv[1], os.O_TMPFILE | os.O_WRONLY, 0o600)"
+_FAILURE_MESSAGES = ("Input/output error", "Read-only file system", "Structure needs cleaning")
+
+
+class MountManager:
+    """Access to the mount table of the agent's namespace and to the block devices of this machine."""
+
+    def __init__(self) -> None:
+        self._runner = CommandRunner()
+        """The runner remembers hung commands, so the same command is not started again while one hangs."""
+        self._cached_table: tuple[str, tuple[Mount, ...]] = "", ()
+        """The last text of the mount table and its parsed form. The table is read every second but rarely changes."""
+
+    def table(self) -> tuple[Mount, ...]:
+        text = Path(mounts.MOUNTINFO_PATH).read_text(errors="surrogateescape")
+        if text != self._cached_table[0]:
+            self._cached_table = text, mounts.parse_mountinfo(text)
+        return self._cached_table[1]
+
+    def disk(self, device: str) -> Disk:
+        """Return the kernel's identity of the block device. Its number is empty if the device does not exist."""
+        return devices.disk_at(device)
+
+    async def is_in_use(self, disk: Disk) -> bool:
+        """Return whether anything on this machine uses the disk: a mount in any namespace, a volume on it, or swap."""
+        if not disk.current_number or disk.is_replaced:
+            return False
+        path = (
+            disk.path if devices.number_of(disk.path) == disk.current_number else devices.node_path(disk.current_number)
+        )
+        aliases = map(devices.node_path, devices.aliases(disk.current_number))
+        return any(self._mounts_of(disk)) or await self._is_any_used({path, *aliases})
+
+    def _mounts_of(self, disk: Disk) -> Iterator[Mount]:
+        """Yield the mounts of the disk in this namespace, the most recent first."""
+        if disk.is_replaced:
+            return iter(())
+        return (m for m in reversed(self.table()) if is_mount_of(m, {disk.current_number}, devices.number_of))
+
+    async def describe_claim(self, device: str) -> str:
+        """Describe the claim that keeps the device from being mounted, or return "" if there is none."""
+        number = devices.number_of(device)
+        aliases = map(devices.node_path, devices.aliases(number))
+        for path in await self._claimed_devices({device, *aliases}):
+            upper = kernel_holders.claiming_device(devices.number_of(path))
+            if upper:
+                return f"it belongs to {upper}: name that one as spec.device"
+            points = [m.point for m in self.table() if is_mount_of(m, {devices.number_of(path)}, devices.number_of)]
+            alias_note = "" if path == device else f" as {path}"
+            return (
+                f"mounted{alias_note} on {', '.join(points[:3])}"
+                if points
+                else f"claimed{alias_note}, and mounted nowhere here"
+            )
+        return ""
+
+    async def _is_any_used(self, paths: Collection[str]) -> bool:
+        """Return whether any of these devices is in use.
+
+        A device that a volume manager has claimed has no mount of its own, so its volumes are checked instead.
+        """
+        for path in await self._claimed_devices(paths):
+            holders = devices.holders(devices.number_of(path))
+            if not holders or await self._is_any_used({devices.node_path(holder) for holder in holders}):
+                return True
+        return False
+
+    async def _claimed_devices(self, paths: Collection[str]) -> list[str]:
+        """Return the devices among ``paths`` that are claimed exclusively, or all of them if the probe fails."""
+        candidates = sorted(paths)
+        code, output = await self._run(
+            (sys.executable, "-I", "-S", "-c", _LIST_CLAIMED_SCRIPT, *candidates), PROBE_TIMEOUT_SECONDS
+        )
+        return output.splitlines() if code == 0 else candidates
+
+    async def is_fs_larger_than_disk(self, device: str) -> bool:
+        """Return whether an ext4 file system on the device is larger than this kernel believes the disk to be."""
+        _, output = await self._run(("env", "LC_ALL=C", "dumpe2fs", "-h", device), PROBE_TIMEOUT_SECONDS)
+        header = dict(line.partition(":")[::2] for line in output.splitlines())
+        count, size = header.get("Block count", "").strip(), header.get("Block size", "").strip()
+        disk_bytes = devices.size_of(devices.number_of(device))
+        return count.isdecimal() and size.isdecimal() and 0 < disk_bytes < int(count) * int(size)
+
+    async def rescan_size(self, device: str, timeout: float) -> int:
+        """Rescan the disk. Return its size in bytes if the kernel had a different size, or 0 otherwise."""
+        code, output = await self._run((sys.executable, "-I", "-m", "hasys.linux.disks.rescan", device), timeout)
+        return int(output) if code == 0 else 0
+
+    async def flush(self, point: str) -> None:
+        """Write the dirty data of the file system at ``point`` to disk."""
+        await self._run(("sync", "--file-system", "--", point))
+
+    async def unmount(self, disk: Disk, point: str, *, kill: bool, include_device: bool = False) -> str:
+        """Unmount the disk everywhere. Return the blocker, or "" once the kernel has released the disk.
+
+        If ``kill`` is true, kill the processes that use the disk. If ``include_device`` is true, a process that has
+        only the device itself open is a blocker too.
+        """
+        for mount in self._mounts_of(disk):
+            await self._run(("umount", "--", mount.point))
+        if not include_device and not await self.is_in_use(disk):
+            return ""
+        # This runs in the agent's cgroup, because killing must not outlive a fenced agent. The guard uses the same
+        # code.
+        options = [f"--number={disk.number}", f"--seq={disk.seq}"]
+        options += [flag for flag, enabled in (("--kill", kill), ("--opened", include_device)) if enabled]
+        code, output = await self._run((sys.executable, "-I", "-m", "hasys.guard.unmount", *options, disk.path, point))
+        return (
+            ""
+            if code == 0
+            else (output.strip().splitlines() or ["its unmount waits for the disk"])[-1][:MAX_ERROR_CHARS]
+        )
+
+    async def has_failed(self, mount: Mount) -> bool:
+        """Return whether the file system has shut down or lost its disk without the mount table showing it."""
+        if devices.is_removed(mount.device):
+            return True
+        if mount.type == "xfs":  # After a shutdown even stat fails: xfs_vn_getattr().
+            code, output = await self._run(("env", "LC_ALL=C", "stat", mount.point), PROBE_TIMEOUT_SECONDS)
+        elif mount.type in EXT_TYPES and _has_ext4_errors(mount):
+            code, output = await self._run(
+                (sys.executable, "-I", "-S", "-c", _WRITE_PROBE_SCRIPT, mount.point), PROBE_TIMEOUT_SECONDS
+            )
+        else:
+            return False
+        return bool(code) and any(message in output for message in _FAILURE_MESSAGES)
+
+    def unmount_blockers(self, disk: Disk, point: str) -> Collection[str]:
+        """Return the obstacles to an unmount that killing processes cannot remove: loop devices and swap files."""
+        points = [m.point for m in self._mounts_of(disk)] or [point]
+        return [
+            *kernel_holders.loop_devices(disk.current_number, points),
+            *kernel_holders.swap_files(disk.current_number, points),
+        ]
+
+    def mounted_by_others(self, disk: Disk, point: str) -> Collection[str]:
+        """Describe everything else on this machine that mounts the disk automatically."""
+        return list(kernel_holders.automatic_mounts(disk.current_number, point, self.table()))
+
+    def rename_warning(self, disk: Disk) -> str:
+        """Return a warning if the path of a mounted disk now refers to another disk, which the next start would use."""
+        current = devices.number_of(disk.path)
+        if current in ("", disk.current_number, *devices.aliases(disk.current_number)):
+            return ""
+        mounted = devices.node_path(disk.current_number)
+        return f"{disk.path} is another disk now, {devices.node_path(current)}: {mounted} is mounted, let it lead there again"
+
+    async def _run(self, argv: tuple[str, ...], timeout: float | None = None) -> tuple[int | None, str]:
+        """Run a command and return its exit status and output.
+
+        The status is None if the command timed out, or if an earlier run of the same command still hangs.
+        """
+        try:
+            return await self._runner.run(argv, timeout, key=argv)
+        except CommandHung:
+            return None, ""
+
+
+def _has_ext4_errors(mount: Mount) -> bool:
+    """Return whether ext4 has recorded an error.
+
+    Before Linux 6.15 it stops writing without updating the mount table.
+    """
+    return procfs.read_value(Path("/sys/fs/ext4", devices.name_of(mount.device), "errors_count")) not in ("", "0")

@@ -1,0 +1,122 @@
+"""Promote and demote the DRBD volume of a ReplicatedVolume, which is mounted while this node holds the group.
+
+Three safeguards apply:
+
+- The grant decides which node may mount the volume at all, as for a SharedDisk (hasys/resources/volume/shared_disk.py), and a
+  fence unmounts it.
+- The store records which replicas are in sync (hasys/resources/volume/in_sync_replicas.py), and the group moves only to one of those.
+- DRBD decides whether the local replica may be used now. It is promoted only with an UpToDate local disk and never by
+  force, and DRBD itself refuses while another connected node is Primary.
+
+A fence does not demote the volume, because the guard would need the DRBD tools for that. The agent demotes it during
+cleanup, and until then DRBD keeps other nodes from promoting.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import anyio
+
+from hasys.linux.drbd import VolumeDown
+from hasys.model.drbd import FAILED_DISK_STATES, Volume
+from hasys.model.errors import HasysError
+from hasys.resources import spec_defaults
+from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
+from hasys.resources.volume.drbd import DrbdAdmin
+from hasys.resources.volume.in_sync_replicas import InSyncRecorder
+from hasys.v1 import objects_pb2
+
+RETRY_SECONDS = 0.5
+"""The delay between attempts to promote."""
+
+
+class DrbdReplica:
+    """The local DRBD replica, which a :class:`SharedDiskDriver` promotes before mounting and demotes afterwards."""
+
+    def __init__(
+        self,
+        context: DriverContext,
+        spec: objects_pb2.ReplicatedVolumeSpec,
+        drbd: DrbdAdmin,
+        recorder: InSyncRecorder | None = None,
+    ) -> None:
+        """Create the replica. If ``recorder`` is None, the in-sync replicas are not recorded in the store."""
+        self._context = context
+        self._drbd = drbd
+        self._recorder = recorder
+        self.resource, self._device = spec.drbd_resource, spec.device
+        self._timeout = spec_defaults.seconds(spec, "promote_timeout")
+
+    async def demote(self) -> None:
+        """Make the volume Secondary unless it is down. Raise :class:`TemporaryError` on failure."""
+        try:
+            is_primary = (await self._drbd.status(self.resource, self._device)).is_primary
+            error = await self._drbd.set_role("secondary", self.resource, self._timeout) if is_primary else ""
+        except VolumeDown:
+            return
+        except HasysError as e:
+            raise TemporaryError(str(e)) from None
+        if error:
+            raise TemporaryError(error)
+
+    async def promote(self, on_wait: Callable[[str], None]) -> None:
+        """Promote the volume, reporting transient obstacles to ``on_wait``.
+
+        Raise :class:`PermanentError` on failure.
+        """
+        deadline = anyio.current_time() + self._timeout
+        while error := await self._try_promote():
+            if anyio.current_time() >= deadline:
+                raise PermanentError(f"{self.resource} is not promoted: {error} (for {self._timeout:g} s)")
+            on_wait(f"waiting: {self.resource}: {error}")
+            await anyio.sleep(RETRY_SECONDS)
+        if self._recorder is not None:  # Before anything is written that only this replica has.
+            try:
+                await self._recorder.update(await self._drbd.status(self.resource, self._device))
+            except HasysError as e:
+                raise PermanentError(f"{self.resource}: {e}") from None
+
+    async def _try_promote(self) -> str:
+        """Try once to promote. Return the obstacle, or "" if the volume is Primary.
+
+        Raise :class:`PermanentError` if a retry cannot help.
+        """
+        try:
+            volume = await self._drbd.status(self.resource, self._device)
+        except VolumeDown as e:
+            raise PermanentError(str(e)) from None
+        except HasysError as e:
+            return str(e)
+        if volume.disk in FAILED_DISK_STATES:
+            raise PermanentError(f"{self.resource} is not promoted: {volume.start_blocker()}")
+        if (error := volume.start_blocker()) or volume.is_primary:
+            return error
+        await self._context.wait_for_permit()
+        try:
+            error = await self._drbd.set_role("primary", self.resource, self._timeout)
+            promoted = error or (await self._drbd.status(self.resource, self._device)).is_primary
+        except HasysError as e:
+            return str(e)
+        if not promoted:
+            raise PermanentError(f"{self.resource} was promoted, and {self._device} is not: correct spec.device")
+        return error
+
+    async def check_replication(self) -> str:
+        """Update the store's replica record, and return what keeps the replicas out of sync, or ""."""
+        try:
+            volume = await self._drbd.status(self.resource, self._device)
+            problem = volume.replication_problems()
+            if self._recorder is not None:
+                await self._record_replicas(self._recorder, volume, problem)
+        except HasysError as e:
+            return str(e)
+        return problem
+
+    async def _record_replicas(self, recorder: InSyncRecorder, volume: Volume, problem: str) -> None:
+        before = recorder.in_sync_peer
+        await recorder.update(volume)
+        if before and not recorder.in_sync_peer:
+            self._context.record_event("PartnerDropped", f"{before} may not take over any more: {problem}")
+        elif recorder.in_sync_peer != before:
+            self._context.record_event("PartnerJoined", f"{recorder.in_sync_peer} has everything, and may take over")

@@ -1,0 +1,420 @@
+"""Driver for SharedDisk resources, which mount a file system on shared storage while this node holds the group.
+
+The permit guarantees that no other node has the file system mounted. The group is granted to this node only after the
+previous node's guard confirms that its kernel has released the disk, or after that machine must have stopped. On this
+machine the kernel is consulted: a device that is already claimed is not mounted a second time.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from functools import partial
+
+import anyio
+from anyio import to_thread
+
+from hasys.linux.disks.device import Disk, is_removed, number_of
+from hasys.linux.disks.related_mounts import is_mount_of
+from hasys.model import mounts as tables
+from hasys.model.cluster_view import MOVE_BLOCKED_MARKER
+from hasys.model.mounts import Mount
+from hasys.resources import spec_defaults
+from hasys.resources.application import output_files, script_runner
+from hasys.resources.application.process import CommandSpec
+from hasys.resources.application.service import ServicePaths
+from hasys.resources.driver import (
+    Driver,
+    DriverContext,
+    FenceTarget,
+    MountTarget,
+    PermanentError,
+    State,
+    TemporaryError,
+)
+from hasys.resources.volume.mounts import MountManager
+from hasys.resources.volume.replicated_volume import DrbdReplica
+from hasys.v1 import objects_pb2
+
+POLL_SECONDS = 1.0
+"""The interval between checks of the mount table."""
+POLLS_PER_PROBE = 5
+"""The number of polls per probe of a file system whose failure does not show in the mount table."""
+POLLS_PER_RISK_CHECK = 10
+"""The number of polls per check for anything that would keep the disk from moving."""
+BUSY_RETRY_SECONDS = 0.2
+"""The delay between attempts while the device is claimed."""
+FSCK_OK_CODES = (0, 1)
+"""The exit statuses of fsck(8) for a sound file system: no errors found, or all errors corrected."""
+MMP_CHECK_SECONDS = 5.0
+"""A lower bound for ext4's multi-mount protection check, which takes twice its interval of at least 5 s."""
+PATH_TIMEOUT_SECONDS = 5.0
+"""The timeout for accessing the parent directories of the mount point, which may be on another disk."""
+
+
+class DeviceBusy(PermanentError):
+    """The mount failed because the device was claimed."""
+
+
+class SharedDiskDriver(Driver):
+    """The driver of a SharedDisk or ReplicatedVolume resource."""
+
+    supports_flush = True
+
+    def __init__(
+        self,
+        context: DriverContext,
+        spec: objects_pb2.SharedDiskSpec | objects_pb2.ReplicatedVolumeSpec,
+        paths: ServicePaths,
+        mounts: MountManager,
+        replica: DrbdReplica | None = None,
+    ) -> None:
+        """Create the driver. A ReplicatedVolume has a ``replica``, which is promoted before the mount."""
+        super().__init__(context)
+        self._replica = replica
+        self._spec = spec
+        self._paths = paths
+        self._mounts = mounts
+        self._device, self._point = spec.device, spec.mount_point
+        self._real_point = self._point
+        """The mount point with symbolic links resolved, as it appears in the mount table."""
+        self._fs_type = spec_defaults.text(spec, "fs_type")
+        self._kill_after = spec_defaults.seconds(spec, "kill_after")
+        self._busy_since: float | None = None
+        self._disk: Disk | None = None
+        """The disk that is mounted or about to be, or None if the device path decides.
+
+        The path may meanwhile refer to another device, such as a copy that the storage exposes, or the same disk after
+        its path was lost.
+        """
+        self._mounted_by_us = False
+        """Whether this or an earlier driver mounted the disk.
+
+        If so, a remaining user of the device may be that mount.
+        """
+        self._killed_holders = ""
+        """The blockers at the time when a stop last killed the users of the disk."""
+        self._warning = ""
+        """The last reported warning about what would keep the disk from moving."""
+
+    @property
+    def can_keep_running(self) -> bool:
+        return bool(self._killed_holders) and self._find_mount() is not None
+
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        disk = self._current_disk
+        return (MountTarget(self._device, self._point, disk.number, disk.seq),)
+
+    @property
+    def _current_disk(self) -> Disk:
+        return self._disk or self._mounts.disk(self._device)
+
+    async def adopt(self) -> bool:
+        await self._resolve_mount_point()
+        record = self._paths.load_record()
+        number, seq = record.get("disk"), record.get("seq")
+        recorded = [Disk(self._device, number, seq)] if isinstance(number, str) and isinstance(seq, int) else []
+        for disk in (*recorded, self._mounts.disk(self._device)):
+            self._disk = disk
+            self._mounted_by_us = self._find_mount() is not None
+            if self._mounted_by_us:
+                return True
+        self._disk = None
+        return False
+
+    def can_take_over(self, previous: Driver) -> bool:
+        return isinstance(previous, SharedDiskDriver) and previous._identity == self._identity
+
+    @property
+    def _identity(self) -> tuple[str, str, str]:
+        return self._device, self._point, self._replica.resource if self._replica is not None else ""
+
+    def take_over(self, previous: Driver) -> None:
+        super().take_over(previous)
+        assert isinstance(previous, SharedDiskDriver)
+        self._real_point, self._mounted_by_us, self._warning = (
+            previous._real_point,
+            previous._mounted_by_us,
+            previous._warning,
+        )
+        self._disk = previous._disk
+
+    async def run(self) -> None:
+        if not await self._unmount_if_failed():
+            return
+        while True:
+            if self._find_mount() is None:
+                self.set_state(State.STARTING)
+                try:
+                    await self._check_and_mount()
+                except PermanentError as e:
+                    if await self._rescan_size():
+                        continue
+                    self.set_state(State.FAILED, str(e), output=output_files.tail(self._paths.output_file()))
+                    return
+            mount = self._find_mount()
+            if mount is not None and await self._fail_if_broken(mount):
+                return
+            if mount is not None:
+                self.set_state(State.RUNNING, self._warning)
+                await self._watch(mount)
+            if self._find_mount() is None:
+                self.context.record_event("DriftRepaired", f"{self._device} was unmounted from {self._point}")
+
+    async def _rescan_size(self) -> bool:
+        """Rescan the disk, which may have grown while another node had it. Return whether its size changed."""
+        size = await self._mounts.rescan_size(self._device, spec_defaults.seconds(self._spec, "mount_timeout"))
+        if size:
+            self.context.record_event("DriftRepaired", f"{self._device} has another size: {size} bytes")
+        return size > 0
+
+    async def flush(self) -> None:
+        if self._find_mount() is not None:
+            await self._mounts.flush(self._real_point)
+
+    async def stop(self, *, force: bool) -> None:
+        if self._find_mount() is not None or (self._mounted_by_us and await self._mounts.is_in_use(self._current_disk)):
+            await self._unmount(force=force)
+        if self._replica is not None:
+            try:
+                await self._replica.demote()
+            except TemporaryError:  # The device may be open even though it is unmounted.
+                await self._unmount(force=force, include_device=True)
+                await self._replica.demote()
+        self._disk, self._mounted_by_us, self._busy_since, self._killed_holders = None, False, None, ""
+        self._paths.delete_record()
+
+    # ------------------------------------------------------------------------------------------------ start
+
+    async def _unmount_if_failed(self) -> bool:
+        """Unmount a file system that failed or was fenced before this start, so that it is checked and mounted again.
+
+        Return False if it cannot be unmounted.
+        """
+        mount = self._find_mount()
+        if mount is not None and "ro" not in self._spec.options and not await self._is_writable(mount):
+            try:
+                await self._unmount(force=True)
+            except TemporaryError as e:
+                self.set_state(State.FAILED, f"{self._point} stopped writing before and cannot be unmounted: {e}")
+                return False
+        return True
+
+    async def _check_and_mount(self) -> None:
+        """Check the file system and mount it. Raise :class:`PermanentError` on failure."""
+        await self.context.wait_for_permit()
+        if self._replica is not None:
+            await self._replica.promote(lambda message: self.set_state(State.STARTING, message))
+        disk = self._mounts.disk(self._device)
+        if not disk.number:
+            raise PermanentError(f"{self._device} is no block device on this node: connect it or correct spec.device")
+        await self._resolve_mount_point()
+        other = tables.mount_at(self._mounts.table(), self._real_point)
+        if other is not None and other.type != "autofs":
+            raise PermanentError(f"{other.source} is mounted on {self._point} already: unmount it there")
+        # Otherwise it was only unmounted lazily.
+        if not (self._mounted_by_us and await self._mounts.is_in_use(self._current_disk)):
+            await self._wait_until_unclaimed()
+            await self._fsck()
+        elif self._current_disk.number != disk.number:
+            raise PermanentError(f"{self._device} is another disk now, and the one before it is still in use here")
+        self._disk = disk
+        with suppress(TemporaryError):  # Only a later agent needs the record.
+            self._paths.save_record(disk=disk.number, seq=disk.seq)
+        await self.context.wait_for_permit()
+        await self._create_mount_point()
+        await self._resolve_mount_point()
+        self._mounted_by_us = True
+        await self._mount_with_retry()
+        if self._find_mount() is None:
+            raise PermanentError(f"mount ended well, but {self._device} is not on {self._point}")
+
+    @property
+    def _mount_command(self) -> tuple[str, ...]:
+        options = ["-o", ",".join(self._spec.options)] if self._spec.options else []
+        return ("mount", "-t", self._fs_type, *options, self._device, self._point)
+
+    async def _create_mount_point(self) -> None:
+        """Create the mount point. Raise :class:`PermanentError` on failure."""
+        try:
+            with anyio.fail_after(PATH_TIMEOUT_SECONDS):
+                make = partial(os.makedirs, self._point, exist_ok=True)
+                await to_thread.run_sync(make, abandon_on_cancel=True)
+        except TimeoutError:
+            raise PermanentError(
+                f"the folder above {self._point} does not answer: is it on a disk that hangs?"
+            ) from None
+        except FileExistsError as e:
+            raise PermanentError(f"{e.filename} is a file: move it away, or correct spec.mountPoint") from None
+        except OSError as e:
+            raise PermanentError(f"{self._point} cannot be made: {e.strerror}: make this folder yourself") from None
+
+    async def _resolve_mount_point(self) -> None:
+        """Resolve symbolic links in the mount point.
+
+        If its parent directories are too slow, keep the previous result.
+        """
+        with anyio.move_on_after(PATH_TIMEOUT_SECONDS):
+            self._real_point = await to_thread.run_sync(os.path.realpath, self._point, abandon_on_cancel=True)
+
+    async def _wait_until_unclaimed(self) -> None:
+        """Wait until nothing on this machine claims the device."""
+        claim = ""
+        with anyio.move_on_after(spec_defaults.seconds(self._spec, "mount_timeout")):
+            while claim := await self._mounts.describe_claim(self._device):
+                self.set_state(State.STARTING, f"waiting: {self._device} is in use on this machine ({claim})")
+                await anyio.sleep(BUSY_RETRY_SECONDS)
+            return
+        raise PermanentError(f"{self._device} stays in use on this machine ({claim}): a second mount is refused")
+
+    async def _fsck(self) -> None:
+        """Check the file system as the spec requires.
+
+        The device's buffers are dropped first. They may date from when another node was writing to the disk, and
+        fsck(8) would then replay an old journal.
+        """
+        await self._run_tool(("blockdev", "--flushbufs", self._device), "mount_timeout", (0,))
+        # fsck(8) would take that for damage and do a full check.
+        if await self._mounts.is_fs_larger_than_disk(self._device):
+            await self._rescan_size()
+        if self._spec.check == objects_pb2.SharedDiskSpec.Never:
+            return
+        self.set_state(State.STARTING, f"checking {self._device}")
+        full = self._spec.check == objects_pb2.SharedDiskSpec.Full
+        if full and self._fs_type == "xfs":
+            await self._replay_journal()
+        await self._run_tool(
+            (f"fsck.{self._fs_type}", *(("-f",) if full else ()), "-p", self._device), "check_timeout", FSCK_OK_CODES
+        )
+
+    async def _replay_journal(self) -> None:
+        """Mount and unmount the file system. xfs_repair(8) refuses a dirty journal, and only a mount replays it."""
+        await self.context.wait_for_permit()
+        await self._create_mount_point()
+        self._mounted_by_us = True
+        await self._mount_with_retry()
+        await self._run_tool(("umount", "--", self._point), "check_timeout", (0,))
+
+    async def _run_tool(self, argv: tuple[str, ...], timeout_field: str, ok_codes: tuple[int, ...]) -> None:
+        """Run a tool. Raise :class:`PermanentError` with its last line of output if it fails."""
+        file = self._paths.output_file()
+        timeout = spec_defaults.seconds(self._spec, timeout_field)
+        result = await script_runner.run(
+            CommandSpec(argv), self._paths.helper_cgroup, output_files.pipe_path(file), timeout
+        )
+        self._paths.outputs.drain(file)
+        if result.code not in ok_codes:
+            output_tail, detail = output_files.tail(file), output_files.last_line(file)
+            if "MMP: device currently active" in output_tail:
+                raise PermanentError(self._mmp_message)
+            message = f"{argv[0]} {result.cause}{': ' + detail if detail else ''}"
+            raise (DeviceBusy if "already mounted or mount point busy" in output_tail else PermanentError)(message)
+
+    @property
+    def _mmp_message(self) -> str:
+        return f"{self._device} is in use on another node: its multi-mount protection says so"
+
+    async def _mount_with_retry(self) -> None:
+        """Mount the file system, retrying while the device is only briefly busy.
+
+        mount(8) reports "busy" both when a process is probing the device and when another node has it mounted. The
+        second case takes longer, because of ext4's multi-mount protection.
+        """
+        deadline = anyio.current_time() + spec_defaults.seconds(self._spec, "mount_timeout")
+        while True:
+            started_at = anyio.current_time()
+            try:
+                await self._run_tool(self._mount_command, "mount_timeout", (0,))
+                return
+            except DeviceBusy:
+                if await self._mounts.describe_claim(self._device) or anyio.current_time() > deadline:
+                    raise
+                if anyio.current_time() - started_at > MMP_CHECK_SECONDS:
+                    raise PermanentError(self._mmp_message) from None
+            await anyio.sleep(BUSY_RETRY_SECONDS)
+
+    # ------------------------------------------------------------------------------------------------ monitoring
+
+    async def _watch(self, mount: Mount) -> None:
+        """Wait until the mount changes or the file system fails."""
+        polls = 0
+        while self._find_mount() == mount:
+            if polls % POLLS_PER_RISK_CHECK == 0:
+                self._check_risks()
+            if polls % POLLS_PER_PROBE == 0 and await self._mounts.has_failed(mount):
+                return
+            self.set_state(State.RUNNING, await self._status_message())
+            polls += 1
+            await anyio.sleep(POLL_SECONDS)  # The kernel signals changes only through POLLPRI.
+
+    async def _status_message(self) -> str:
+        """Return the status message for a mounted disk."""
+        replication = await self._replica.check_replication() if self._replica is not None else ""
+        return "; ".join(filter(None, [replication, self._warning]))
+
+    def _check_risks(self) -> None:
+        """Report in advance anything that would make the next move fail."""
+        blockers = "; ".join(self._mounts.unmount_blockers(self._current_disk, self._real_point))
+        other_mounters = "; ".join(self._mounts.mounted_by_others(self._current_disk, self._real_point))
+        renamed = self._mounts.rename_warning(self._current_disk)
+        findings = [
+            *([f"{MOVE_BLOCKED_MARKER}{blockers}"] if blockers else []),
+            *filter(None, (other_mounters, renamed)),
+        ]
+        warning = "; ".join(["runs", *findings]) if findings else ""
+        if blockers and blockers not in self._warning:
+            self.context.record_event("CannotLetGo", blockers)
+        if other_mounters and other_mounters not in self._warning:
+            self.context.record_event("OthersMayMount", other_mounters)
+        if renamed and renamed not in self._warning:
+            self.context.record_event("RiskFound", renamed)
+        self._warning = warning
+
+    async def _fail_if_broken(self, mount: Mount) -> bool:
+        """Mark the resource as failed if its file system has failed, and return whether it has."""
+        if "ro" in self._spec.options or await self._is_writable(mount):
+            return False
+        symptom = "lost its disk" if is_removed(mount.device) else "became read-only"
+        message = f"{self._point} {symptom}: the kernel's log says why; the next start checks it"
+        self.set_state(State.FAILED, message)
+        return True
+
+    async def _is_writable(self, mount: Mount) -> bool:
+        return mount.writable and not await self._mounts.has_failed(mount)
+
+    # ------------------------------------------------------------------------------------------------ stop
+
+    async def _unmount(self, *, force: bool, include_device: bool = False) -> None:
+        """Unmount the disk, and kill its users once the grace period is over.
+
+        Raise :class:`TemporaryError` naming them.
+
+        If ``include_device`` is true, processes that have only the device open count as users too.
+        """
+        if self._busy_since is None:
+            self._busy_since = anyio.current_time()
+        blocker = await self._mounts.unmount(
+            self._current_disk, self._real_point, kill=False, include_device=include_device
+        )
+        if blocker:
+            self.set_state(State.STOPPING, self._busy_message(blocker))
+        if blocker and (force or anyio.current_time() - self._busy_since >= self._kill_after):
+            if blocker != self._killed_holders and "process " in blocker:
+                self.context.record_event("MountUsersKilled", f"{self._point} is used by {blocker}")
+            self._killed_holders = blocker
+            blocker = await self._mounts.unmount(
+                self._current_disk, self._real_point, kill=True, include_device=include_device
+            )
+        if blocker:
+            raise TemporaryError(self._busy_message(blocker))
+
+    def _busy_message(self, blocker: str) -> str:
+        return f"{self.context.instance.node} still uses {self._device}: {blocker}"
+
+    # ------------------------------------------------------------------------------------------------ mount table
+
+    def _find_mount(self) -> Mount | None:
+        """Return the mount of our disk at the mount point, or None if there is none."""
+        number = self._current_disk.current_number
+        at_point = (m for m in reversed(self._mounts.table()) if m.point in (self._real_point, self._point))
+        return next((m for m in at_point if is_mount_of(m, {number}, number_of)), None)

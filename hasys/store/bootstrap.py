@@ -1,0 +1,139 @@
+"""Bootstrap the Cluster and Node objects, and keep them consistent with the membership, level and timings."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import Any
+
+from hasys.api.schema.convert import duration, now, seconds, timing_message, timing_of
+from hasys.api.schema.kinds import Ref, copy_object, wrap
+from hasys.config import Member, NodeConfig
+from hasys.config.members import member_from, spec_of
+from hasys.model import cluster_level
+from hasys.model.timing import Timing
+from hasys.store.leader.decision_writer import cluster_event
+from hasys.store.records import set_fields
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import objects_pb2 as pb
+from hasys.v1 import store_pb2
+
+
+def sync_objects(
+    config: NodeConfig,
+    machine: ClusterStateMachine,
+    stores: tuple[Member, ...] | None = None,
+    levels: Mapping[str, int] = MappingProxyType({}),
+) -> store_pb2.Command | None:
+    """Return the command that creates the Cluster object or brings the Node objects in line with the members.
+
+    Return None if nothing is missing. ``stores`` holds the members that run a store according to the log, or None while
+    node.yaml defines them. The observers in node.yaml are added only once, when the cluster is created. ``levels``
+    holds the level of each connected member; a new cluster starts at the level that all of them support.
+    """
+    command = store_pb2.Command(id=secrets.token_hex(8), actor="controller", time=now())
+    if machine.cluster() is None:
+        spec = pb.ClusterSpec(profile=config.profile, timing=timing_message(config.seed_timing()))
+        status = pb.ClusterStatus(level=cluster_level.common_level(levels.values()))
+        cluster = pb.Cluster(metadata=pb.Metadata(name=config.cluster), spec=spec, status=status)
+        command.mutations.add(put_spec=wrap(cluster), expect_absent=True)
+        event = cluster_event("ClusterCreated", name=config.cluster, profile=config.profile)
+        command.mutations.add(record=event)
+        for member in config.members:
+            _sync_node(command, member, machine)
+        return command
+    for member in config.stores if stores is None else stores:
+        _sync_node(command, member, machine)
+    if stores is not None:
+        _remove_departed(command, {m.name for m in stores}, machine)
+    return command if command.mutations else None
+
+
+def _sync_node(command: store_pb2.Command, member: Member, machine: ClusterStateMachine) -> None:
+    stored = machine.get(Ref("Node", "", member.name))
+    if stored is None:
+        node = pb.Node(metadata=pb.Metadata(name=member.name), spec=spec_of(member))
+        command.mutations.add(put_spec=wrap(node), expect_absent=True)
+        return
+    desired = copy_object(stored)
+    desired.node.spec.CopyFrom(spec_of(member, drained=stored.node.spec.drained))
+    if desired != stored:
+        command.mutations.add(put_spec=desired, expect_version=stored.node.metadata.resource_version)
+        command.mutations.add(record=cluster_event("MembersChanged", node=member.name))
+
+
+def _remove_departed(command: store_pb2.Command, stores: set[str], machine: ClusterStateMachine) -> None:
+    """Delete the Node objects of members that were removed from the log's membership."""
+    for obj in machine.list("Node"):
+        name = obj.node.metadata.name
+        if member_from(name, obj.node.spec).has_store and name not in stores:
+            command.mutations.add(delete=pb.Key(kind="Node", name=name))
+            command.mutations.add(record=cluster_event("MembersChanged", node=name))
+
+
+def record_cluster_id(config: NodeConfig, machine: ClusterStateMachine) -> store_pb2.Command | None:
+    """Return the command that writes the cluster ID into the cluster's status, or None if it is already there."""
+    cluster = machine.cluster()
+    if cluster is None or cluster.status.cluster_id:
+        return None
+    return _update_status(cluster, cluster_id=config.cluster_id)
+
+
+def lower_ttl_max(machine: ClusterStateMachine) -> store_pb2.Command | None:
+    """Return the second write of a timing change, which lowers ``ttl_max``, or None if it is not needed.
+
+    The caller has established that all grants with a longer TTL have expired.
+    """
+    cluster = machine.cluster()
+    if cluster is None or seconds(cluster.status.ttl_max) <= timing_of(cluster.spec).ttl:
+        return None
+    return _update_status(cluster, ttl_max=duration(timing_of(cluster.spec).ttl))
+
+
+def record_generation_gap(machine: ClusterStateMachine, generations_behind: int) -> store_pb2.Command | None:
+    """Return the command that records a later cluster generation, which the next leader may no longer see."""
+    cluster = machine.cluster()
+    return (
+        _update_status(cluster, behind=generations_behind)
+        if cluster is not None and generations_behind > machine.generations_behind
+        else None
+    )
+
+
+def raise_level(
+    config: NodeConfig, machine: ClusterStateMachine, stores: tuple[Member, ...] | None, levels: Mapping[str, int]
+) -> store_pb2.Command | None:
+    """Return the command that raises the cluster level once every member has reported a higher one, or None."""
+    cluster = machine.cluster()
+    if cluster is None or machine.level >= cluster_level.LEVEL:
+        return None
+    names = {m.name for m in (config.stores if stores is None else stores)}
+    supported = cluster_level.common_level(levels.get(name, cluster_level.BASE_LEVEL) for name in names)
+    if supported <= machine.level:
+        return None
+    command = _update_status(cluster, level=supported)
+    command.mutations.add(record=cluster_event("LevelRaised", name=cluster.metadata.name, level=str(supported)))
+    return command
+
+
+def _update_status(cluster: pb.Cluster, **values: Any) -> store_pb2.Command:
+    """Return a command that sets fields of the cluster's status, provided that the object has not changed."""
+    desired = wrap(cluster)
+    set_fields(desired.cluster.status, values)
+    command = store_pb2.Command(id=secrets.token_hex(8), actor="controller", time=now())
+    command.mutations.add(put_status=desired, expect_version=cluster.metadata.resource_version)
+    return command
+
+
+def current_timing(config: NodeConfig, machine: ClusterStateMachine) -> tuple[Timing, float]:
+    """Return the timing in effect and the longest TTL that may still be running.
+
+    Both come from the Cluster object, or from node.yaml until that object exists.
+    """
+    cluster = machine.cluster()
+    if cluster is None:
+        timing = config.seed_timing()
+        return timing, timing.ttl
+    timing = timing_of(cluster.spec)
+    return timing, max(timing.ttl, seconds(cluster.status.ttl_max))

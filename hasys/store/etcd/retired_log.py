@@ -1,0 +1,43 @@
+"""Retire the Raft log that a member kept before the state moved to etcd, so that it is never used again."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from pathlib import Path
+
+from hasys.model.errors import HasysError, Refused
+from hasys.store.etcd.client import EtcdClient
+from hasys.store.etcd.keys import KeyLayout, get
+from hasys.store.etcd.v3 import rpc_pb2 as pb
+from hasys.store.log.files import LogDirectory
+from hasys.store.raft.journal import JOURNAL_FILE
+from hasys.store.sites.generations import archive_log
+
+TXN_TIMEOUT_SECONDS, RETRY_SECONDS = 5.0, 0.5
+
+
+async def retire_local_log(data_dir: Path, etcd: EtcdClient, keys: KeyLayout) -> None:
+    """Archive the local log, if there is one, once etcd is known to hold the state.
+
+    Raises ``Refused`` if etcd holds no state: a new cluster would start there next to the one that owns the local log.
+    """
+    if not (data_dir / JOURNAL_FILE).exists():
+        return
+    read = pb.TxnRequest(success=[get(keys.snapshot, keys_only=True), get(keys.last, keys_only=True)])
+    while True:
+        try:
+            result = await etcd.txn(read, timeout=TXN_TIMEOUT_SECONDS)
+            break
+        except HasysError:
+            await asyncio.sleep(RETRY_SECONDS)
+    if not any(response.response_range.kvs for response in result.responses):
+        raise Refused(
+            f"node.yaml names an etcd that has nothing of this cluster, whose log is in {data_dir}: take 'etcd' out, or"
+            " move the state there as 'hasys docs reference/etcd' says"
+        )
+    directory = LogDirectory(data_dir)
+    try:
+        await asyncio.to_thread(archive_log, directory, f"before-etcd-{int(time.time())}")
+    finally:
+        directory.close()

@@ -1,0 +1,65 @@
+"""Build the status of a farm: each instance with its share of the clients, and a summary across all instances."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from hasys.model.cluster_view import ClusterView, Group
+from hasys.placement.farms import explain_no_clients, instances_by_node, to_percent
+from hasys.v1 import api_pb2 as api
+
+
+def add_instances(
+    result: api.GroupView, farm: Group, view: ClusterView, instance_views: Mapping[str, api.GroupView]
+) -> None:
+    """Add the instances to a farm's status. ``instance_views`` maps each node to the status of its instance."""
+    instances = instances_by_node(farm, view)
+    for candidate in farm.candidates:
+        node = candidate.node
+        instance, status = instances.get(node), instance_views.get(node)
+        if instance is None or status is None:
+            result.seats.add(node=node, phase="Stopped", weight=candidate.weight, why="it begins in a moment")
+            continue
+        result.seats.add(
+            node=node,
+            phase=status.phase,
+            percent=to_percent(farm.record.shares.get(node, 0)),
+            weight=candidate.weight,
+            why=status.reason if status.phase == "Running" and status.reason else explain_no_clients(instance, view),
+            relay=node == result.active,
+            resources=status.resources,
+            monitors=status.monitors,
+        )
+    farm_resources = {resource.key for resource in farm.resources}
+    for resource in result.resources:
+        if f"{resource.kind}/{resource.name}" not in farm_resources:
+            _aggregate_resource(resource, instance_views)
+    del result.monitors[:]
+    for node, status in sorted(instance_views.items()):
+        for monitor in status.monitors:
+            result.monitors.add().CopyFrom(monitor)
+            result.monitors[-1].node = monitor.node or node
+
+
+def _aggregate_resource(resource: api.ResourceView, instance_views: Mapping[str, api.GroupView]) -> None:
+    """Set one state for a resource across all nodes.
+
+    The resource counts as running if it runs on any node. The message lists the nodes that are in another state.
+    """
+    by_node = {
+        node: reported
+        for node, status in sorted(instance_views.items())
+        for reported in status.resources
+        if (reported.kind, reported.name) == (resource.kind, resource.name)
+    }
+    states = {reported.state for reported in by_node.values()}
+    resource.node = ""
+    resource.state = "Running" if "Running" in states else min(states, default="Unknown")
+    exceptions = [f"{node}: {reported.state}" for node, reported in by_node.items() if reported.state != resource.state]
+    resource.message = "; ".join(exceptions)
+
+
+def dependent_instances(name: str, view: ClusterView | None) -> tuple[Group, ...]:
+    """Return the instances on which a farm's status depends, or an empty tuple for any other group."""
+    farm = view.groups.get(name) if view is not None else None
+    return tuple(instances_by_node(farm, view).values()) if farm is not None and view is not None and farm.farm else ()

@@ -1,0 +1,157 @@
+"""Build the user-facing status of the replicas of a replicated directory.
+
+The status combines what each node reports about its own replica with what the primary reports about all replicas.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from hasys.api.schema import convert
+from hasys.model.cluster_view import ClusterView
+from hasys.model.rates import format_bytes
+from hasys.model.timing import format_seconds
+from hasys.placement.node_conditions import condition_of
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+MINUTE = 60
+AGE_STEPS = ((60 * MINUTE, 10 * MINUTE), (10 * MINUTE, MINUTE), (0, 10))
+"""Pairs of (minimum age, step) in seconds. Ages are rounded down to the step, because watchers receive every change."""
+MAX_HEALTHY_AGE_SECONDS = 10 * MINUTE
+"""Age of a remote replica's last consistent state from which the status mentions the lag."""
+NOT_YET_REPLICATED = "it is replicated when the group starts again"
+
+
+def replica_views(
+    group: pb.Group, directory: pb.ReplicatedDirectory, view: ClusterView | None, now: Timestamp | None = None
+) -> Iterator[api.CopyView]:
+    """Yield the replica status for each node of the group."""
+    now = now or convert.now()
+    record, reports = group.status.directories, directory.status.copies
+    primary = reports.get(record.writer)
+    secondaries = primary.directory.others if primary is not None and primary.state == "Writing" else {}
+    nodes = sorted(candidate.name for candidate in group.spec.nodes)
+    if record.members and not reports:  # the directory was added to a running group
+        yield from (api.CopyView(node=node, state="Unknown", why=NOT_YET_REPLICATED) for node in nodes)
+        return
+    for node in nodes:
+        report, progress = reports.get(node), secondaries.get(node)
+        node_view = view.nodes.get(node) if view is not None else None
+        lost = node_view is not None and view is not None and condition_of(node_view, view).is_lost
+        modified = report is not None and report.directory.notes.modified
+        replica = api.CopyView(node=node)
+        if node == record.writer and report is not None and report.state == "Writing" and not lost:
+            replica.state = "Writing"
+        elif node in record.members and (lost or report is None or not _is_unusable(report, record.members[node])):
+            replica.state = "InStep"
+        elif progress is not None and progress.far and progress.HasField("until") and not modified:
+            replica.state, replica.why = "Following", "its node is lost" if lost else progress.why
+            _add_age(replica, progress, now)
+        elif lost or report is None:
+            replica.state, replica.why = "Behind" if record.members else "Unknown", "its node is lost" if lost else ""
+        elif report.state == "Broken" or (modified and not report.directory.notes.joining):
+            replica.state, replica.why = "Broken", report.message
+        elif not record.members:
+            replica.state = "Unknown"
+        else:
+            replica.state = "Joining" if progress is not None and progress.joining else "Behind"
+        if progress is not None and node != record.writer:
+            healthy = replica.state in ("InStep", "Following")
+            replica.why = replica.why or ("" if healthy else progress.why) or _owner_mismatch(primary, report)
+            _add_progress(replica, progress, primary.directory.listed if primary is not None else 0)
+        yield replica
+
+
+def _is_unusable(report: pb.CopyStatus, incarnation: str) -> bool:
+    """Return whether a replica that the in-sync set lists with ``incarnation`` reports that it cannot serve."""
+    return report.state == "Broken" or (report.directory.notes.modified and report.directory.life != incarnation)
+
+
+def _owner_mismatch(primary: pb.CopyStatus | None, replica: pb.CopyStatus | None) -> str:
+    """Return a warning if an owner ID has different names on the primary and the replica, or "" otherwise.
+
+    Files are replicated with numeric owner IDs, so such files would belong to the wrong user on the replica.
+    """
+    if primary is None or replica is None:
+        return ""
+    replica_owners = replica.directory.owners
+    for owner_id, name in sorted(primary.directory.owners.items()):
+        if replica_owners.get(owner_id, name) != name:
+            return (
+                f"files of {name} ({owner_id}) belong to {replica_owners[owner_id]} there: give {name} the same number"
+            )
+    return ""
+
+
+def next_age_change(group: api.GroupView) -> float:
+    """Return the Unix time at which the displayed age of one of the group's replicas next changes."""
+    dated = (replica for resource in group.resources for replica in resource.copies if replica.HasField("until"))
+    return min(
+        (replica.until.seconds + replica.age.seconds + _age_step(replica.age.seconds) for replica in dated),
+        default=math.inf,
+    )
+
+
+def _age_step(age: int) -> int:
+    return next(step for min_age, step in AGE_STEPS if age >= min_age)
+
+
+def _add_age(replica: api.CopyView, progress: pb.OtherCopy, now: Timestamp) -> None:
+    """Set the age of a remote replica's last consistent state."""
+    age = 0 if progress.current else max(0, now.seconds - progress.until.seconds)
+    age -= age % _age_step(age)
+    if not progress.current:
+        replica.until.CopyFrom(progress.until)
+    replica.age.CopyFrom(convert.duration(age))
+
+
+def _add_progress(replica: api.CopyView, progress: pb.OtherCopy, dirty_count: int) -> None:
+    """Copy the resync progress that the primary reports into the replica's status."""
+    replica.since.CopyFrom(progress.since)
+    if replica.state == "InStep":
+        return
+    replica.bytes_left, replica.files_left, replica.rate = progress.bytes_left, progress.files_left, progress.rate
+    replica.listed = dirty_count
+    # older nodes send no estimate
+    seconds = progress.seconds_left or (progress.bytes_left / progress.rate if progress.rate else 0)
+    if seconds:
+        replica.time_left.CopyFrom(convert.duration(round(seconds)))
+    if progress.HasField("still_since"):
+        replica.still_since.CopyFrom(progress.still_since)
+
+
+def summarize(replicas: list[api.CopyView]) -> str:
+    """Return a one-line summary of the replicas that need attention, or "" if all are healthy."""
+    # the directory itself reports that
+    reportable = [replica for replica in replicas if replica.why != NOT_YET_REPLICATED]
+    return "; ".join(
+        f"{replica.node} {_describe(replica)}" for replica in reportable if replica.why or not _is_healthy(replica)
+    )
+
+
+def _is_healthy(replica: api.CopyView) -> bool:
+    return replica.state in ("Writing", "InStep") or (
+        replica.state == "Following" and replica.age.seconds < MAX_HEALTHY_AGE_SECONDS
+    )
+
+
+def _describe(replica: api.CopyView) -> str:
+    if replica.state == "Joining":
+        remaining = f"is brought up to date: {format_bytes(replica.bytes_left)} left"
+        rate = f", {format_bytes(replica.rate)}/s" if replica.rate else ""
+        eta = f", {max(1, round(replica.time_left.seconds / MINUTE))} min" if replica.time_left.seconds else ""
+        cause = "" if replica.why in f"it {remaining}" else f" ({replica.why})"  # omit a redundant reason
+        return remaining + rate + eta + cause
+    if replica.state == "Broken":
+        return f"has no copy to use: {replica.why}"
+    if replica.state == "Unknown":
+        return "has not said yet what is there"
+    if replica.state == "Following":
+        return f"is {format_seconds(replica.age.seconds)} behind" + (f": {replica.why}" if replica.why else "")
+    if replica.state == "InStep":
+        return f"has everything, but {replica.why}"
+    return "is left behind" + (f": {replica.why}" if replica.why else "")

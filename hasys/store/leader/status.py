@@ -1,0 +1,416 @@
+"""Build the response of the Status service from the stored objects, the lease facts and placement's assessment."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
+
+from google.protobuf.duration_pb2 import Duration
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from hasys.api.schema import convert
+from hasys.api.schema.addresses import applies_to_node
+from hasys.api.schema.convert import seconds
+from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, resource_in
+from hasys.api.schema.monitor_rules import monitor_type
+from hasys.config import NodeConfig
+from hasys.lease.node_facts import NodeFacts
+from hasys.model.cluster_view import ClusterView, Group, Node, Operation
+from hasys.model.farms import node_of
+from hasys.model.networks import LARGE_PACKETS_SUFFIX
+from hasys.model.records import NodeState, Phase
+from hasys.placement import networks
+from hasys.placement.farms import instances_by_node
+from hasys.placement.node_conditions import NO_AGENT, NodeCondition, condition_of
+from hasys.placement.redundancy import explain_not_redundant
+from hasys.placement.roles import ACTIVE, explain_not_standby, role_of
+from hasys.store.interfaces import ConsensusEngine, EngineStatus, site_recovery_hint
+from hasys.store.leader import farm_status, replica_status
+from hasys.store.leader.assignments import AssignmentCache
+from hasys.store.leader.controllers import Controllers
+from hasys.store.leader.farm_instances import blocking_instance
+from hasys.store.leader.lease_server import LeaseServer
+from hasys.store.leader.start_duration import max_start_duration
+from hasys.store.leader.status_cache import GroupStatusCache, GroupStatusInputs
+from hasys.store.metrics import CommitLatencies, StoreMetrics
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.util.certificate_validity import EXPIRY_WARNING_SECONDS
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import monitors_pb2 as mpb
+from hasys.v1 import objects_pb2 as pb
+
+_NO_FACTS = NodeFacts(since_contact=0.0)
+
+
+class StatusBuilder:
+    """Builds status responses. ``controllers`` provides the leader's view of the cluster."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        machine: ClusterStateMachine,
+        engine: ConsensusEngine,
+        leases: LeaseServer,
+        assignments: AssignmentCache,
+        controllers: Controllers,
+        clock: Callable[[], float],
+        metrics: StoreMetrics | None = None,
+    ) -> None:
+        self._config = config
+        """Also the source of the status of a new cluster, whose members have not committed anything yet."""
+        self._name = config.name
+        self._machine = machine
+        self._engine = engine
+        self._leases = leases
+        self._assignments = assignments
+        self._controllers = controllers
+        self._clock = clock
+        self.metrics = metrics or StoreMetrics(clock)
+        """The metrics that the nodes last reported, which are not part of the replicated state."""
+        self.commits = CommitLatencies()
+        """The latencies of the writes on this member."""
+        self._cache = GroupStatusCache(self._group_status)
+        self.get_lost_paths: Callable[[str], Iterable[api.WayView]] = lambda node: ()
+        """Returns the network paths from a node on which its probes get no reply."""
+
+    def __call__(self, group: str = "") -> api.StatusResponse:
+        """Return the status of the whole cluster, or of one group and the nodes.
+
+        A follower reports its stored state.
+        """
+        response = api.StatusResponse()
+        for _ in self.fill(response, group):
+            pass
+        return response
+
+    def fill(self, response: api.StatusResponse, group: str = "") -> Iterator[None]:
+        """Fill in the status, yielding after each short step so that the process can send heartbeats in between."""
+        yield from self._controllers.read_changes()
+        now = self._clock()
+        view = self.view(now)
+        status = self._engine.status()
+        response.resource_version = self._machine.revision
+        response.cluster.CopyFrom(self._cluster_status(status, view))
+        facts = self._leases.facts(now) if view is not None else {}
+        for obj in sorted(self._machine.list("Node"), key=lambda o: o.node.metadata.name):
+            response.nodes.append(self._node_status(obj.node, view, facts))
+        if not response.nodes:
+            for member in self._config.members:
+                state, message = self._leaderless_state(member.name)
+                response.nodes.add(name=member.name, role=member.role, site=member.site, state=state, message=message)
+        cache_key, planned = self._cache.update_key(view), _scheduled_operations(view)
+        for obj in self._machine.list("Group", group):
+            name = obj.group.metadata.name
+            if obj.group.metadata.owner and not group:
+                continue  # reported as part of its farm
+            overrun, instances = self._lease_overrun(name), farm_status.dependent_instances(name, view)
+            inputs = GroupStatusInputs(
+                overrun, planned.get(name, ()), instances, _is_drill_overdue(obj.group), status.is_full
+            )
+            response.groups.append(self._cache.get(obj.group, view, inputs, cache_key))
+            yield
+
+    def view(self, now: float) -> ClusterView | None:
+        """Return the leader's view, or None without a leadership proof.
+
+        The view also marks the nodes whose agents have not yet confirmed the current version of their Node object. An
+        agent that has not reported to this leader is assumed to be up to date.
+        """
+        view = self._controllers.view(now)
+        if view is None:
+            return None
+        nodes = dict(view.nodes)
+        for obj in self._machine.list("Node"):
+            name, metrics = obj.node.metadata.name, self.metrics.get(obj.node.metadata.name)
+            if name in nodes and metrics is not None and 0 < metrics.seen < obj.node.metadata.resource_version:
+                nodes[name] = replace(nodes[name], seen=replace(nodes[name].seen, follows=False))
+        return replace(view, nodes=nodes)
+
+    # ------------------------------------------------------------ cluster
+    def _cluster_status(self, status: EngineStatus, view: ClusterView | None) -> api.ClusterView:
+        cluster = self._machine.cluster()
+        result = api.ClusterView(
+            name=cluster.metadata.name if cluster else self._config.cluster,
+            leader=status.leader or "",
+            term=status.term,
+            quorum=status.quorum,
+            voters=len(status.voters),
+            profile=cluster.spec.profile if cluster else self._config.profile,
+            time=convert.now(),
+            policy=self._config.policy,
+            commits=self.commits.view() if view is not None else None,
+            silent=_rounded_duration(status.leaderless_seconds) if status.leaderless_seconds else None,
+            home=self._machine.primary_site,
+            rival=status.competitor,
+            heir=self._machine.successor,
+            behind=max(status.generations_behind, self._machine.generations_behind),
+        )
+        if view is not None and not view.by_tokens:
+            result.failover_bound.CopyFrom(_rounded_duration(view.timing.failover_bound))
+        return result
+
+    # ------------------------------------------------------------ nodes
+    def _node_status(self, node: pb.Node, view: ClusterView | None, facts: Mapping[str, NodeFacts]) -> api.NodeView:
+        name = node.metadata.name
+        result = api.NodeView(
+            name=name, role=pb.NodeSpec.Role.Name(node.spec.role), addresses=node.spec.addresses, site=node.spec.site
+        )
+        if node.status.HasField("certificate_ends"):
+            result.certificate_ends.CopyFrom(node.status.certificate_ends)
+        info = view.nodes.get(name) if view is not None else None
+        if view is None or info is None:
+            result.state, result.message = self._leaderless_state(name)
+            return result
+        condition = condition_of(info, view)
+        result.state, result.message = condition.state.value, condition.reason
+        if not info.seen.connected and not result.message:
+            result.message = "its store does not answer" + (f": {info.seen.message}" if info.seen.message else "")
+        if not info.seen.connected and (certificate_error := self._engine.status().certificate_errors.get(name)):
+            result.message = f"its store does not answer: {certificate_error}"
+        if condition is NO_AGENT and info.seen.message:
+            result.message += f": {info.seen.message}"
+        for fault in networks.node_faults(name, view):
+            result.networks[fault.interface] = fault.text
+            result.message = result.message or fault.text
+        result.lost.extend(self.get_lost_paths(name))
+        result.cut.extend(entry for entry in info.seen.cut or () if " " not in entry)  # plain addresses only
+        if info.seen.cut and not result.message:
+            result.message = f"not reached at {', '.join(info.seen.cut)}{network_advice(info.seen.cut)}"
+        result.message = result.message or (self._engine.status().message if name == self._name else "")
+        result.message = result.message or _certificate_warning(node.status, convert.now().ToSeconds())
+        metrics = self.metrics.get(name)
+        if metrics is not None and not condition.is_lost:
+            result.figures.CopyFrom(metrics)
+        if info.runs_groups:
+            self._add_guard(result, info, facts.get(name, _NO_FACTS))
+        return result
+
+    def _leaderless_state(self, name: str) -> tuple[str, str]:
+        """Return a member's state and message as far as they are known without a leader."""
+        status = self._engine.status()
+        if name == self._name and status.message:
+            return NodeState.NOT_READY.value, status.message
+        if name == self._name:
+            return NodeState.NOT_READY.value, f"there is no leader{site_recovery_hint(self._engine, self._config)}"
+        if name in status.connected:
+            return NodeState.NOT_READY.value, "there is no leader"
+        return NodeState.LOST.value, f"{self._name} does not reach it"
+
+    @staticmethod
+    def _add_guard(result: api.NodeView, info: Node, facts: NodeFacts) -> None:
+        was_seen = facts.last_seen is not None
+        result.version = facts.health.version
+        result.lease.valid = facts.lease_valid
+        result.lease.epoch = facts.lease_epoch
+        if facts.lease_valid:
+            result.lease.remaining.CopyFrom(_rounded_duration(facts.remaining))
+        result.guard.armed = was_seen and facts.health.armed
+        result.guard.watchdog = facts.health.watchdog if was_seen else "unknown"
+        result.guard.message = facts.health.message
+        result.guard.lag.CopyFrom(_rounded_duration(facts.health.lag))
+
+    # ------------------------------------------------------------ groups
+    def _group_status(self, group: pb.Group, view: ClusterView | None, inputs: GroupStatusInputs) -> api.GroupView:
+        overrun, planned = inputs.overrun, inputs.planned
+        spec, status = group.spec, group.status
+        result = api.GroupView(
+            name=group.metadata.name,
+            mode=pb.GroupSpec.Mode.Name(spec.mode),
+            failover_mode=pb.Failover.Mode.Name(spec.failover.mode),
+            epoch=status.assignment.epoch,
+            phase=status.phase,
+            reason=status.reason,
+            paused=status.paused,
+            stopped=status.assignment.stopped,
+            since=status.assignment.since if status.assignment.HasField("since") else None,
+            labels=group.metadata.labels,
+            paused_until=status.paused_until if status.HasField("paused_until") else None,
+            drill=status.drill if status.HasField("drill") else None,
+            drill_overdue=inputs.drill_overdue,
+            planned=[
+                api.PlannedView(
+                    operation=op.name, type=op.type.value, node=op.node, at=Timestamp(seconds=op.at),
+                    actor=op.actor, reason=op.reason,
+                )
+                for op in planned
+            ],
+        )  # fmt: skip
+        for ref, obj in self._machine.members_of(group.metadata.name).items():
+            if ref.kind in RESOURCE_KINDS:
+                result.resources.append(_resource_status(obj, status.assignment))
+                active = status.assignment.node
+                if obj.HasField("virtual_ip") and (not active or applies_to_node(obj.virtual_ip.spec, active)):
+                    result.addresses.append(obj.virtual_ip.spec.address.partition("/")[0])
+                if view is not None and obj.HasField("postgresql"):
+                    _add_database_replicas(result.resources[-1], obj.postgresql.status.copies, view)
+                if obj.HasField("replicated_directory"):
+                    _add_directory_replicas(
+                        result.resources[-1], list(replica_status.replica_views(group, obj.replicated_directory, view))
+                    )
+            elif obj.HasField("monitor"):
+                result.monitors.extend(_monitor_statuses(obj.monitor, status.assignment))
+        info = view.groups.get(group.metadata.name) if view is not None else None
+        reported: list[api.ResourceView | api.MonitorView] = [*result.resources, *result.monitors]
+        for report in reported:
+            node = view.nodes.get(report.node) if view is not None else None
+            mark_unconfirmed(report, condition_of(node, view) if node is not None and view is not None else None)
+        if view is None:
+            where = f" on {status.assignment.node}" if status.assignment.node else ""
+            result.phase = Phase.BLOCKED.value
+            retained = "nodes keep what they hold; " if self._config.policy else ""
+            result.reason = (
+                f"{self._name} sees no majority; {retained}last recorded: {status.phase or 'nothing'}{where}"
+            )
+        if view is None or info is None:
+            return result
+        for candidate in info.candidates:
+            result.nodes[candidate.node] = role_of(candidate.node, info, view)
+            if reason := explain_not_standby(candidate.node, info, view):
+                result.hindered[candidate.node] = reason
+        actives = [node for node, role in sorted(result.nodes.items()) if role == ACTIVE]
+        result.active = info.assignment.node if info.assignment.node in actives else next(iter(actives), "")
+        if info.farm:
+            instances = {
+                node: self._machine.group(instance.name) for node, instance in instances_by_node(info, view).items()
+            }
+            instance_views = {
+                n: self._group_status(stored, view, GroupStatusInputs(0.0, ()))
+                for n, stored in instances.items()
+                if stored is not None
+            }
+            farm_status.add_instances(result, info, view, instance_views)
+            if not result.reason and (blocking := blocking_instance(self._machine, view, group)):
+                result.reason = f"a change waits until {node_of(blocking)} serves with it"
+        result.alone = (
+            "etcd is full: no failover could be stored" if inputs.store_full else explain_not_redundant(info, view)
+        )
+        result.redundant = not result.alone
+        bound = self._compute_bound(info, view, overrun)
+        if not view.by_tokens and bound < math.inf:  # otherwise failover waits for an operator, without a bound
+            result.failover_bound.CopyFrom(_rounded_duration(bound))
+        return result
+
+    def failover_bound(self, group: Group, view: ClusterView) -> float:
+        """Return the longest time from the loss of the group's node until every resource runs elsewhere.
+
+        This is the bound of guarantee L1, as far as the settings determine it. An armed watchdog, the wait for a fence,
+        or the time that a lost node has for unmounting extends it. The delays and start times of the resources are
+        added last.
+        """
+        return self._compute_bound(group, view, self._lease_overrun(group.name))
+
+    def _lease_overrun(self, group: str) -> float:
+        """Return the seconds for which the group's resources can stay active on its node after the node is lost."""
+        assignment = self._assignments().groups.get(group)
+        return assignment.overrun_on(assignment.node) if assignment else 0.0
+
+    def _compute_bound(self, group: Group, view: ClusterView, overrun: float) -> float:
+        fence = max(0.0, overrun - view.timing.grant_expiry)
+        return view.timing.failover_bound + fence + max_start_duration(self._machine.members_of(group.name))
+
+
+def _scheduled_operations(view: ClusterView | None) -> dict[str, tuple[Operation, ...]]:
+    """Return the operations that wait for their scheduled time, by group."""
+    by_group: dict[str, tuple[Operation, ...]] = {}
+    for op in view.operations if view is not None else ():
+        if op.at and not op.record.is_running:
+            by_group[op.group] = (*by_group.get(op.group, ()), replace(op, since=None))
+    return by_group
+
+
+def _certificate_warning(status: pb.NodeStatus, now: float) -> str:
+    """Return a warning if the member's certificate expires soon, or "" otherwise."""
+    expires_at = status.certificate_ends.ToSeconds()
+    if not expires_at or expires_at - now > EXPIRY_WARNING_SECONDS:
+        return ""
+    day = status.certificate_ends.ToDatetime().strftime("%Y-%m-%d")
+    return f"its certificate ends on {day}: renew it with 'hasys cert renew'"
+
+
+def _is_drill_overdue(group: pb.Group) -> bool:
+    """Return whether two scheduled drills should have run since the last one."""
+    if not group.spec.HasField("drill"):
+        return False
+    last = group.status.drill.began if group.status.drill.HasField("began") else group.metadata.created
+    return convert.now().seconds > last.seconds + 2 * seconds(group.spec.drill.every)
+
+
+def _resource_status(obj: pb.Object, assignment: pb.Assignment) -> api.ResourceView:
+    """Return a resource's status as last reported. A report from an older epoch is disregarded."""
+    stored = resource_in(obj)
+    assert stored is not None, "members of a group are resources"
+    result = api.ResourceView(kind=kind_name(stored), name=stored.metadata.name)
+    status = stored.status
+    is_current = status.epoch == assignment.epoch or (
+        status.epoch == assignment.previous_epoch and assignment.previous_node
+    )
+    if not assignment.node and not assignment.previous_node:
+        result.state = "Stopped"
+    elif is_current:
+        result.node, result.state, result.message = status.node, status.state or "Unknown", status.message
+        result.servers.update(status.servers)
+    else:
+        result.node, result.state = assignment.node, "Unknown"
+    return result
+
+
+def _add_database_replicas(result: api.ResourceView, replicas: Mapping[str, pb.CopyStatus], view: ClusterView) -> None:
+    """Append the messages of the database replicas on reachable nodes, except for the node that serves."""
+    for node, replica in sorted(replicas.items()):
+        node_view = view.nodes.get(node)
+        if (
+            replica.message
+            and node != result.node
+            and node_view is not None
+            and not condition_of(node_view, view).is_lost
+        ):
+            result.message += f"{'; ' if result.message else ''}{node}: {replica.message}"
+
+
+def _add_directory_replicas(result: api.ResourceView, replicas: list[api.CopyView]) -> None:
+    result.copies.extend(replicas)
+    if summary := replica_status.summarize(replicas):
+        result.message += f"{'; ' if result.message else ''}{summary}"
+
+
+def _monitor_statuses(monitor: pb.Monitor, assignment: pb.Assignment) -> list[api.MonitorView]:
+    """Return a monitor's status as last reported by each node that runs it."""
+    spec = monitor.spec
+    common = api.MonitorView(
+        name=monitor.metadata.name, watches=monitor_type(spec), action=mpb.MonitorSpec.Action.Name(spec.action)
+    )
+    views = []
+    for node, result in sorted(monitor.status.nodes.items()):
+        if result.state == "Idle" or (result.epoch and (node, result.epoch) != (assignment.node, assignment.epoch)):
+            continue  # not running, or the result is from another epoch
+        views.append(api.MonitorView(node=node, state=result.state, message=result.message))
+        views[-1].MergeFrom(common)
+    if not views:
+        views.append(
+            api.MonitorView(state="Waiting", message="nobody looks yet" if assignment.node else "the group is stopped")
+        )
+        views[-1].MergeFrom(common)
+    return views
+
+
+def network_advice(faults: Iterable[str]) -> str:
+    """Return advice for a network on which only some packets arrive, or "" if there is none."""
+    text = " ".join(faults)
+    if "UDP" in text:
+        return ": open it in the firewall there"
+    return ": the MTU differs on the way" if LARGE_PACKETS_SUFFIX in text else ""
+
+
+def mark_unconfirmed(report: api.ResourceView | api.MonitorView, condition: NodeCondition | None) -> None:
+    """Set a reported state to Unknown if its node is lost, because the node's guard fences its resources.
+
+    ``condition`` is None if the node's condition cannot be determined, which has the same effect.
+    """
+    if report.node and report.state not in ("Stopped", "Unknown") and (condition is None or condition.is_lost):
+        report.message = f"{report.state} as last reported" + (f"; {report.message}" if report.message else "")
+        report.state = "Unknown"
+
+
+def _rounded_duration(value: float) -> Duration:
+    return convert.duration(round(max(0.0, value), 3))

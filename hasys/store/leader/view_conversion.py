@@ -1,0 +1,230 @@
+"""Convert stored objects to the immutable values that placement decides on."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any
+
+from hasys.api.schema.addresses import interface_on as interface_on
+from hasys.api.schema.convert import seconds
+from hasys.api.schema.farms import runs_directly
+from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_in
+from hasys.api.schema.rules import fill_defaults, seconds_of
+from hasys.lease.node_facts import NodeFacts
+from hasys.model import cluster_view as model
+from hasys.model.log_format import one_line
+from hasys.model.monitor_findings import Finding, MonitorAction
+from hasys.model.networks import LostNetworks
+from hasys.store.leader import preconditions
+from hasys.store.records import fencing_record, group_record, node_record, operation_record, replica_metadata_of
+from hasys.v1 import objects_pb2 as pb
+
+RUN_TIMEOUT_SECONDS = 60.0
+"""Default timeout of a command that ``hasys run`` starts."""
+MAX_COMMAND_CHARS = 200
+"""Maximum length of a command line in the event history."""
+MAX_LAG_SECONDS = 90
+"""Lag that a remote directory replica may have for a planned move.
+
+It is one batch interval, plus the minute that a graceful stop waits for the last batch.
+"""
+
+
+def observation_of(facts: NodeFacts) -> model.NodeObservation:
+    """Return what the leader has observed of a node through its guard."""
+    health = facts.health
+    return model.NodeObservation(
+        heard=facts.last_seen,
+        confirmed=facts.confirmed_at,
+        armed=health.armed,
+        agent_alive=health.agent_connected,
+        message=health.message,
+        boot_id=facts.boot,
+        last_boot=facts.last_seen_boot,
+        released=facts.released,
+        in_use=facts.lingering,
+        serving=facts.serving,
+        connected_to=facts.draining,
+        open=facts.open_buckets,
+        networks=health.networks,
+        networks_since=facts.networks_changed_at,
+        watchdog=health.watchdog_timeout,
+        stays_up=facts.cannot_self_fence,
+        disk_failed=health.disk_failed,
+    )
+
+
+def node_of(node: pb.Node, fencing: pb.Fencing | None = None) -> model.Node:
+    """Convert a Node object and its Fencing object, without the leader's observations."""
+    role = model.Role(pb.NodeSpec.Role.Name(node.spec.role))
+    node_fencing = fencing_of(fencing) if fencing is not None else None
+    name, site, copies = node.metadata.name, node.spec.site, node.spec.copies
+    return model.Node(name, role, node_record(node), fencing=node_fencing, site=site, copies=copies)
+
+
+def fencing_of(fencing: pb.Fencing) -> model.Fencing:
+    spec = fencing.spec
+    return model.Fencing(spec.agent, seconds_of(spec, "delay"), tuple(spec.nodes), fencing_record(fencing.status))
+
+
+def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
+    """Convert a Group object with its resources and monitors, without the leader's observations."""
+    spec, failover = group.spec, group.spec.failover
+    members = {ref: obj for ref, obj in members.items() if runs_directly(group, obj)}
+    return model.Group(
+        name=group.metadata.name,
+        candidates=tuple(map(_candidate, spec.nodes)),
+        manual=failover.mode == pb.Failover.Manual,
+        farm=spec.mode == pb.GroupSpec.Farm,
+        owner=group.metadata.owner,
+        drain=seconds_of(spec.farm, "drain"),
+        needs=tuple(spec.needs),
+        stop_timeout=seconds_of(failover, "stop_timeout"),
+        limit=_failover_limit(failover.limit) if failover.HasField("limit") else None,
+        failback=seconds_of(failover.failback, "quiet") if failover.HasField("failback") else None,
+        reboots=failover.reboot_failed_node,
+        interfaces=interfaces_of(group, members),
+        lost_networks=LostNetworks(pb.GroupNetwork.Lost.Name(spec.network.lost)),
+        needs_gateway=spec.network.gateway == pb.GroupNetwork.Check,
+        deleting=group.metadata.HasField("deleting"),
+        resources=tuple(resource_of(ref, obj) for ref, obj in sorted(members.items()) if ref.kind in RESOURCE_KINDS),
+        findings=tuple(finding for _, obj in sorted(members.items()) for finding in findings_of(obj)),
+        closed=preconditions.unmet_preconditions(group, members),
+        record=group_record(group.status),
+        forgotten=frozenset(name for name in group.status.copies if _is_orphaned_record(group, name, members)),
+        replicas={
+            ref.name: _database_replicas(obj.postgresql) for ref, obj in members.items() if ref.kind == "PostgreSQL"
+        },
+        **_directory_fields(members, {node.name for node in spec.nodes}),
+    )
+
+
+def _database_replicas(database: pb.PostgreSQL) -> dict[str, model.DatabaseReplica]:
+    return {
+        node: model.DatabaseReplica(status.state, status.message) for node, status in database.status.copies.items()
+    }
+
+
+def _candidate(node: pb.GroupNode) -> model.Candidate:
+    weight = node.weight if node.HasField("weight") else 1
+    takeover = node.takeover == pb.GroupNode.Auto if node.HasField("takeover") else None
+    return model.Candidate(node.name, node.priority, weight, takeover)
+
+
+def _directory_fields(members: Mapping[Ref, pb.Object], nodes: Collection[str]) -> dict[str, Any]:
+    """Return the fields of a group that describe its replicated directories.
+
+    All directories of a group share one in-sync set, and each node reports the same for all of them. Reports from nodes
+    that have left the group are ignored.
+    """
+    directories = [
+        obj.replicated_directory for ref, obj in sorted(members.items()) if ref.kind == "ReplicatedDirectory"
+    ]
+    if not (active := [directory for directory in directories if not directory.metadata.HasField("deleting")]):
+        return {}
+    reports = {
+        node: _directory_report(status)
+        for directory in active
+        for node, status in directory.status.copies.items()
+        if node in nodes
+    }
+    first_copy = next((directory.spec.first_copy for directory in active if directory.spec.first_copy), "")
+    return {"has_directories": True, "copied": reports, "first_copy": first_copy}
+
+
+def _directory_report(status: pb.CopyStatus) -> model.DirectoryReplica:
+    metadata = replica_metadata_of(status.directory.notes) if status.directory.HasField("notes") else None
+    secondaries = status.directory.others.items() if status.state == "Writing" else ()
+    remote = frozenset(node for node, other in secondaries if other.far and other.HasField("until") and not other.why)
+    # same clock
+    lag = {node: status.since.seconds - other.until.seconds for node, other in secondaries if not other.current}
+    lagging = frozenset(node for node in remote if lag.get(node, 0) > MAX_LAG_SECONDS)
+    return model.DirectoryReplica(
+        status.directory.life, metadata, status.directory.files, status.state == "Writing", remote, lagging
+    )
+
+
+def _is_orphaned_record(group: pb.Group, name: str, members: Mapping[Ref, pb.Object]) -> bool:
+    """Return whether a replica record belongs to a deleted resource. A recreated volume does not inherit the record."""
+    group_name, system = group.metadata.name, group.status.copies[name].system
+    volume = members.get(Ref("ReplicatedVolume", group_name, name))
+    if volume is not None:
+        return system != volume.replicated_volume.metadata.uid
+    return Ref("PostgreSQL", group_name, name) not in members
+
+
+def _failover_limit(stored: pb.FailoverLimit) -> model.FailoverLimit:
+    limit = pb.FailoverLimit()
+    limit.CopyFrom(stored)
+    fill_defaults(limit)  # an older store or client may have left fields out
+    return model.FailoverLimit(limit.failovers, seconds(limit.within), seconds(limit.quiet))
+
+
+def interfaces_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> dict[str, frozenset[str]]:
+    """Return, for each node, the interfaces that the group's addresses use there."""
+    addresses = [obj.virtual_ip.spec for obj in members.values() if obj.WhichOneof("kind") == "virtual_ip"]
+    return {
+        node.name: frozenset(filter(None, (interface_on(ip, node.name) for ip in addresses)))
+        for node in group.spec.nodes
+    }
+
+
+def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
+    stored = resource_in(obj)
+    assert stored is not None, "members of a group are resources"
+    status = stored.status
+    return model.Resource(
+        kind=ref.kind,
+        name=ref.name,
+        node=status.node,
+        epoch=status.epoch,
+        state=model.ResourceState(status.state or "Unknown"),
+        message=status.message,
+        essential=stored.spec.on_start_failure != pb.Continue,
+        version=stored.metadata.resource_version,
+        deleting=stored.metadata.HasField("deleting"),
+        boot=status.boot,
+        degraded=status.degraded,
+    )
+
+
+def findings_of(obj: pb.Object) -> Iterator[Finding]:
+    """Yield a monitor's failures that call for an action, one per node. Other objects yield nothing."""
+    for node, result in sorted(obj.monitor.status.nodes.items()):
+        if result.state == "Failed" and result.action in ("Failover", "Stop", "Prefer"):
+            action, spec = MonitorAction(result.action), obj.monitor.spec
+            delay = 0.0 if result.epoch else seconds(spec.interval) + seconds(spec.timeout)
+            yield Finding(obj.monitor.metadata.name, node, action, result.message, result.epoch, grace_period=delay)
+
+
+def operation_of(operation: pb.Operation, since: float) -> model.Operation:
+    spec, status = operation.spec, operation.status
+    return model.Operation(
+        name=operation.metadata.name,
+        type=model.OperationType(pb.OperationSpec.Type.Name(spec.type)),
+        group=spec.group,
+        node=spec.node,
+        step=spec.step,
+        reason=spec.reason,
+        role=spec.role,
+        accept_loss=spec.accept_loss,
+        accept_inconsistent=spec.accept_mixture,
+        actor=spec.actor or "admin",
+        record=operation_record(status),
+        since=since,
+        command=one_line(" ".join(spec.command) or f"restart of the {spec.role}")[:MAX_COMMAND_CHARS],
+        timeout=_operation_timeout(spec),
+        executor=spec.by,
+        outcome=status.run.outcome,
+        succeeded=status.run.exited and status.run.exit_code == 0,
+        at=spec.at.seconds,
+        until=spec.until.seconds,
+        cancels=spec.cancels,
+    )
+
+
+def _operation_timeout(spec: pb.OperationSpec) -> float:
+    """Return the seconds that the operation's command or fence agent may take."""
+    if spec.type == pb.OperationSpec.Fence:
+        return seconds_of(spec.fencing, "timeout")
+    return seconds(spec.timeout) if spec.HasField("timeout") else RUN_TIMEOUT_SECONDS

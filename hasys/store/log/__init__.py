@@ -1,0 +1,1 @@
+"""Parts of the replicated log that the Raft and etcd engines share: membership, proposals, transport and files."""

@@ -1,0 +1,156 @@
+"""Accept connections from other members, with limits on the number and duration of TLS handshakes."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+from collections import Counter
+from collections.abc import Callable, Coroutine, Set
+from weakref import WeakSet
+
+from hasys.model.errors import HasysError
+from hasys.store.log.connections import PeerRejected, Receiver, TlsContexts
+
+log = logging.getLogger(__name__)
+
+HANDSHAKE_TIMEOUT_SECONDS = 5.0
+HELLO_TIMEOUT_SECONDS = 5.0
+"""Time within which an authenticated peer must send its ``Hello``, so that idle connections do not accumulate."""
+MAX_HANDSHAKES = 64
+"""Maximum number of connections that have not presented a certificate yet. Further ones are closed at once."""
+REFUSAL_LOG_SECONDS = 1.0
+"""Minimum interval between log messages about refused connections. Every refusal is still counted."""
+BACKLOG = 64
+ACCEPT_RETRY_SECONDS = 1.0
+"""Delay before accepting again after the system ran out of file descriptors or memory."""
+IP_FREEBIND, IPV6_FREEBIND = 15, 78
+"""Linux socket options that allow listening on an address before an interface has it."""
+
+
+class ListenError(HasysError):
+    """A local address or port is in use or unusable. The message names it."""
+
+
+class ConnectionAcceptor:
+    """Listens on each local address, performs the TLS handshake, and hands each connection to a receiver."""
+
+    def __init__(
+        self,
+        tls: TlsContexts,
+        new_receiver: Callable[[], Receiver],
+        spawn: Callable[[Coroutine[object, object, None]], object],
+    ) -> None:
+        """``new_receiver`` creates the protocol for one connection.
+
+        ``spawn`` starts a task that ends with its owner.
+        """
+        self._tls = tls
+        self._new_receiver = new_receiver
+        self._spawn = spawn
+        self._sockets: list[socket.socket] = []
+        self._unclaimed: set[socket.socket] = set()
+        """Accepted sockets that no transport owns yet. Their tasks can be cancelled before they start."""
+        self._connections: WeakSet[asyncio.Transport] = WeakSet()
+        self._handshakes: Counter[str] = Counter()
+        self._closed = False
+        self._last_logged_at = float("-inf")
+        self.member_addresses: Set[str] = frozenset()
+        """The addresses of the members. Each has its own handshake limit, so that unknown hosts cannot lock it out."""
+        self.refusals = 0
+        """The number of connections that were closed because they were not from a member or sent no valid frames."""
+
+    def listen(self, address: str, port: int) -> None:
+        """Start listening on the address. Raises :class:`ListenError`."""
+        v6 = ":" in address
+        sock = socket.socket(socket.AF_INET6 if v6 else socket.AF_INET, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        try:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            level, option = (socket.IPPROTO_IPV6, IPV6_FREEBIND) if v6 else (socket.IPPROTO_IP, IP_FREEBIND)
+            sock.setsockopt(level, option, 1)
+            sock.bind((address, port))
+            sock.listen(BACKLOG)
+        except OSError as e:
+            sock.close()
+            raise ListenError(f"{address} port {port}: {e.strerror}: cannot listen there") from e
+        self._sockets.append(sock)
+        self._start_accepting(sock)
+
+    def close(self) -> None:
+        self._closed = True
+        for sock in self._sockets:
+            asyncio.get_running_loop().remove_reader(sock)
+            sock.close()
+        for connection in list(self._connections):
+            connection.abort()
+        for unclaimed in self._unclaimed:
+            unclaimed.close()
+
+    def _start_accepting(self, sock: socket.socket) -> None:
+        if not self._closed:
+            asyncio.get_running_loop().add_reader(sock, self._accept, sock)
+
+    def _accept(self, sock: socket.socket) -> None:
+        """Accept pending connections.
+
+        ``asyncio.Server`` is not used, because it leaks the connections that it accepts in the loop iteration in which
+        it is closed.
+        """
+        for _ in range(BACKLOG):
+            try:
+                connection, address = sock.accept()
+            except (BlockingIOError, ConnectionAbortedError):
+                return
+            except OSError as e:  # out of descriptors or memory: an immediate retry would fail too
+                log.error("no connection of another member can be accepted: %s", e.strerror)
+                asyncio.get_running_loop().remove_reader(sock)
+                asyncio.get_running_loop().call_later(ACCEPT_RETRY_SECONDS, self._start_accepting, sock)
+                return
+            self._on_accepted(connection, address[0])
+
+    def _on_accepted(self, connection: socket.socket, source: str) -> None:
+        """Start the TLS handshake unless too many are in progress. All unknown hosts share one limit."""
+        from_unknown = sum(count for address, count in self._handshakes.items() if address not in self.member_addresses)
+        pending = self._handshakes[source] if source in self.member_addresses else from_unknown
+        if pending >= MAX_HANDSHAKES:
+            self.record_refusal(source, PeerRejected("too many connections at once"))
+            connection.close()
+            return
+        self._unclaimed.add(connection)
+        self._handshakes[source] += 1
+        self._spawn(self._handshake(connection, source))
+
+    async def _handshake(self, connection: socket.socket, source: str) -> None:
+        loop = asyncio.get_running_loop()
+        try:
+            self._unclaimed.discard(connection)  # the transport is now responsible for closing it
+            transport, _ = await loop.connect_accepted_socket(asyncio.Protocol, connection)
+            self._connections.add(transport)
+            await self._start_tls(transport, source)
+        finally:
+            self._handshakes[source] -= 1
+            self._handshakes += Counter()  # drop sources whose count is zero
+
+    async def _start_tls(self, transport: asyncio.Transport, source: str) -> None:
+        receiver, loop = self._new_receiver(), asyncio.get_running_loop()
+        self._tls.reload_if_changed()
+        try:
+            encrypted = await loop.start_tls(
+                transport, receiver, self._tls.server, server_side=True, ssl_handshake_timeout=HANDSHAKE_TIMEOUT_SECONDS
+            )
+        except OSError as e:
+            self.record_refusal(source, e)
+            transport.abort()
+            return
+        if encrypted is not None:
+            receiver.connection_made(encrypted)
+            loop.call_later(HELLO_TIMEOUT_SECONDS, receiver.on_hello_timeout)
+
+    def record_refusal(self, source: str, error: Exception) -> None:
+        """Count a refused connection, and log it subject to the rate limit."""
+        self.refusals += 1
+        now = asyncio.get_running_loop().time()
+        if now - self._last_logged_at < REFUSAL_LOG_SECONDS:
+            return
+        self._last_logged_at = now
+        log.warning("connection from %s refused: %s (%d so far)", source, error, self.refusals)

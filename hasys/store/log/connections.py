@@ -1,0 +1,361 @@
+"""Framed messages on one TLS connection. A frame is a 4-byte big-endian length followed by a protobuf message.
+
+The length is checked before the body is read. A connection carries messages in one direction only, from the member that
+dialed to the member that accepted. Each member dials every other member on every network.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+import ssl
+import struct
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Protocol, TypeVar, cast
+
+from google.protobuf.message import DecodeError
+
+from hasys.config import NodeConfig
+from hasys.model.errors import ConfigRefused
+from hasys.util.certificate_validity import is_clock_behind, wrong_clock_message
+from hasys.util.files import signature
+from hasys.util.tls import NotANodeCertificate, node_name, tls_context
+from hasys.v1 import raft_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+MAX_FRAME_BYTES = 8 * 1024 * 1024
+"""Longer frames are refused without being read."""
+WRITE_LOW_BYTES, WRITE_HIGH_BYTES = 32 * 1024, 128 * 1024
+"""Write buffer sizes at which bulk messages resume and pause. They bound what an urgent message can queue behind."""
+MAX_BULK_QUEUE_BYTES = 16 * 1024 * 1024
+"""Limit of the bulk messages queued on one connection. Further ones are dropped; the core resends what matters."""
+MAX_URGENT_BACKLOG_BYTES = 1024 * 1024
+"""With this much in the write buffer, urgent messages are dropped too: the connection is dead or far behind."""
+USER_TIMEOUT_MS = 3000
+"""A connection is closed when data or TCP keep-alive probes stay unacknowledged for this long."""
+KEEPALIVE_SECONDS = 1
+"""Interval between TCP keep-alive probes."""
+MAX_UNSENT_BYTES = 64 * 1024
+TCP_NOTSENT_LOWAT = 25
+"""A Linux socket option that Python lacks if it was built with older headers."""
+PROTOCOL_VERSION = 1
+_RETRANSMITS_OFFSET = 2
+"""Offset of ``tcpi_retransmits``, the timeouts since the last acknowledgement, in ``struct tcp_info`` (linux/tcp.h)."""
+_VALIDITY_ERRORS = {9: "begins later", 10: "has ended"}
+"""X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED; see X509_STORE_CTX_get_error(3)."""
+_EXPIRED_ALERT = "SSLV3_ALERT_CERTIFICATE_EXPIRED"
+_LENGTH = struct.Struct(">I")
+_M = TypeVar("_M", pb.Hello, pb.Message, pb.Refusal)
+MAX_REFUSAL_BYTES = 1024
+"""Maximum size of a ``Refusal`` frame."""
+REFUSAL_LINGER_SECONDS = 1.0
+"""Time that a peer has to close the connection itself after it was told that it is not a member."""
+
+
+class PeerRejected(Exception):
+    """The peer is not a member of this cluster, or has sent something that is not a valid frame."""
+
+
+class NotAMember(PeerRejected):
+    """The membership in the log does not include the member that dialed."""
+
+
+def encode_frame(message: pb.Message | pb.Hello | pb.Refusal) -> bytes:
+    body = message.SerializeToString()
+    return _LENGTH.pack(len(body)) + body
+
+
+class FrameReader:
+    """Splits a byte stream into frame bodies. It buffers at most one frame beyond the data that it was given."""
+
+    def __init__(self, limit: int = MAX_FRAME_BYTES) -> None:
+        self._buffer = bytearray()
+        self._limit = limit
+
+    def feed(self, data: bytes) -> list[bytes]:
+        """Add data and return the bodies of all complete frames.
+
+        Raises :class:`PeerRejected` for an oversized frame.
+        """
+        buffer = self._buffer
+        buffer += data
+        bodies: list[bytes] = []
+        offset = 0
+        while len(buffer) - offset >= _LENGTH.size:
+            (length,) = _LENGTH.unpack_from(buffer, offset)
+            if length > self._limit:
+                raise PeerRejected(f"a frame of {length} bytes, over the limit of {self._limit}")
+            end = offset + _LENGTH.size + length
+            if len(buffer) < end:
+                break
+            bodies.append(bytes(buffer[offset + _LENGTH.size : end]))
+            offset = end
+        if offset:
+            del buffer[:offset]
+        return bodies
+
+
+@dataclass(slots=True)
+class TlsContexts:
+    """The server and client contexts for mutual TLS. A renewed certificate is used from the next connection on."""
+
+    server: ssl.SSLContext
+    client: ssl.SSLContext
+    config: NodeConfig
+    loaded_signature: tuple[object, ...] = ()
+    """The signature of the files when they were last read."""
+
+    @classmethod
+    def load(cls, config: NodeConfig) -> TlsContexts:
+        """Read the certificate files. Raises ``ConfigRefused``, which names the files."""
+        files = (config.ca, config.certificate, config.key)
+        current = cls.signature(config)
+        if current[0]:
+            log.warning("%s", wrong_clock_message(config.certificate))
+        try:
+            return cls(tls_context(*files, server=True), tls_context(*files, server=False), config, current)
+        except OSError as e:
+            names = ", ".join(str(file) for file in files)
+            raise ConfigRefused(f"{names}: {e.strerror or e}: give this node the files that 'hasys init' wrote") from e
+
+    @staticmethod
+    def signature(config: NodeConfig) -> tuple[object, ...]:
+        """Return a value that changes when one of the files is replaced or a clock that was behind is corrected."""
+        files = (config.ca, config.certificate, config.key)
+        return is_clock_behind(config.certificate), *map(signature, files)
+
+    def reload_if_changed(self) -> None:
+        """Load renewed files. If they are not usable yet, as during a renewal, keep the current contexts."""
+        current = self.signature(self.config)
+        if current == self.loaded_signature:
+            return
+        self.loaded_signature = current
+        try:
+            reloaded = TlsContexts.load(self.config)
+        except ConfigRefused as e:
+            log.warning("the certificate stays the earlier one: %s", e)
+            return
+        self.server, self.client, self.loaded_signature = reloaded.server, reloaded.client, reloaded.loaded_signature
+
+
+def describe_validity_error(error: Exception | None) -> str:
+    """Return advice if a connection failed because of a certificate's validity period, or "" otherwise.
+
+    The error does not show whether the certificate or a clock is wrong.
+    """
+    if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in _VALIDITY_ERRORS:
+        return f"by this clock its certificate {_VALIDITY_ERRORS[error.verify_code]}: renew it, or set the clock that is wrong"
+    if isinstance(error, ssl.SSLError) and error.reason == _EXPIRED_ALERT:
+        return "by its clock this certificate has ended: renew it, or set the clock that is wrong"
+    return ""
+
+
+def peer_name(transport: asyncio.BaseTransport) -> str:
+    """Return the node name in the peer's certificate. Raises :class:`PeerRejected` if it is not a node certificate."""
+    try:
+        return node_name(transport.get_extra_info("peercert"))
+    except NotANodeCertificate as e:
+        raise PeerRejected(str(e)) from None
+
+
+def set_socket_options(transport: asyncio.BaseTransport) -> None:
+    """Send small messages at once, detect a dead network, and keep little unsent data in the kernel."""
+    sock = transport.get_extra_info("socket")
+    if sock is None or sock.family not in (socket.AF_INET, socket.AF_INET6):
+        return
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_SECONDS)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_SECONDS)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, USER_TIMEOUT_MS)
+    sock.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, MAX_UNSENT_BYTES)
+
+
+class Sender(asyncio.Protocol):
+    """The dialing end of a connection, which writes.
+
+    Urgent messages queue behind at most ``WRITE_HIGH_BYTES`` of bulk.
+    """
+
+    def __init__(self, expected_peer: str, hello: pb.Hello, on_open: Callable[[], None]) -> None:
+        self._peer_name = expected_peer
+        self._hello = hello
+        self._on_open = on_open
+        self._bulk_queue: deque[bytes] = deque()
+        self._queued_bytes = 0
+        self._paused = False
+        self._transport: asyncio.Transport | None = None
+        self._reader = FrameReader(MAX_REFUSAL_BYTES)
+        self.closed: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        try:
+            name = peer_name(transport)
+            if name != self._peer_name:
+                raise PeerRejected(f"{name} answers at the address of {self._peer_name}")
+        except PeerRejected as e:
+            self._close(e)
+            return
+        set_socket_options(transport)
+        self._transport.set_write_buffer_limits(high=WRITE_HIGH_BYTES, low=WRITE_LOW_BYTES)
+        self._transport.write(encode_frame(self._hello))
+        self._on_open()
+
+    def send(self, data: bytes, *, bulk: bool) -> bool:
+        """Send or queue a frame. Return False if it was dropped."""
+        transport = self._transport
+        if transport is None or transport.is_closing():
+            return False
+        if bulk and (self._paused or self._bulk_queue):
+            if self._queued_bytes + len(data) > MAX_BULK_QUEUE_BYTES:
+                return False
+            self._bulk_queue.append(data)
+            self._queued_bytes += len(data)
+            return True
+        if self._paused and transport.get_write_buffer_size() > MAX_URGENT_BACKLOG_BYTES:
+            return False
+        transport.write(data)
+        return True
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the kernel is retransmitting data that was not acknowledged in time.
+
+        All later data waits behind the retransmission: after an outage of one second, for up to another second.
+        """
+        sock = self._transport.get_extra_info("socket") if self._transport is not None else None
+        if sock is None or sock.family not in (socket.AF_INET, socket.AF_INET6):
+            return False
+        with suppress(OSError):
+            return bool(
+                sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _RETRANSMITS_OFFSET + 1)[_RETRANSMITS_OFFSET]
+            )
+        return True
+
+    def pause_writing(self) -> None:
+        self._paused = True
+
+    def resume_writing(self) -> None:
+        self._paused = False
+        while self._bulk_queue and not self._paused and self._transport is not None:
+            data = self._bulk_queue.popleft()
+            self._queued_bytes -= len(data)
+            self._transport.write(data)
+
+    def data_received(self, data: bytes) -> None:
+        try:
+            for body in self._reader.feed(data):
+                if not _parse(pb.Refusal, body).no_member:
+                    raise PeerRejected(f"{self._peer_name} refuses for a reason that this version does not know")
+                raise NotAMember(f"{self._peer_name} says that {self._hello.name} is no member of the cluster any more")
+        except PeerRejected as e:
+            self._close(e)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if not self.closed.done():
+            self.closed.set_result(exc)
+
+    def abort(self) -> None:
+        if self._transport is not None:
+            self._transport.abort()
+
+    def _close(self, error: Exception) -> None:
+        if not self.closed.done():
+            self.closed.set_result(error)
+        self.abort()
+
+
+class Receiver(asyncio.Protocol):
+    """The accepting end of a connection, which reads. It closes the connection at the first protocol violation."""
+
+    def __init__(self, owner: ReceiverOwner) -> None:
+        self._owner = owner
+        self._reader = FrameReader()
+        self._transport: asyncio.Transport | None = None
+        self.name = ""
+        self.network: int | None = None
+        self._refused = False
+        self._early_data = b""
+        """Data that arrived with the end of the handshake, before ``connection_made`` was called."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        try:
+            self.name = peer_name(transport)
+            self._owner.check_member(self.name)
+            set_socket_options(transport)
+        except PeerRejected as e:
+            self._refuse(e)
+        else:
+            early, self._early_data = self._early_data, b""
+            self.data_received(early)
+
+    def data_received(self, data: bytes) -> None:
+        if self._refused:
+            return
+        if self._transport is None:
+            self._early_data += data
+            return
+        try:
+            for body in self._reader.feed(data):
+                if self.network is None:
+                    self.network = self._owner.on_hello(self, _parse(pb.Hello, body))
+                else:
+                    self._owner.on_message(self.name, _parse(pb.Message, body), self.network)
+        except PeerRejected as e:
+            self._refuse(e)
+
+    def on_hello_timeout(self) -> None:
+        """Close the connection if the peer has not sent its ``Hello`` in time."""
+        closing = self._transport is None or self._transport.is_closing()
+        if self.network is None and not self._refused and not closing:
+            self._refuse(PeerRejected(f"{self.name} did not greet"))
+
+    def eof_received(self) -> bool:
+        return False
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if self.network is not None:
+            self._owner.on_closed(self)
+
+    def abort(self) -> None:
+        if self._transport is not None:
+            self._transport.abort()
+
+    def _refuse(self, error: PeerRejected) -> None:
+        self._refused = True
+        self._owner.on_refused(self._transport, error)
+        if isinstance(error, NotAMember) and self._transport is not None:
+            self._transport.write(
+                encode_frame(pb.Refusal(no_member=True))
+            )  # let the peer close first: an abort could overtake the refusal
+            asyncio.get_running_loop().call_later(REFUSAL_LINGER_SECONDS, self.abort)
+        else:
+            self.abort()
+
+
+class ReceiverOwner(Protocol):
+    """The object to which a :class:`Receiver` reports.
+
+    ``check_member`` raises :class:`PeerRejected` if the name is not that of another member. ``on_hello`` raises it if
+    the ``Hello`` is invalid, and otherwise returns the index of the connection's network.
+    """
+
+    def check_member(self, name: str) -> None: ...
+    def on_hello(self, receiver: Receiver, hello: pb.Hello) -> int: ...
+    def on_message(self, peer: str, message: pb.Message, network: int) -> None: ...
+    def on_closed(self, receiver: Receiver) -> None: ...
+    def on_refused(self, transport: asyncio.BaseTransport | None, error: Exception) -> None: ...
+
+
+def _parse(kind: type[_M], body: bytes) -> _M:
+    try:
+        return kind.FromString(body)
+    except DecodeError:
+        raise PeerRejected("a frame that is no message") from None

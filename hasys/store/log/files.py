@@ -1,0 +1,134 @@
+"""The file operations that the journal needs, in one class so that a simulated disk can replace the real one.
+
+Each operation documents what it guarantees after a power failure, and the journal relies on nothing else.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import stat
+from pathlib import Path
+
+from hasys.util.files import sync_directory
+
+LOCK_FILE = "lock"
+MIN_FREE_BYTES = 256 * 1024
+"""Free space that a member needs before it promises to persist anything."""
+
+
+class LogDirectory:
+    """The directory that holds a member's log. Errors are :class:`OSError`.
+
+    Files are addressed by plain names and stay open between writes. Only one thread may use the object at a time.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._fds: dict[str, int] = {}
+        path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if path.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO):
+            path.chmod(0o700)
+
+    def read(self, name: str) -> bytes | None:
+        """Return the whole file, or None if it does not exist."""
+        try:
+            return (self._path / name).read_bytes()
+        except FileNotFoundError:
+            return None
+
+    def create(self, name: str, data: bytes) -> None:
+        """Create or truncate a file and write ``data``. Nothing is durable before :meth:`sync`."""
+        self._close_file(name)
+        fd = os.open(self._path / name, os.O_CREAT | os.O_TRUNC | os.O_WRONLY | os.O_CLOEXEC, 0o600)
+        self._fds[name] = fd
+        _write_all(fd, data)
+
+    def append(self, name: str, data: bytes) -> None:
+        """Append to a file. After a power failure before :meth:`sync`, any part of the data, or garbage, may be
+        there.
+        """
+        fd = self._fds.get(name)
+        if fd is None:
+            fd = self._fds[name] = os.open(self._path / name, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
+        _write_all(fd, data)
+
+    def overwrite(self, name: str, offset: int, data: bytes) -> None:
+        """Overwrite part of an existing file, within one sector.
+
+        A power failure before :meth:`sync` leaves the old bytes, the new bytes or garbage in that range, and does not
+        affect the rest of the file.
+        """
+        fd = self._fds.get(name)
+        if fd is None:
+            fd = self._fds[name] = os.open(self._path / name, os.O_WRONLY | os.O_CLOEXEC)
+        if os.pwrite(fd, data, offset) != len(data):
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    def sync(self, name: str) -> None:
+        """Make the contents of the file durable."""
+        os.fdatasync(self._fds[name])
+
+    def rename(self, old: str, new: str) -> None:
+        """Rename a file atomically. Until :meth:`sync_directory`, either name may exist after a power failure."""
+        os.replace(self._path / old, self._path / new)
+        self._close_file(new)
+        if old in self._fds:
+            self._fds[new] = self._fds.pop(old)
+
+    def remove(self, name: str) -> None:
+        """Remove a file durably."""
+        self._close_file(name)
+        (self._path / name).unlink()
+        self.sync_directory()
+
+    def sync_directory(self) -> None:
+        """Make all renames and new file names durable."""
+        sync_directory(self._path)
+
+    def try_lock(self) -> bool:
+        """Lock the directory for this process until :meth:`close`. Return False if another process holds the lock."""
+        fd = os.open(self._path / LOCK_FILE, os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600)
+        try:
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            os.close(fd)
+            return False
+        self._fds[LOCK_FILE] = fd
+        return True
+
+    def check_writable(self) -> None:
+        """Write a test file, so that a full or broken disk is detected at startup. Raises :class:`OSError`."""
+        path = self._path / "probe"
+        try:
+            with path.open("wb") as file:
+                file.write(bytes(MIN_FREE_BYTES))
+                file.flush()
+                os.fdatasync(file.fileno())
+        finally:
+            path.unlink(missing_ok=True)
+
+    def close(self) -> None:
+        for name in list(self._fds):
+            self._close_file(name)
+
+    def _close_file(self, name: str) -> None:
+        fd = self._fds.pop(name, None)
+        if fd is not None:
+            os.close(fd)
+
+
+def replace_atomically(directory: LogDirectory, name: str, data: bytes) -> None:
+    """Replace a file with ``data``, so that a crash leaves either the old or the new contents."""
+    temporary = name + ".new"
+    directory.create(temporary, data)
+    directory.sync(temporary)
+    directory.rename(temporary, name)
+    directory.sync_directory()
+
+
+def _write_all(fd: int, data: bytes) -> None:
+    view = memoryview(data)
+    while view:
+        view = view[os.write(fd, view) :]

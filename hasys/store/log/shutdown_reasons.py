@@ -1,0 +1,25 @@
+"""The exceptions with which the store process stops."""
+
+from __future__ import annotations
+
+from hasys.model.errors import HasysError
+from hasys.store.log.membership import Membership
+
+
+class DiskFailed(HasysError):
+    """The journal's disk has failed, so this member must stop. The message names the directory and the error."""
+
+
+class TakeOverAsSite(HasysError):
+    """The log's cluster generation has ended with an entry that names this member as the successor."""
+
+
+_NO_MEMBERS = Membership(())
+
+
+class YieldToSite(HasysError):
+    """Another site has taken over and this site serves nothing, so this member must archive its log."""
+
+    def __init__(self, successor: str, members: Membership = _NO_MEMBERS) -> None:
+        super().__init__(f"{successor} has taken over: this member sets its log aside, and copies that one")
+        self.members = members

@@ -1,0 +1,289 @@
+"""The store process, which runs consensus, the API, the lease server and the controllers in one event loop.
+
+A witness runs only this process. If any component ends, the process exits, because a partial store would look alive
+while doing nothing. The supervisor then restarts it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import logging
+import os
+import resource
+import signal
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from pathlib import Path
+
+from hasys.api.server import ApiServer
+from hasys.api.server.call_context import CommandWriter, RpcMethod, service_methods
+from hasys.api.server.maintenance import MaintenanceService
+from hasys.api.server.what_if import WhatIfService
+from hasys.config import NodeConfig
+from hasys.lease.wire import DISK_FAILURE_PREFIX
+from hasys.linux import memory_lock
+from hasys.linux.sd_notify import Notifier
+from hasys.model import cluster_level
+from hasys.model.errors import HasysError
+from hasys.model.log_format import log_to_stderr
+from hasys.model.timing import Timing, format_seconds
+from hasys.store import bootstrap
+from hasys.store.etcd.engine import EtcdEngine
+from hasys.store.leader.assignments import AssignmentCache
+from hasys.store.leader.controllers import Controllers
+from hasys.store.leader.lease_server import LeaseServer
+from hasys.store.leader.link_preference import is_stranded
+from hasys.store.leader.reachability import ReachabilityMonitor
+from hasys.store.leader.status import StatusBuilder
+from hasys.store.log.files import LogDirectory
+from hasys.store.log.shutdown_reasons import DiskFailed, TakeOverAsSite, YieldToSite
+from hasys.store.member_directory import MemberDirectory
+from hasys.store.metrics import StoreMetrics
+from hasys.store.raft.engine import RaftEngine
+from hasys.store.sites import generations
+from hasys.store.sites.takeover_check import TakeoverCheck
+from hasys.store.state_machine import ClusterStateMachine, ObjectChange
+from hasys.store.watch import WatchHub
+from hasys.util.cancellation import run_until_cancelled
+
+log = logging.getLogger("hasys.store")
+
+HANDOVER_SECONDS = 1.0
+"""How long a leader that is shutting down waits for another member to take over."""
+GC_THRESHOLD = 5_000
+"""The number of allocations between two collections of the youngest generation.
+
+gRPC leaves a reference cycle behind for every call, which includes the caller's metadata. With a threshold of 50,000,
+these grew to 20 MB between collections. A collection takes half a millisecond and runs at most three times a second.
+"""
+
+NICE = -10
+"""Leases and heartbeats are due within milliseconds and are cheap, so they run before ordinary work where permitted."""
+
+
+class Store:
+    """The components of the store process, wired together."""
+
+    def __init__(self, config: NodeConfig) -> None:
+        self.config = config
+        self.machine = ClusterStateMachine()
+        self._timing, _ = bootstrap.current_timing(config, self.machine)
+        self.engine = _create_engine(config, self._timing, self.machine)
+        self.assigned = AssignmentCache(self.machine, self._watchdog_timeout, self.engine.awaited_remote_members)
+        self.leases = LeaseServer(config, self.engine, self.assigned, self._timing)
+        self._clock = asyncio.get_running_loop().time
+        metrics = StoreMetrics(self._clock)
+        self.controllers = Controllers(config, self.machine, self.engine, self.leases, metrics.get)
+        self.status = StatusBuilder(
+            config, self.machine, self.engine, self.leases, self.assigned, self.controllers, self._clock, metrics
+        )
+        self.engine.on_write_latency = self.status.commits.record
+        reachability = self.leases.probes
+        self.engine.has_successor = lambda: bool(self.machine.successor)
+        self.engine.get_report = lambda: reachability.encode_reports(self._clock())
+        self.engine.is_low_priority = lambda: (
+            config.me.site != self.machine.primary_site
+            or (not config.me.runs_groups and reachability.is_isolated(self._clock()))
+        )
+        self.hub = WatchHub(self.machine)
+        self.directory = MemberDirectory(config, self.machine, self.engine)
+        self.api = ApiServer(
+            config, self.engine, self.machine, self.hub, self.status.fill, self._extra_methods,
+            self.status.metrics,
+        )  # fmt: skip
+        self.controllers.set_authorizer(self.api.denial_reason)
+        self.leadership = ReachabilityMonitor(
+            config.name, self.engine, reachability, lambda: self.directory.members, may_transfer=not config.policy,
+            get_serving=lambda: {group.node for group in self.assigned().groups.values()}, get_primary_site=lambda: self.machine.primary_site,
+        )  # fmt: skip
+        self.engine.get_path_faults = lambda: self.leadership.faults
+        self.status.get_lost_paths = lambda node: self.leadership.lost_paths.from_node(node)
+        self.directory.subscribe(self._on_members_change)
+        self.engine.on_change(self.assigned.check_awaited_members)
+        self.engine.on_change(lambda: config.store_error_file.unlink(missing_ok=True))
+        self._watchdogs: dict[str, float] = {}
+        self._is_successor = asyncio.Event()
+        self.machine.subscribe(self._on_cluster_change)
+        self.leases.on_change(self._on_lease_change)
+
+    def components(self) -> dict[str, Callable[[], Awaitable[None]]]:
+        """Return the long-running tasks, by the name used in logs and errors."""
+        return {
+            "consensus": self.engine.run,
+            "leases": self.leases.run,
+            "API": self.api.run,
+            "controllers": self.controllers.run,
+            "leadership": lambda: self.leadership.run(lambda: self._timing.heartbeat / 2, self._on_lease_change),
+            "takeover": self._take_over,
+            "liveness": self._notify_liveness,
+        }
+
+    async def _notify_liveness(self) -> None:
+        """Tell systemd or the supervisor that the API is ready, and then that the event loop is still running."""
+        notifier = Notifier.from_environment()
+        await self.api.listening.wait()
+        await notifier.run_pings(asyncio.sleep)
+        await asyncio.Event().wait()
+
+    # ------------------------------------------------------------ notifications between components
+    def _on_lease_change(self) -> None:
+        self._update_watchdogs()
+        self.controllers.wake()
+        self.api.notify_status_change()
+
+    def _extra_methods(self, writer: CommandWriter) -> Iterable[RpcMethod]:
+        maintenance = MaintenanceService(
+            self.config, self.machine, self.engine, self.directory, writer, lambda: self.status.view(self._clock())
+        )
+        yield from service_methods(maintenance, "Maintenance")
+        yield from service_methods(WhatIfService(self.machine, self.status, self._clock), "WhatIf")
+
+    def _on_members_change(self) -> None:
+        """Pass the new members to the lease server, the API and the controllers. Consensus already knows them."""
+        self.leases.set_members(self.directory.members)
+        self.api.set_members(self.directory.members)
+        self.controllers.wake()
+
+    def _on_cluster_change(self, index: int, changes: Sequence[ObjectChange]) -> None:
+        """Apply the replicated timing to all components.
+
+        Raise ``Refused`` if this version lacks the cluster's level.
+        """
+        if changes and all(change.ref.kind != "Cluster" for change in changes):
+            return
+        cluster_level.check_supported(self.machine.level)
+        if self.machine.successor == self.config.name:
+            self._is_successor.set()
+        timing, ttl_max = bootstrap.current_timing(self.config, self.machine)
+        if timing != self._timing:
+            log.info(
+                "timing changed: ttl %s, heartbeat %s", format_seconds(timing.ttl), format_seconds(timing.heartbeat)
+            )
+        self._timing = timing
+        self.engine.set_timing(timing)
+        self.leases.set_timing(timing, ttl_max)
+
+    async def _take_over(self) -> None:
+        """Raise ``TakeOverAsSite`` once the log names this member as the successor.
+
+        The entry must be on disk first, because the next process reads it there to start the next cluster generation.
+        """
+        await self._is_successor.wait()
+        await self.engine.wait_durable()
+        raise TakeOverAsSite(f"all goes on at this site: {self.config.name} begins the next history")
+
+    def _watchdog_timeout(self, node: str) -> float:
+        return self._watchdogs.get(node, 0.0)
+
+    def _update_watchdogs(self) -> None:
+        """Refresh the timeouts of armed watchdogs. They delay a takeover, so the grantor must know them."""
+        watchdogs = self.leases.grantor.watchdog_timeouts()
+        if watchdogs != self._watchdogs:
+            self._watchdogs = watchdogs
+            self.assigned.invalidate()
+
+
+def _create_engine(config: NodeConfig, timing: Timing, machine: ClusterStateMachine) -> RaftEngine | EtcdEngine:
+    """Create the consensus engine that node.yaml selects."""
+    if config.etcd is not None:
+        engine = EtcdEngine(config, timing, machine)
+        engine.is_leader_stranded = lambda leader, unreachable: is_stranded(machine, leader, config.name, unreachable)
+        return engine
+    return RaftEngine(config, timing, machine, data_dir=config.data_dir, prepare=generations.run_pending_transition)
+
+
+async def serve(config: NodeConfig, stop: asyncio.Event) -> None:
+    """Run all components until ``stop`` is set. A leader then transfers leadership first.
+
+    Raise the error that ended a component. This uses asyncio's own task group, which cancels a task only once, so that
+    each component can still await its graceful shutdown.
+    """
+    store = Store(config)
+    with memory_lock.freeze_survivors(lambda: store.engine.status().leader == config.name):
+        async with asyncio.TaskGroup() as group:
+            tasks = [
+                group.create_task(run_until_cancelled(name, component), name=name)
+                for name, component in store.components().items()
+            ]
+            log.info("serving as %s of cluster %s", config.name, config.cluster)
+            await stop.wait()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(HANDOVER_SECONDS):
+                    await store.engine.transfer_leadership()
+            for task in tasks:
+                task.cancel()
+
+
+async def _serve_until_signal(config: NodeConfig) -> None:
+    stop = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    gc.collect()
+    gc.freeze()  # imported objects live forever, so collections can skip them
+    for signum in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(signum, stop.set)
+    await serve(config, stop)
+    log.info("stopped")
+
+
+def run(config: NodeConfig) -> None:
+    """Run the store process. If a component fails, log one line and exit with status 1."""
+    log_to_stderr(config.log.format, "store", config.name)
+    _raise_priority()
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))  # a large cluster has a connection per node
+    try:
+        memory_lock.lock(on_fault=True)
+    except OSError as e:
+        log.info("memory not locked (%s): under memory pressure this store may be slow to answer", e.strerror)
+    gc.set_threshold(GC_THRESHOLD, 10, 10)
+    failed: list[BaseException] = []
+    try:
+        asyncio.run(_serve_until_signal(config))
+    except* HasysError as errors:
+        failed = _leaf_exceptions(errors)
+    if failed:
+        _report_failure(config, failed)
+        raise SystemExit(1)
+
+
+def _report_failure(config: NodeConfig, failed: Sequence[BaseException]) -> None:
+    """Report the errors to the log, to the guard and to the next process of this store."""
+    for error in failed:
+        log.critical("%s", error)
+        if isinstance(error, YieldToSite):
+            generations.schedule_yield(LogDirectory(config.data_dir), error.members)
+            TakeoverCheck(config.takeover_check_file).clear()
+        if isinstance(error, TakeOverAsSite):
+            generations.schedule_takeover(LogDirectory(config.data_dir), config, planned=True)
+    text = "; ".join(map(str, failed))
+    _write_failure_note(
+        config, f"{DISK_FAILURE_PREFIX}{text}" if any(isinstance(error, DiskFailed) for error in failed) else text
+    )
+
+
+def _raise_priority() -> None:
+    """Raise the scheduling priority, if that is permitted.
+
+    With the autogroups of ``sched(7)``, a nice value counts only within a session, and the session's own value counts
+    between sessions. A store that leads its own session sets both.
+    """
+    with contextlib.suppress(PermissionError):
+        os.setpriority(os.PRIO_PROCESS, 0, NICE)
+    if os.getsid(0) == os.getpid():
+        with contextlib.suppress(OSError):  # autogroups are disabled, or this is not permitted
+            Path("/proc/self/autogroup").write_text(str(NICE))
+
+
+def _write_failure_note(config: NodeConfig, text: str) -> None:
+    """Leave the reason for the guard, which keeps running and reports it, so that the status shows why the store is
+    down.
+    """
+    with contextlib.suppress(OSError):
+        config.store_error_file.write_text(f"{text}\n", "utf-8")
+
+
+def _leaf_exceptions(error: BaseException) -> list[BaseException]:
+    if isinstance(error, BaseExceptionGroup):
+        return [leaf for child in error.exceptions for leaf in _leaf_exceptions(child)]
+    return [error]

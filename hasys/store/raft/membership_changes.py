@@ -1,0 +1,148 @@
+"""Membership changes on the leader: one voter at a time, and never a change that would lose the live majority.
+
+A new member starts as a learner, which replicates the log but does not count. Once it has caught up and its journal is
+admitted (see :mod:`hasys.store.raft.admission`), the leader promotes it to a voter with a second entry. Adding a member
+therefore costs no redundancy while the member catches up.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from hasys.config import Member
+from hasys.model.errors import Refused, Unavailable
+from hasys.store.log.membership import Membership
+from hasys.store.raft.leader import Heartbeats
+from hasys.store.raft.log import ENTRY_ADMISSION, ENTRY_MEMBERSHIP
+from hasys.store.raft.progress import Progress, ProgressTracker
+from hasys.store.raft.state import RaftState
+from hasys.v1 import raft_pb2 as pb
+
+CAUGHT_UP_ENTRIES = 256
+"""A follower that lacks at most this many entries counts as caught up. Under load, it never has all entries."""
+ADMISSION_RETRY_SECONDS = 2.0
+"""Delay before an admission that has not taken effect is proposed again."""
+
+
+class MembershipChanger:
+    """Adds, admits, promotes and removes members.
+
+    ``append`` appends an entry and returns its index, or None if no entry can be accepted now.
+    """
+
+    def __init__(
+        self,
+        state: RaftState,
+        followers: ProgressTracker,
+        heartbeats: Heartbeats,
+        append: Callable[[bytes], int | None],
+    ) -> None:
+        self._state, self._members, self._append = state, state.members, append
+        self._followers, self._heartbeats = followers, heartbeats
+
+    def is_committed(self) -> bool:
+        """Return whether the latest membership change is committed.
+
+        Before that, it is in effect but can still be undone.
+        """
+        return self._members.changed_at <= self._state.commit_index
+
+    # ------------------------------------------------------------ requested changes (refused before anything changes)
+    def add(self, member: Member) -> int:
+        """Add a member or update its addresses, and return the index of the entry to wait for.
+
+        If there is nothing to change, that is the latest membership change. Raises ``Refused`` with the reason, or
+        ``Unavailable`` without a leadership proof.
+        """
+        self._check_ready()
+        members = self._members.current
+        existing = members.get(member.name)
+        if existing == member:
+            return self._members.changed_at
+        if existing is not None:
+            existing.check_update(member)
+            return self._append_change(members.with_addresses(member))
+        if members.learners and member.is_voter:
+            joining = ", ".join(sorted(members.learners))
+            raise Refused(f"{joining} has not caught up yet: one change at a time (or remove it again)")
+        return self._append_change(members.with_member(member))
+
+    def remove(self, name: str) -> int:
+        """Remove a member. The result and the errors are those of :meth:`add`."""
+        desired = self.plan_removal(name)
+        if name == self._state.name:
+            raise Unavailable(f"{name} leads: it hands over first")
+        return self._append_change(desired)
+
+    def plan_removal(self, name: str) -> Membership:
+        """Return the membership without the named member, or raise the error that prevents its removal.
+
+        The check also works for the leader itself. A leader that transferred the leadership first and was then refused
+        by its successor would have caused a needless election and lost the response.
+        """
+        self._check_ready()
+        if name not in self._members.current.names:
+            raise Refused(f"{name} is no member of the store")
+        desired = self._members.current.without(name)
+        if name in self._members.current.voters:
+            self._check_majority(desired, f"remove {name}")
+        return desired
+
+    def _check_ready(self) -> None:
+        """Raise ``Unavailable`` unless a membership change is safe now.
+
+        Until an entry of the current term is committed, two leaders could each change the same old membership.
+        """
+        if self._heartbeats.leadership_proof() is None:
+            raise Unavailable(f"{self._state.name} does not lead with a majority")
+        if not self.is_committed():
+            raise Unavailable("another change of the members is not committed yet: one at a time")
+
+    def _check_majority(self, desired: Membership, action: str) -> None:
+        """Raise ``Refused`` unless a majority of the voters in ``desired`` is alive."""
+        if not desired.voters:
+            raise Refused(f"cannot {action}: it is the only voter")
+        alive = sorted(self._heartbeats.live_voters() & set(desired.voters))
+        if len(alive) < desired.majority:
+            answering = f"only {', '.join(alive)} answer" if alive else "none answers"
+            raise Refused(
+                f"cannot {action}: of the voters {', '.join(desired.voters)} that remain {answering},"
+                f" and a majority of {desired.majority} is needed"
+            )
+
+    def _append_change(self, desired: Membership) -> int:
+        index = self._append(ENTRY_MEMBERSHIP + desired.encode())
+        if index is None:
+            raise Unavailable(
+                f"{self._state.name} takes no changes now: it hands over, or its followers are far behind"
+            )
+        return index
+
+    # ------------------------------------------------------------ automatic changes
+    def admit_followers(self) -> None:
+        """Propose the admission of each non-voting follower that has caught up."""
+        for peer, progress in self._followers.progress.items():
+            if progress.voting or not progress.incarnation or not self._is_caught_up(progress):
+                continue
+            if self._state.now < progress.admit_at:
+                continue
+            admission = pb.Admission(name=peer, incarnation=progress.incarnation)
+            if self._append(ENTRY_ADMISSION + admission.SerializeToString()) is not None:
+                progress.admit_at = self._state.now + ADMISSION_RETRY_SECONDS
+
+    def promote_learner(self) -> None:
+        """Promote one learner to a voter if it has caught up and its journal is admitted."""
+        if not self._members.current.learners or not self.is_committed() or self._heartbeats.leadership_proof() is None:
+            return
+        live = self._heartbeats.live_voters()
+        for name in sorted(self._members.current.learners & live):
+            desired = self._members.current.with_voter(name)
+            if (
+                self._is_caught_up(self._followers.progress[name])
+                and len(live & set(desired.voters)) >= desired.majority
+            ):
+                self._append(ENTRY_MEMBERSHIP + desired.encode())
+                return
+
+    def _is_caught_up(self, progress: Progress) -> bool:
+        return progress.match_index + CAUGHT_UP_ENTRIES >= self._state.commit_index

@@ -1,0 +1,271 @@
+"""Start a new cluster generation in this member's log, or give up the log in favor of another site's generation.
+
+Both transitions are performed by the next start of the store, before the log is opened. The pending transition is
+recorded in one file, and is repeated from the beginning after a crash. The old log is archived under other names next
+to the new one.
+
+A new generation starts when an administrator makes a site take over (``hasys site recover``). It is based on the whole
+log that was replicated to that site, and the members of that site become the voters. Terms, log indexes and epochs jump
+ahead as they do after a restore.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from itertools import chain, count
+
+from google.protobuf.message import DecodeError
+
+from hasys.api.schema.convert import now
+from hasys.config import NodeConfig
+from hasys.config.members import member_from
+from hasys.model import cluster_level
+from hasys.model.cluster_view import Group
+from hasys.model.directory_replicas import SITE_GENERATION_STEP
+from hasys.model.errors import Refused
+from hasys.model.records import RECOVERY_JUMP
+from hasys.placement.node_selection import rank_nodes
+from hasys.store.leader.view_conversion import group_of
+from hasys.store.log import files as log_files
+from hasys.store.log.file_format import CorruptData, SnapshotFile
+from hasys.store.log.files import LogDirectory
+from hasys.store.log.membership import Membership, MembershipTracker, StartupInfo, pack_snapshot
+from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, SNAPSHOT_FILE, Journal, load_journal
+from hasys.store.raft.log import ENTRY_COMMAND, RaftLog
+from hasys.store.records import group_record, write_record
+from hasys.store.restore import advance_generation
+from hasys.store.sites.replica_selection import choose_recovery_node, is_in_sync
+from hasys.store.sites.takeover_check import TakeoverCheck
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import histories_pb2 as pb
+from hasys.v1 import objects_pb2, store_pb2
+
+PENDING_FILE = "history.todo"
+KNOWN_MEMBERS_FILE = "history.joins"
+"""The members that were known when this member yielded. Some may have joined after its node.yaml was written."""
+START_TIMEOUT_SECONDS = 600
+"""Time after a site switchover within which a group that does not start automatically is started on its destination."""
+
+
+def schedule_takeover(
+    directory: LogDirectory, config: NodeConfig, unusable_groups: Collection[str] = (), *, planned: bool = False
+) -> None:
+    """Arrange for this member's site to take over at the next start of the store.
+
+    ``unusable_groups`` names the groups whose replicas on this node cannot be used. With ``planned``, nothing is
+    scheduled unless the local log names this member as the successor; the store then replicates that entry again.
+    Raises ``Refused`` if the log cannot be used, or ``OSError``.
+    """
+    machine, journal, members = replay_log(directory, config)
+    if machine.cluster() is None:
+        raise Refused(f"{config.name} has not copied anything of the cluster yet")
+    if machine.level < cluster_level.SITE_TAKEOVER:
+        raise Refused(cluster_level.unsupported_message("a takeover by another site", cluster_level.SITE_TAKEOVER))
+    if planned and machine.successor != config.name:
+        return
+    state = build_next_state(
+        machine, config.name, config.me.site, unusable_groups, planned=planned, index=journal.last_index
+    )
+    steps = max(1, machine.generations_behind)
+    previous = members.current
+    all_members = tuple(
+        member_from(obj.node.metadata.name, obj.node.spec) for obj in state.objects if obj.HasField("node")
+    )
+    stores = tuple(member for member in all_members if member.has_store)
+    learners = frozenset(member.name for member in stores if member.is_voter and member.name != config.name)
+    membership = Membership(stores, learners, secrets.randbits(63) | 1, previous.generation + steps)
+    data = pack_snapshot(membership, state.SerializeToString(deterministic=True))
+    generation = pb.History(index=state.index, term=journal.term + steps * RECOVERY_JUMP, snapshot=data)
+    if not planned:  # otherwise the last leader confirmed it, unless this machine has rebooted
+        TakeoverCheck(config.takeover_check_file).record()
+    _write_transition(directory, pb.Todo(name=_archive_suffix(directory, previous), begin=generation))
+
+
+def replay_log(directory: LogDirectory, config: NodeConfig) -> tuple[ClusterStateMachine, Journal, MembershipTracker]:
+    """Apply this member's whole log to a new state machine.
+
+    Raises ``Refused`` if the log is unusable, or ``OSError``.
+    """
+    journal = _read_journal(directory)
+    members = MembershipTracker(config.name, Membership(config.stores))
+    machine = ClusterStateMachine()
+    RaftLog(journal, members, machine)
+    snapshot_index = journal.snapshot.index if journal.snapshot is not None else 0
+    for command, index, _ in journal.items:
+        if index > snapshot_index and command[:1] == ENTRY_COMMAND:
+            machine.apply(index, command[1:])
+    return machine, journal, members
+
+
+def schedule_yield(directory: LogDirectory, membership: Membership) -> None:
+    """Arrange for the next start to archive this member's log and replicate another site's. Raises ``OSError``."""
+    _write_transition(directory, pb.Todo(name=_archive_suffix(directory, membership), join=membership.encode()))
+
+
+def run_pending_transition(directory: LogDirectory) -> StartupInfo:
+    """Perform the scheduled transition, if there is one, and return what the engine needs in order to start.
+
+    Raises ``Refused`` if the transition file cannot be read, or ``OSError``.
+    """
+    raw = directory.read(PENDING_FILE)
+    if raw is None:
+        return _startup_info(directory)
+    try:
+        transition = pb.Todo.FromString(raw)
+    except DecodeError:
+        raise Refused(f"{PENDING_FILE} cannot be read: remove it, and give the command again") from None
+    archive_log(directory, transition.name)
+    if transition.HasField("begin"):
+        _write_generation(directory, transition.begin)
+    else:
+        log_files.replace_atomically(directory, KNOWN_MEMBERS_FILE, transition.join)
+    directory.remove(PENDING_FILE)
+    return _startup_info(directory)
+
+
+def _startup_info(directory: LogDirectory) -> StartupInfo:
+    """Return the members to contact if this member has yielded and has no new log yet."""
+    encoded = directory.read(KNOWN_MEMBERS_FILE) if directory.read(JOURNAL_FILE) is None else None
+    if encoded is None:
+        return StartupInfo()
+    return StartupInfo(Membership.decode(encoded).without_votes(), join_reason="its site made room for another one")
+
+
+def _read_journal(directory: LogDirectory) -> Journal:
+    try:
+        journal = load_journal(directory)
+    except CorruptData as e:
+        raise Refused(f"the log on this member is damaged: {e}") from None
+    if journal is None:
+        raise Refused("this member has no log yet")
+    return journal
+
+
+def _archive_suffix(directory: LogDirectory, membership: Membership) -> str:
+    """Return an unused file name suffix for archiving the log.
+
+    The member may already have replicated and archived the same generation.
+    """
+    first = f"{membership.generation_id:x}-{membership.generation}"
+    names = chain([first], (f"{first}-{number}" for number in count(2)))
+    return next(name for name in names if directory.read(f"{JOURNAL_FILE}.{name}") is None)
+
+
+def _write_transition(directory: LogDirectory, transition: pb.Todo) -> None:
+    log_files.replace_atomically(directory, PENDING_FILE, transition.SerializeToString())
+
+
+def archive_log(directory: LogDirectory, suffix: str) -> None:
+    """Rename the log's files so that they are kept next to the new log.
+
+    The journal is renamed last. Once it has its new name, any file under an old name belongs to an unfinished attempt
+    to write the new log.
+    """
+    if directory.read(f"{JOURNAL_FILE}.{suffix}") is not None:
+        return
+    for file in (SNAPSHOT_FILE, MARKERS_FILE):
+        if directory.read(file) is not None:
+            directory.rename(file, f"{file}.{suffix}")
+    directory.sync_directory()
+    if directory.read(JOURNAL_FILE) is not None:
+        directory.rename(JOURNAL_FILE, f"{JOURNAL_FILE}.{suffix}")
+        directory.sync_directory()
+
+
+def _write_generation(directory: LogDirectory, generation: pb.History) -> None:
+    journal = Journal(directory, secrets.randbits(64), voting=True)
+    journal.set_ballot(generation.term, "")
+    journal.install(SnapshotFile(generation.index, generation.term, generation.snapshot))
+    job = journal.take_job()
+    assert job is not None
+    job.run()
+
+
+def build_next_state(
+    machine: ClusterStateMachine,
+    local: str,
+    primary_site: str,
+    unusable_groups: Collection[str] = (),
+    *,
+    planned: bool,
+    index: int = 0,
+) -> store_pb2.Snapshot:
+    """Return the first state of the next cluster generation, in which the site of member ``local`` is the primary site.
+
+    A planned move keeps the records of which replicas are complete, so that no group can start on any other replica. A
+    site that takes its own switchover back keeps them too. After a disaster those records may be out of date, and the
+    best replicas at the site become authoritative. ``unusable_groups`` names the groups whose replicas on ``local`` are
+    unusable.
+    """
+    state = store_pb2.Snapshot.FromString(b"".join(machine.snapshot_parts()))
+    state.index = max(state.index, index)
+    keeps_records = planned or machine.primary_site == primary_site
+    site_nodes = {obj.node.metadata.name for obj in machine.list("Node") if obj.node.spec.site == primary_site}
+    stored = {obj.group.metadata.name: obj.group for obj in machine.list("Group")}
+    groups = {name: group_of(group, machine.members_of(name)) for name, group in stored.items()}
+    _resume_groups(state, groups, site_nodes)
+    cause = "all goes on at this site" if planned else "another site has taken over"
+    for _ in range(max(1, machine.generations_behind)):
+        advance_generation(state, cause, outdated=False, keep_replicas=keeps_records)
+    for obj in state.objects:
+        if obj.HasField("node"):
+            _assign_role(obj.node.spec, primary_site)
+        elif obj.HasField("cluster"):
+            obj.cluster.status.home, obj.cluster.status.behind = primary_site, 0
+        elif obj.HasField("group"):
+            name = obj.group.metadata.name
+            node = choose_recovery_node(groups[name], site_nodes, local, local_is_usable=name not in unusable_groups)
+            if node and not keeps_records:
+                _make_authoritative(obj, node)
+            if obj.group.status.directories.generation:  # replicas refuse a lower generation than they have seen
+                obj.group.status.directories.generation += machine.generations_behind * SITE_GENERATION_STEP
+    return state
+
+
+def _resume_groups(state: store_pb2.Snapshot, groups: Mapping[str, Group], site_nodes: Collection[str]) -> None:
+    """Let the groups that were stopped for the move start again."""
+    for obj in state.objects:
+        if not obj.HasField("group"):
+            continue
+        status = obj.group.status
+        status.destination, status.destination_until = "", 0
+        if status.starts_at:
+            status.starts_at, status.assignment.stopped = 0, False
+            if node := _manual_start_node(groups[obj.group.metadata.name], site_nodes):
+                status.destination, status.destination_until = node, now().seconds + START_TIMEOUT_SECONDS
+
+
+def _manual_start_node(group: Group, site_nodes: Collection[str]) -> str:
+    """Return the node on which to start a group that placement would leave to an operator, or "" for any other group.
+
+    These are paused groups, and groups without a node at the new site that takes over automatically.
+    """
+    complete = [node for node in rank_nodes(group) if node in site_nodes and is_in_sync(group, node)]
+    automatic = any(candidate.node in complete and candidate.takeover is not False for candidate in group.candidates)
+    if group.farm or group.owner or (automatic and not group.record.paused):
+        return ""
+    return complete[0] if complete else group.assignment.latest_node
+
+
+def _assign_role(node: objects_pb2.NodeSpec, primary_site: str) -> None:
+    """Adjust a node's role for the new primary site: its log replicas vote, and the stores at other sites only
+    replicate.
+    """
+    is_primary = node.site == primary_site
+    if is_primary and node.copies and node.role == objects_pb2.NodeSpec.Observer:
+        node.role = objects_pb2.NodeSpec.Voter
+    node.copies = not is_primary and (node.copies or node.role != objects_pb2.NodeSpec.Observer)
+
+
+def _make_authoritative(obj: objects_pb2.Object, node: str) -> None:
+    """Make the group start from the replicas on this node, even if they are incomplete."""
+    record = group_record(obj.group.status)
+    replicas = {name: replica_record.force_primary(node) for name, replica_record in record.copies.items()}
+    directories = (
+        record.directories.force_primary(node, generation_step=SITE_GENERATION_STEP)
+        if record.directories.generation
+        else record.directories
+    )
+    write_record(replace(record, copies=replicas, directories=directories), obj, now())

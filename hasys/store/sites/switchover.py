@@ -1,0 +1,162 @@
+"""Site switchover: the conditions that it waits for, and the log entry that ends the current cluster generation.
+
+No group may remain on any node, which the state machine checks again when it applies the entry. After the entry, the
+state machine accepts no commands and this site issues no grants. The successor that the entry names starts the next
+generation from its own log (:mod:`hasys.store.sites.generations`), and all other members yield to the successor as soon as they
+connect to it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from hasys.api.schema.convert import now
+from hasys.api.schema.kinds import Ref, copy_object, wrap
+from hasys.model import events
+from hasys.model.cluster_view import ClusterView, Group
+from hasys.placement import destinations, directories, node_selection
+from hasys.placement.decision import Event
+from hasys.placement.node_conditions import condition_of
+from hasys.store.leader.decision_writer import build_event
+from hasys.store.records import group_record, write_record
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import store_pb2
+
+
+def _site_nodes(group: Group, site: str, view: ClusterView) -> list[str]:
+    """Return the nodes at the site on which the group could start, the preferred one first."""
+    nodes = [node for node in node_selection.rank_nodes(group) if node in view.nodes and view.nodes[node].site == site]
+    # A member that runs an earlier version makes the preferred node's replicas authoritative, even if they are
+    # incomplete.
+    return nodes if view.prepares_moves or not group.has_data else nodes[:1]
+
+
+def _last_batch_receiver(group: Group, view: ClusterView) -> str:
+    """Return the node that would receive the last batch of the group's directories if the group stopped now."""
+    if group.record.destination:
+        return group.record.destination
+    site = view.nodes[group.assignment.node].site
+    remote = {
+        candidate.node
+        for candidate in group.candidates
+        if candidate.node in view.nodes and view.nodes[candidate.node].site != site
+    }
+    remote -= {candidate.node for candidate in group.candidates if candidate.takeover}
+    return next((node for node in node_selection.rank_nodes(group) if node in remote), "")
+
+
+def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool) -> str:
+    """Return why the group could not start on the node after a graceful stop, or "" if it could.
+
+    With ``prepared``, assume that the node has been the group's destination for long enough.
+    """
+    prepared = prepared and view.prepares_moves
+    if reason := node_selection.find_obstacle(
+        node, destinations.assume_prepared(group, node, view) if prepared else group, view
+    ):
+        return reason
+    if (
+        not prepared
+        and directories.can_receive_final_batch(node, group, view)
+        and node != _last_batch_receiver(group, view)
+    ):
+        return directories.explain_incomplete(node, group, view)
+    return node_selection.find_preflight_problem(node, group, view) if group.assignment.node else ""
+
+
+def choose_destination(group: Group, site: str, view: ClusterView) -> str:
+    """Return the node at the site on which the group can start once the move is prepared, or "" if there is none."""
+    eligible = [node for node in _site_nodes(group, site, view) if not _find_obstacle(node, group, view, prepared=True)]
+
+    def rank(node: str) -> tuple[bool, bool]:
+        incomplete = bool(group.outdated_reason(node) or directories.explain_incomplete(node, group, view))
+        return node != group.record.destination, incomplete
+
+    return min(eligible, key=rank, default="")
+
+
+def site_obstacles(group: Group, site: str, view: ClusterView, *, prepared: bool = False) -> str:
+    """Return why the group could start on none of its nodes at the site, or "" if it could or has no node there."""
+    obstacles = {node: _find_obstacle(node, group, view, prepared=prepared) for node in _site_nodes(group, site, view)}
+    return "; ".join(f"{node}: {reason}" for node, reason in obstacles.items()) if all(obstacles.values()) else ""
+
+
+def _starts_after_move(group: Group) -> bool:
+    """Return whether the group is meant to run at the new site after the switchover."""
+    assignment = group.assignment
+    return bool(group.record.starts_at) if assignment.stopped else bool(assignment.node) or not group.record.paused
+
+
+def _needs_node_at(site: str, group: Group, view: ClusterView) -> bool:
+    """Return whether the move must wait until the group could start on a node at the site."""
+    if group.has_data and not view.prepares_moves:
+        return True
+    if site != view.primary_site:
+        return _starts_after_move(group)
+    # A move to the primary site only raises the cluster generation, so that the members of a site that has yielded can
+    # rejoin. A group that does not run here may be waiting for one of those members.
+    holder = view.nodes.get(group.assignment.node)
+    return holder is not None and holder.site == site and not condition_of(holder, view).is_lost
+
+
+def list_blockers(site: str, view: ClusterView, *, groups_run: bool, prepared: bool = False) -> Iterator[str]:
+    """Yield one line for each group that prevents the move.
+
+    With ``groups_run``, the groups are stopped later, and must be able to stop gracefully. With ``prepared``, replicas
+    that :func:`prepare_destinations` can bring in sync count as complete.
+    """
+    for name, group in sorted(view.groups.items()):
+        assignment = group.assignment
+        if not groups_run and (assignment.node or assignment.previous_holders):
+            yield f"{name} on {assignment.node or assignment.previous_node} has not stopped yet"
+        elif group.is_moving and assignment.node:
+            yield f"{name} is moving from {assignment.previous_node} to {assignment.node}"
+        elif group.disk_in_use:
+            yield f"{name} cannot leave {assignment.node} in order: {group.disk_in_use}"
+        elif _needs_node_at(site, group, view) and (reason := site_obstacles(group, site, view, prepared=prepared)):
+            yield f"{name}: {reason}"
+
+
+def destinations_at(site: str, view: ClusterView) -> dict[str, str]:
+    """Return the node at the site for each group that can start there after the move."""
+    starting = (group for group in view.groups.values() if _starts_after_move(group) and not group.farm)
+    return {
+        group.name: node for group in starting if not group.owner and (node := choose_destination(group, site, view))
+    }
+
+
+def prepare_destinations(machine: ClusterStateMachine, site: str, view: ClusterView) -> list[store_pb2.Mutation]:
+    """Return the writes that record or renew the destination of every running group with replicated data."""
+    mutations = []
+    for name, node in sorted(destinations_at(site, view).items()) if view.prepares_moves else ():
+        group, stored = view.groups[name], machine.get(Ref("Group", "", name))
+        if stored is None or not group.has_data or group.assignment.node in ("", node):
+            continue
+        before = group_record(stored.group.status)
+        after = destinations.with_destination(before, node, view.wall_time)
+        if after is not before:
+            obj = copy_object(stored)
+            write_record(after, obj, now())
+            mutations.append(store_pb2.Mutation(put_status=obj, expect_version=stored.group.metadata.resource_version))
+    return mutations
+
+
+def build_final_entry(
+    machine: ClusterStateMachine, successor: str, actor: str, generations_behind: int = 0
+) -> list[store_pb2.Mutation]:
+    """Return the mutations that end this cluster generation and name its successor.
+
+    ``generations_behind`` is the value from the engine's status.
+    """
+    cluster = machine.cluster()
+    assert cluster is not None, "it was written before anything else"
+    version, obj = cluster.metadata.resource_version, copy_object(wrap(cluster))
+    obj.cluster.status.heir, obj.cluster.status.behind = successor, max(generations_behind, machine.generations_behind)
+    cause = f"by {actor}"
+    event = build_event(
+        Event(
+            "SiteMoved", events.format_message("SiteMoved", node=successor, cause=cause), node=successor, cause=cause
+        ),
+        now(),
+    )
+    return [store_pb2.Mutation(put_status=obj, expect_version=version), store_pb2.Mutation(record=event)]

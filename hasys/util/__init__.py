@@ -1,0 +1,1 @@
+"""Small utilities that several processes share: files, TLS, HTTP, cancellation and translations."""

@@ -1,0 +1,143 @@
+"""File utilities for reading configuration files, replacing files atomically and keeping files private."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import stat
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO
+
+from hasys.linux import syscalls
+from hasys.model.encodings import decode
+from hasys.model.errors import ConfigRefused, Refused
+
+PUBLIC_MODE = 0o644
+"""The mode of a world-readable file."""
+
+
+def read_text(path: Path) -> str:
+    """Read a configuration file that a user wrote.
+
+    Raise ``OSError``, or :class:`ConfigRefused` if its encoding cannot be determined.
+    """
+    try:
+        return decode(str(path), path.read_bytes())
+    except Refused as e:
+        raise ConfigRefused(str(e)) from None
+
+
+def replace_file(path: Path, content: bytes, mode: int = 0o600) -> None:
+    """Create or replace one file atomically. See :func:`replace_files`."""
+    replace_files({path: (content, mode)})
+
+
+def replace_files(contents: Mapping[Path, tuple[bytes, int]]) -> None:
+    """Replace several files durably. ``contents`` maps each path to its content and mode.
+
+    After a crash or with a full disk, each file is either entirely old or entirely new. No file is replaced until all
+    the new contents are on disk. May raise ``OSError``.
+    """
+    staged: dict[Path, Path] = {}
+    try:
+        for path, (content, mode) in contents.items():
+            temporary = path.with_name(f".{path.name}.new")
+            temporary.unlink(missing_ok=True)  # also removes a planted symbolic link
+            staged[temporary] = path
+            write_new(temporary, content, mode)
+        for temporary, path in staged.items():
+            temporary.replace(path)
+    except OSError:
+        for temporary in staged:  # free the space, as the disk may be full
+            with suppress(OSError):
+                temporary.unlink(missing_ok=True)
+        raise
+    for directory in {path.parent for path in contents}:
+        sync_directory(directory)
+
+
+def write_new(path: Path, content: bytes | str, mode: int = 0o600) -> None:
+    """Create a file that has ``mode`` from the start, and write and sync its content. May raise ``OSError``."""
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
+    with open(descriptor, "wb") as file:  # unlike os.write, this writes everything or raises
+        os.fchmod(descriptor, mode)
+        file.write(content.encode() if isinstance(content, str) else content)
+        file.flush()
+        os.fsync(descriptor)
+
+
+@contextmanager
+def memory_file(content: bytes) -> Iterator[BinaryIO]:
+    """Yield an in-memory file with this content, for use as the input of a program.
+
+    A pipe would break if the program exited before reading everything.
+    """
+    with open(syscalls.memfd_create("hasys"), "w+b") as file:
+        file.write(content)
+        file.seek(0)
+        yield file
+
+
+def sync_directory(directory: Path) -> None:
+    """Sync a directory, so that every rename in it survives a power failure."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+@contextmanager
+def exclusive_lock(path: Path, busy_message: str) -> Iterator[None]:
+    """Hold an exclusive lock on a file or directory. Raise :class:`Refused` with ``busy_message`` if it is taken."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise Refused(busy_message) from None
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def check_private(file: Path) -> None:
+    """Raise :class:`ConfigRefused` if other users can access a secret file, as ssh does, or ``OSError`` if it is
+    missing.
+    """
+    mode = file.stat().st_mode
+    if mode & (stat.S_IRWXG | stat.S_IRWXO):
+        raise ConfigRefused(f"{file} can be read by others (mode {stat.S_IMODE(mode):04o}): chmod 600 it")
+
+
+def signature(path: Path) -> tuple[int, int, int] | None:
+    """Return a value that changes whenever the file is replaced or written, or None if the file does not exist."""
+    try:
+        status = path.stat()
+    except OSError:
+        return None
+    return status.st_mtime_ns, status.st_ino, status.st_size
+
+
+def ensure_private_directory(path: Path) -> None:
+    """Create a directory that only its owner can access, or validate an existing one.
+
+    Raise :class:`ConfigRefused` if another user could have prepared it, which means that it is a symbolic link, belongs
+    to another user, or is writable by others.
+    """
+    for parent in reversed(path.parents):
+        if not parent.exists():
+            parent.mkdir(mode=0o755, exist_ok=True)
+            parent.chmod(0o755)
+    with suppress(FileExistsError):
+        path.mkdir(mode=0o700)
+        return
+    status = path.lstat()
+    if stat.S_ISLNK(status.st_mode):
+        raise ConfigRefused(f"{path} is a symbolic link: remove it, or name the folder itself")
+    if status.st_uid not in (0, os.geteuid()):
+        raise ConfigRefused(f"{path} belongs to another user (uid {status.st_uid}): remove it")
+    if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
+        raise ConfigRefused(f"{path} can be written by others (mode {stat.S_IMODE(status.st_mode):04o}): chmod 700 it")

@@ -1,0 +1,299 @@
+"""The quarantine: data that hasys had to take out of use and could not prove to exist elsewhere.
+
+Each node keeps an index with one JSON record per entry. The data itself stays on the file system it came from whenever
+possible, so that quarantining it is a rename. hasys never deletes a complete entry by itself; an administrator does so
+with ``hasys quarantine delete``. The agent raises one ``DataQuarantined`` event for each new entry.
+
+Every function blocks on disk I/O. Call it from a worker thread in asynchronous code.
+"""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import shutil
+import subprocess
+import time
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, fields, replace
+from pathlib import Path
+from typing import Any
+
+from hasys.model.errors import NotFound, Refused
+from hasys.model.rates import format_bytes
+from hasys.util.files import replace_file, sync_directory
+
+MAX_RESERVE_BYTES = 1 << 30
+"""A copy leaves 5 % of the file system free, up to this many bytes, so that it never fills the disk of a service."""
+
+
+class NoSpace(Refused):
+    """The data does not fit into the quarantine. The caller must leave it untouched and report this error."""
+
+
+@dataclass(frozen=True, slots=True)
+class Origin:
+    """Where quarantined data came from, and why it was taken out of use."""
+
+    kind: str
+    """The kind of the resource, such as ``PostgreSQL``."""
+    group: str
+    resource: str
+    path: str
+    """The directory, file or device that held the data."""
+    reason: str
+    """One clause for the administrator, such as "its timeline diverged from that of n1"."""
+
+
+@dataclass(frozen=True, slots=True)
+class QuarantineEntry:
+    """One record of the index."""
+
+    id: str
+    created: float
+    """Seconds since the epoch."""
+    origin: Origin
+    location: Path
+    """The directory or file that holds the data."""
+    complete: bool
+    """False while the data is being moved or copied, and after a crash that interrupted this."""
+    covered_by: str = ""
+    """The path of the replicated directory whose mount hides ``location``, if there is one."""
+
+
+class Quarantine:
+    """The index of one node. Several processes can use it at once, because each record is a file of its own."""
+
+    def __init__(self, index: Path) -> None:
+        self._index = index
+
+    def move(self, origin: Origin, sources: Mapping[str, Path], parent: Path) -> QuarantineEntry:
+        """Move files and directories into a new entry below ``parent``, each to the relative name that is its key.
+
+        A source on another file system is copied and synced before it is removed. After a crash, the same call
+        continues with the same entry. Raises :class:`NoSpace` before it changes anything, and ``OSError``.
+        """
+        present = {name: path for name, path in sources.items() if os.path.lexists(path)}
+        device = _nearest_existing(parent).stat().st_dev
+        entry = self.begin(origin, parent, sum(disk_usage(p) for p in present.values() if p.lstat().st_dev != device))
+        for name, source in present.items():
+            target = _unused_name(entry.location / name)
+            try:
+                source.rename(target)
+            except OSError as error:
+                if error.errno != errno.EXDEV:
+                    raise
+                copy_tree(source, target)
+                _remove(source)
+        entry = self.finish(entry)
+        for directory in {source.parent for source in present.values() if source.parent.is_dir()}:
+            sync_directory(directory)
+        return entry
+
+    def copy(self, origin: Origin, sources: Mapping[str, Path], parent: Path) -> QuarantineEntry:
+        """Copy files and directories into a new entry, for a caller that is about to change them in place.
+
+        The copy is durable when this returns. Raises :class:`NoSpace` before it changes anything, and ``OSError``.
+        """
+        present = {name: path for name, path in sources.items() if os.path.lexists(path)}
+        entry = self.begin(origin, parent, sum(map(disk_usage, present.values())))
+        for name, source in present.items():
+            copy_tree(source, _unused_name(entry.location / name))
+        return self.finish(entry)
+
+    def begin(self, origin: Origin, parent: Path, needed: int = 0) -> QuarantineEntry:
+        """Create an incomplete entry for the caller to fill, or return the one that a crash left for this data.
+
+        The record is written first, so that no data ever lies in a directory that the index does not list.
+        Raises :class:`NoSpace` if ``needed`` bytes do not fit below ``parent``.
+        """
+        check_space(parent, needed, origin.path)
+        key = replace(origin, reason="")
+        earlier = (e for e in self.entries() if not e.complete and replace(e.origin, reason="") == key)
+        entry = next((e for e in earlier if e.location.parent == parent), None)
+        if entry is None:
+            name = _new_id()
+            entry = self._write(QuarantineEntry(name, time.time(), origin, parent / name, complete=False))
+        parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        entry.location.mkdir(mode=0o700, exist_ok=True)
+        sync_directory(parent)
+        return entry
+
+    def finish(self, entry: QuarantineEntry) -> QuarantineEntry:
+        """Make the data of an entry durable and mark the entry complete."""
+        _sync_file_system(entry.location)
+        return self._write(replace(entry, complete=True))
+
+    def register(self, origin: Origin, location: Path, covered_by: str = "") -> QuarantineEntry:
+        """Record data that the caller has already put in a safe place. A location is recorded only once."""
+        existing = next((entry for entry in self.entries() if entry.location == location), None)
+        return existing or self._write(QuarantineEntry(_new_id(), time.time(), origin, location, True, covered_by))
+
+    def entries(self) -> list[QuarantineEntry]:
+        """Return every readable entry, the oldest first."""
+        entries = [entry for file in self._index.glob("*.json") if (entry := _read(file))]
+        return sorted(entries, key=lambda entry: (entry.created, entry.id))
+
+    def damaged(self) -> list[Path]:
+        """Return the records that cannot be read. The data that they describe is still on the disk."""
+        return sorted(file for file in self._index.glob("*.json") if _read(file) is None and file.exists())
+
+    def get(self, entry_id: str) -> QuarantineEntry:
+        """Return the entry with this ID. Raises :class:`NotFound`."""
+        for entry in self.entries():
+            if entry.id == entry_id:
+                return entry
+        raise NotFound(f"this node has no quarantine entry {entry_id}; 'hasys quarantine list' shows its entries")
+
+    def delete(self, entry: QuarantineEntry, location: Path | None = None) -> None:
+        """Delete the data and then the record. ``location`` is the path to data that a mount hides."""
+        data = location or entry.location
+        if os.path.lexists(data):
+            _remove(data)
+            sync_directory(data.parent)
+        self._delete_record(entry)
+
+    def forget(self, location: Path) -> None:
+        """Delete the record of a location, but not the data that is there now."""
+        for entry in self.entries():
+            if entry.location == location:
+                self._delete_record(entry)
+
+    def _delete_record(self, entry: QuarantineEntry) -> None:
+        self._record_path(entry).unlink(missing_ok=True)
+        self._reported_path(entry).unlink(missing_ok=True)
+        sync_directory(self._index)
+
+    def unreported(self, generation: int = 0) -> list[QuarantineEntry]:
+        """Return the complete entries for which no event was raised in this generation of the cluster.
+
+        A takeover by another site or a restore starts a new generation, whose log may lack the earlier events.
+        """
+        return [entry for entry in self.entries() if entry.complete and self._reported_in(entry) != str(generation)]
+
+    def mark_reported(self, entry: QuarantineEntry, generation: int = 0) -> None:
+        """Record that this generation of the cluster has accepted the event about the entry."""
+        replace_file(self._reported_path(entry), str(generation).encode())
+
+    def _reported_in(self, entry: QuarantineEntry) -> str | None:
+        try:
+            return self._reported_path(entry).read_text("ascii", "replace")
+        except FileNotFoundError:
+            return None
+
+    def _record_path(self, entry: QuarantineEntry) -> Path:
+        return self._index / f"{entry.id}.json"
+
+    def _reported_path(self, entry: QuarantineEntry) -> Path:
+        return self._index / f"{entry.id}.reported"
+
+    def _write(self, entry: QuarantineEntry) -> QuarantineEntry:
+        if not self._index.is_dir():
+            self._index.mkdir(mode=0o700, parents=True, exist_ok=True)
+            sync_directory(self._index.parent)
+        replace_file(self._record_path(entry), json.dumps(asdict(entry), default=str, indent=2).encode())
+        return entry
+
+
+def check_space(parent: Path, needed: int, source: str) -> None:
+    """Raise :class:`NoSpace` unless ``needed`` bytes and a reserve are free on the file system of ``parent``."""
+    if not has_space(parent, needed):
+        raise NoSpace(
+            f"cannot quarantine {source} because {parent} has too little free space for {format_bytes(needed)}; "
+            "free some space there, or delete old entries with 'hasys quarantine delete'"
+        )
+
+
+def has_space(directory: Path, needed: int) -> bool:
+    """Return whether ``needed`` bytes fit on the file system of ``directory`` and leave the reserve free."""
+    usage = shutil.disk_usage(_nearest_existing(directory))
+    return not needed or usage.free >= needed + min(usage.total // 20, MAX_RESERVE_BYTES)
+
+
+def disk_usage(path: Path) -> int:
+    """Return the bytes that a file or a tree occupies. Holes do not count, and hard links count once."""
+    total, seen, pending = 0, set[tuple[int, int]](), [os.fspath(path)]
+    while pending:
+        current = pending.pop()
+        try:
+            status = os.lstat(current)
+            if (status.st_dev, status.st_ino) not in seen:
+                total += status.st_blocks * 512
+            if os.path.isdir(current) and not os.path.islink(current):
+                pending.extend(os.path.join(current, name) for name in os.listdir(current))
+            elif status.st_nlink > 1:
+                seen.add((status.st_dev, status.st_ino))
+        except OSError as error:
+            if error.errno not in (errno.ENOENT, errno.ENAMETOOLONG):
+                raise
+    return total
+
+
+def copy_tree(source: Path, target: Path) -> None:
+    """Copy a file or a tree durably, with owners, modes, extended attributes, links and holes. Raises ``OSError``.
+
+    ``target`` appears only when the copy is complete.
+    """
+    partial = target.with_name(f"{target.name}.partial")
+    if os.path.lexists(partial):
+        _remove(partial)
+    try:
+        _run("cp", "--archive", "--reflink=auto", "--no-target-directory", "--", source, partial)
+        _sync_file_system(target.parent)
+    except OSError:
+        if os.path.lexists(partial):
+            _remove(partial)
+        raise
+    partial.rename(target)
+    sync_directory(target.parent)
+
+
+def _remove(path: Path) -> None:
+    # rm removes trees of any depth; shutil.rmtree recurses, and fails at about a thousand levels.
+    _run("rm", "--recursive", "--force", "--one-file-system", "--", path)
+
+
+def _sync_file_system(path: Path) -> None:
+    _run("sync", "--file-system", "--", path)
+
+
+def _run(*argv: str | Path) -> None:
+    result = subprocess.run(
+        argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", check=False
+    )
+    if result.returncode:
+        raise OSError(errno.EIO, next(iter(result.stderr.splitlines()), f"{argv[0]} exited with {result.returncode}"))
+
+
+def _unused_name(path: Path) -> Path:
+    """Return ``path``, with a numeric suffix if an interrupted attempt has used it, and create its parent."""
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    candidate, number = path, 0
+    while os.path.lexists(candidate):
+        number += 1
+        candidate = path.with_name(f"{path.name}.{number}")
+    return candidate
+
+
+def _nearest_existing(path: Path) -> Path:
+    return next(candidate for candidate in (path, *path.parents) if candidate.exists())
+
+
+def _new_id() -> str:
+    return f"{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}-{os.urandom(2).hex()}"
+
+
+def _read(file: Path) -> QuarantineEntry | None:
+    """Return the entry in a record, or None if the record is damaged. Fields of later releases are ignored."""
+    try:
+        record: dict[str, Any] = json.loads(file.read_bytes())
+        origin = Origin(*(str(record["origin"][field.name]) for field in fields(Origin)))
+        location = Path(record["location"])
+        covered_by = str(record.get("covered_by", ""))
+        entry = QuarantineEntry(
+            file.stem, float(record["created"]), origin, location, bool(record["complete"]), covered_by
+        )
+    except (OSError, ValueError, KeyError, TypeError):
+        return None
+    return entry if location.is_absolute() else None

@@ -1,0 +1,43 @@
+"""Mutual TLS between nodes, in which each side presents a certificate issued by the cluster's CA."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any
+
+from hasys.model.errors import HasysError
+from hasys.util.certificate_validity import is_clock_behind
+
+_NO_CHECK_TIME = ssl.VerifyFlags(0x200000)  # X509_V_FLAG_NO_CHECK_TIME, X509_VERIFY_PARAM_set_flags(3)
+
+
+class NotANodeCertificate(HasysError):
+    """The certificate does not belong to a node."""
+
+
+def tls_context(ca: Path, certificate: Path, key: Path, *, server: bool) -> ssl.SSLContext:
+    """Return a context for mutual TLS 1.3 with the cluster's CA. The caller checks the peer's name afterwards.
+
+    A machine without a clock battery boots in 1970. Every certificate then appears not yet valid and none appears
+    expired. Such a clock proves nothing, so the member ignores validity periods until its clock is set.
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_REQUIRED
+    context.load_verify_locations(ca)
+    context.load_cert_chain(certificate, key)
+    if is_clock_behind(certificate):
+        context.verify_flags |= _NO_CHECK_TIME
+    return context
+
+
+def node_name(certificate: Mapping[str, Any] | None) -> str:
+    """Return the node name in a certificate from ``getpeercert``. Raise :class:`NotANodeCertificate` if it has none."""
+    parts: Iterable[Any] = (certificate or {}).get("subject", ())
+    subject = {key: value for part in parts for key, value in part}
+    if subject.get("organizationalUnitName") != "node" or "commonName" not in subject:
+        raise NotANodeCertificate(f"the certificate of {subject.get('commonName', 'nobody')} is no node's certificate")
+    return str(subject["commonName"])

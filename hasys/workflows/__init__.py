@@ -1,0 +1,1 @@
+"""Multi-step operations on a cluster, built on the API client."""

@@ -1,0 +1,1 @@
+"""Workflows for replicated volumes."""

@@ -1,0 +1,89 @@
+"""Look up replicated volumes and run steps on their nodes.
+
+Each step is an operation of type ``Run``, so all steps appear in the operation history.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from hasys.cli.commands.operations import run_operation
+from hasys.cli.commands.run_command import TIMEOUT_MARGIN_SECONDS
+from hasys.cli.session import ClusterClient
+from hasys.model.errors import NotFound, Refused
+from hasys.v1 import objects_pb2 as pb
+
+SHORT_STEP_SECONDS = 120.0
+"""The timeout for a step that does not read or write a whole disk."""
+MAX_STEP_SECONDS = 3600.0
+"""The longest timeout that the API allows for a step."""
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeInfo:
+    """A ``ReplicatedVolume`` and the nodes of its group, in order of priority."""
+
+    name: str
+    group: str
+    spec: pb.ReplicatedVolumeSpec
+    nodes: tuple[str, ...]
+
+
+async def run_remote_step(
+    cluster: ClusterClient,
+    node: str,
+    step: str,
+    description: str,
+    timeout: float = SHORT_STEP_SECONDS,
+    /,
+    **arguments: Any,
+) -> Any:
+    """Run one step on a node and return its decoded JSON reply.
+
+    ``description`` names the user's command in the operation history. Raises :class:`Refused` with the node's error
+    message if the step fails.
+    """
+    argv = ["hasys", "node", "volume", step, json.dumps(arguments, separators=(",", ":"))]
+    spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=argv, reason=f"hasys volume {description}")
+    spec.timeout.FromSeconds(int(timeout))
+    operation = await run_operation(cluster, spec, timeout + TIMEOUT_MARGIN_SECONDS)
+    lines = [line for line in operation.status.run.output.splitlines() if line.strip()]
+    if operation.status.state == "Failed":
+        reason = lines[-1].removeprefix("hasys: ") if lines else operation.status.message
+        raise Refused(f"{node}: {reason}")
+    return json.loads(lines[-1])
+
+
+async def list_volumes(cluster: ClusterClient, name: str = "", group: str = "") -> Sequence[VolumeInfo]:
+    """Return all replicated volumes, or those with the given name or in the given group."""
+    groups = {item.group.metadata.name: item.group.spec for item in (await cluster.list("Group")).objects}
+    volumes = []
+    for obj in (await cluster.list("ReplicatedVolume", group)).objects:
+        volume = obj.replicated_volume
+        if name in ("", volume.metadata.name):
+            nodes = groups[volume.metadata.group].nodes if volume.metadata.group in groups else ()
+            names = tuple(node.name for node in sorted(nodes, key=lambda node: -node.priority))
+            volumes.append(VolumeInfo(volume.metadata.name, volume.metadata.group, volume.spec, names))
+    return volumes
+
+
+async def get_volume(cluster: ClusterClient, name: str, group: str) -> VolumeInfo:
+    """Return the volume called ``name``. Raises :class:`NotFound`, or :class:`Refused` if the name is ambiguous."""
+    matches = await list_volumes(cluster, name, group)
+    if not matches:
+        raise NotFound(f"there is no replicated volume {name}: hasys volume status lists them")
+    if len(matches) > 1:
+        raise Refused(
+            f"{name} is in several groups: choose one with -g: {', '.join(volume.group for volume in matches)}"
+        )
+    return matches[0]
+
+
+async def with_volume(
+    cluster: ClusterClient, name: str, group: str, action: Callable[[VolumeInfo], Awaitable[None]]
+) -> None:
+    """Look up a volume with :func:`get_volume` and pass it to ``action``."""
+    await action(await get_volume(cluster, name, group))

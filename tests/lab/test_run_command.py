@@ -1,0 +1,174 @@
+"""Test how the agent executes ``hasys run``, with real processes (B11)."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator, Iterator, Sequence
+from pathlib import Path
+
+import anyio
+import pytest
+
+from hasys import __version__
+from hasys.model.errors import Refused, Unavailable
+from hasys.reconciler.remote_commands import RECORD_GROUP, CommandExecutor
+from hasys.reconciler.store_client import AgentReport
+from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.runtime_records import RuntimeRecords
+from hasys.v1 import objects_pb2 as pb
+from tests.proofs import proves
+
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.anyio,
+    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
+    proves("B11"),
+]
+
+
+class ExecutorHarness:
+    """The command executor of the agent on n1, and a fake store that receives its reports."""
+
+    def __init__(self, directory: Path) -> None:
+        self.cgroup = Cgroup(node_cgroup_path(f"test-{os.getpid()}"))
+        self.records, self.outputs = RuntimeRecords(directory / "r"), OutputFiles(directory / "o")
+        self.failures_left = 0
+        self.results: list[pb.RunResult] = []
+
+    async def report(self, report: AgentReport) -> Sequence[str]:
+        if self.failures_left:
+            self.failures_left -= 1
+            raise Unavailable("no leader")
+        self.results += [run.result for run in report.runs]
+        return ()
+
+    def pid(self, role: str) -> int:
+        return {"agent": 2, "guard": 1}.get(role, 0)
+
+    async def restart(self, role: str) -> str:
+        if role == "store":
+            raise Refused("no store runs here")
+        return "pid 1 ended, pid 2 took over"
+
+    async def compare(self, group: str) -> tuple[bool, str]:
+        return group == "same", f"looked at {group}"
+
+    async def drill(self, groups: Sequence[str], limit: float) -> pb.DrillReport:
+        raise AssertionError(f"nobody asked for a drill of {groups}")
+
+    async def run(self, *operations: pb.Operation, results: int = 1) -> list[pb.RunResult]:
+        """Return the results that a new agent reports when it sees these operations."""
+        agent = CommandExecutor(
+            "n1", self.cgroup, self.records, self.outputs, self.report, self, self.compare, self.drill
+        )
+
+        async def watch_operations() -> AsyncIterator[pb.Operation]:
+            for operation in operations:
+                yield operation
+            await anyio.sleep_forever()
+
+        with anyio.fail_after(20):
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(agent.run, watch_operations())
+                while len(self.results) < results:  # noqa: ASYNC110  # A report sets no event.
+                    await anyio.sleep(0.01)
+                tasks.cancel_scope.cancel()
+        reported, self.results = self.results, []
+        return reported
+
+
+@pytest.fixture
+def harness(tmp_path: Path) -> Iterator[ExecutorHarness]:
+    executor_harness = ExecutorHarness(tmp_path)
+    yield executor_harness
+    executor_harness.cgroup.kill()
+    executor_harness.cgroup.remove()
+
+
+def run_operation(*command: str, node: str = "n1", state: str = "Running", name: str = "run-a") -> pb.Operation:
+    spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=command, actor="admin")
+    spec.timeout.FromMilliseconds(400)
+    return pb.Operation(
+        metadata=pb.Metadata(name=name), spec=spec, status=pb.OperationStatus(state=state)
+    )  # fmt: skip
+
+
+async def test_exit_status_and_output_tail_are_reported_until_store_accepts_them(harness: ExecutorHarness) -> None:
+    harness.failures_left = 1
+    (result,) = await harness.run(run_operation("sh", "-c", "yes | head -c 9000; echo end; exit 3"))
+    assert (result.outcome, result.exited, result.exit_code) == ("exit status 3", True, 3)
+    assert result.output.endswith("y\nend\n")
+    assert len(result.output) <= 4096
+    assert not list(harness.outputs.directory.glob("*/*"))
+
+
+async def test_hasys_command_runs_agent_installation_regardless_of_path(harness: ExecutorHarness) -> None:
+    request = run_operation("hasys", "version")
+    request.spec.timeout.FromSeconds(15)
+    (result,) = await harness.run(request)
+    assert result.output.startswith(f"hasys {__version__}"), result
+
+
+@proves("D5")
+async def test_directory_replicas_are_compared_by_agent_itself(harness: ExecutorHarness) -> None:
+    (same,) = await harness.run(run_operation("hasys", "directory", "compare", "same"))
+    (other,) = await harness.run(run_operation("hasys", "directory", "compare", "other", name="run-b"))
+    assert [(result.exit_code, result.output) for result in (same, other)] == [
+        (0, "looked at same"),
+        (1, "looked at other"),
+    ]
+
+
+async def test_command_and_its_children_are_killed_on_timeout(harness: ExecutorHarness) -> None:
+    (result,) = await harness.run(run_operation("sh", "-c", "sleep 600 & sleep 600"))
+    assert (result.outcome, result.exited) == ("did not end within 0.4 s", False)
+    assert not harness.cgroup.is_populated()
+
+
+async def test_only_started_commands_for_this_node_run_and_each_runs_once(
+    harness: ExecutorHarness, tmp_path: Path
+) -> None:
+    append_command = ("sh", "-c", f"echo x >> {tmp_path}/ran")
+    await harness.run(
+        run_operation(*append_command, node="n2", name="run-b"),
+        run_operation(*append_command, state="Pending"),
+        run_operation(*append_command),
+        run_operation(*append_command),
+    )
+    (repeated,) = await harness.run(run_operation(*append_command))  # The agent restarted before the result was stored.
+    assert "how it ended is not known" in repeated.outcome
+    assert (tmp_path / "ran").read_text() == "x\n"
+
+
+async def test_record_of_finished_command_is_deleted(harness: ExecutorHarness) -> None:
+    await harness.run(run_operation("true"))
+    assert harness.records.read(RECORD_GROUP, "run-a") is not None
+    await harness.run(run_operation("true", state="Succeeded"), run_operation("true", name="run-c"))
+    assert harness.records.read(RECORD_GROUP, "run-a") is None
+
+
+async def test_missing_command_is_reported(harness: ExecutorHarness) -> None:
+    (result,) = await harness.run(run_operation("/no/such"))
+    assert (result.outcome, result.exited) == ("command /no/such does not exist on this node", False)
+
+
+def restart_operation(role: str) -> pb.Operation:
+    spec = pb.OperationSpec(type=pb.OperationSpec.RestartProcess, node="n1", role=role, actor="admin")
+    return pb.Operation(
+        metadata=pb.Metadata(name=f"restart-{role}"), spec=spec, status=pb.OperationStatus(state="Running")
+    )  # fmt: skip
+
+
+async def test_process_restart_is_reported_and_agent_restart_by_next_agent(harness: ExecutorHarness) -> None:
+    (guard,) = await harness.run(restart_operation("guard"))
+    assert (guard.outcome, guard.exited, guard.exit_code) == ("pid 1 ended, pid 2 took over", True, 0)
+    (store,) = await harness.run(restart_operation("store"))
+    assert (store.outcome, store.exited) == ("no store runs here", False)
+    harness.records.write(RECORD_GROUP, "restart-agent", {"command": [], "pid": 1})  # Written by the previous agent.
+    (agent,) = await harness.run(restart_operation("agent"))
+    assert (agent.outcome, agent.exited, agent.exit_code) == ("pid 1 ended, pid 2 took over", True, 0)
+    harness.records.delete(RECORD_GROUP, "restart-guard")
+    harness.records.write(RECORD_GROUP, "restart-guard", {"command": [], "pid": 1})  # The guard's PID is unchanged.
+    (guard,) = await harness.run(restart_operation("guard"))
+    assert (guard.outcome, guard.exited) == ("the agent ended while it ran: how it ended is not known", False)

@@ -1,0 +1,116 @@
+"""Test two-site histories in which an earlier design lost data or stalled.
+
+The number in a test's name is the number under which the design flaw was recorded.
+"""
+
+from __future__ import annotations
+
+from tests.proofs import proves
+from tests.sim.directories.scripted import ScriptedWorld
+from tests.sim.directories.sites import REMOTE_NODE, TwoSiteWorld
+
+pytestmark = proves("A25")
+
+
+class ScriptedTwoSiteWorld(ScriptedWorld, TwoSiteWorld):
+    """Two nodes at the primary site and a remote replica that has a consistent state with one file."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.create("f")
+        self.write("f", "first")
+        self.wait_for_remote("first")
+
+    def wait_for_remote(self, text: str) -> None:
+        """Run until the remote replica has ``text`` in the file."""
+        deadline = self.clock.now + 30
+        while self.clock.now < deadline and self.read_text("f", REMOTE_NODE) != text:
+            self.run(0.5)
+        assert self.read_text("f", REMOTE_NODE) == text, "\n".join(self.log[-20:])
+
+    def cut_off(self, *names: str, seconds: float = 0.0) -> None:
+        """Cut the named nodes off from the remote site."""
+        for name in names:
+            pair = frozenset((name, REMOTE_NODE))
+            self.partitions.add(pair)
+            for endpoint in self.endpoints:
+                if endpoint.pair == pair and endpoint.open:
+                    endpoint.fail_after(0)
+                    endpoint.peer.fail_after(0)
+
+
+def test_9_remote_replica_stays_consistent_through_long_partition_and_failover() -> None:
+    world = ScriptedTwoSiteWorld()
+    world.cut_off("n1", "n2")
+    for number in range(5):
+        world.write("f", f"text {number}")
+        world.run(10)
+    assert world.read_text("f", REMOTE_NODE) == "first"
+    world.move_group("n2")
+    world.wait_until_in_sync()
+    world.partitions.clear()
+    world.wait_for_remote("text 4")
+    assert world.was_consistent
+
+
+def test_10_next_primary_continues_async_replication_after_power_loss() -> None:
+    world = ScriptedTwoSiteWorld()
+    world.write("f", "second")
+    world.flush("f")
+    world.nodes["n1"].crash()
+    world.move_group("n2")
+    world.write("f", "third", 32)
+    world.wait_for_remote("second  third")
+
+
+def test_11_unconfirmed_write_does_not_reach_the_remote_site() -> None:
+    world = ScriptedTwoSiteWorld()
+    world.partitions.add(frozenset(("n1", "n2")))
+    world.nodes["n2"].process.suspended_until = world.clock.now + 60
+    world.store.alone = True  # n1 reaches no node that could let it continue.
+    world.store.token_holder = "n2"
+    world.write("f", "never")
+    world.run(20)
+    assert world.read_text("f", "n1") == "never"
+    assert world.read_text("f", REMOTE_NODE) == "first"
+
+
+def test_12_full_spool_on_either_side_blocks_no_write_and_corrupts_nothing() -> None:
+    world = ScriptedTwoSiteWorld()
+    world.nodes[REMOTE_NODE].spools[""].capacity = 1
+    assert world.write("f", "second")
+    world.run(15)
+    assert world.read_text("f", REMOTE_NODE) == "first"
+    world.nodes["n1"].spools[REMOTE_NODE].capacity = 1  # The batch is then sent without being spooled.
+    world.nodes[REMOTE_NODE].spools[""].capacity = 1 << 30
+    assert world.write("f", "third")
+    world.nodes["n1"].spools[REMOTE_NODE].capacity = 1 << 30
+    world.wait_for_remote("third")
+
+
+def test_13_remote_replica_lag_does_not_grow_while_idle() -> None:
+    world = ScriptedTwoSiteWorld()
+    world.run(60)
+    primary = world.primary_node().primary
+    assert primary is not None
+    sender = primary.async_sender(REMOTE_NODE)
+    assert sender is not None
+    assert sender.is_current()
+    assert sender.replicated_until
+    assert world.time_ns() - world.nodes[REMOTE_NODE].metadata_dir.current.metadata.until < 10e9
+
+
+def test_16_writes_at_remote_site_do_not_wait_for_former_primary_site() -> None:
+    world = ScriptedTwoSiteWorld()
+    world.placement_enabled = False
+    primary = world.primary_node().primary
+    assert primary is not None
+    primary.stop(lambda: None, REMOTE_NODE)
+    world.run(10)
+    world.primary_site_node = REMOTE_NODE
+    world.move_group(REMOTE_NODE)
+    world.run(5)
+    for name in ("n1", "n2"):
+        world.nodes[name].process.suspended_until = world.clock.now + 60
+    assert world.write("f", "far away")
+    assert set(world.members()) == {REMOTE_NODE}

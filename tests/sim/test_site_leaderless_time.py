@@ -1,0 +1,27 @@
+"""Test that a member at the recovery site knows how long it has had no leader, even though no event wakes it."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import cast
+
+import pytest
+
+from hasys.store.log.transport import Transport
+from hasys.store.raft.engine_status import build_status
+from tests.proofs import proves
+from tests.sim.test_raft_members import core_of
+from tests.sim.test_sites import PRIMARY_SITE, start_two_sites
+
+pytestmark = proves("A25")
+NO_PEERS = cast(Transport, SimpleNamespace(peers={}, cut=dict, levels=dict, rejected_by=()))
+
+
+def test_leaderless_time_keeps_growing_on_non_voting_member() -> None:
+    world = start_two_sites(1)
+    world.run(1.0)
+    for name in PRIMARY_SITE:
+        world.crash(name, power=True)
+    world.run(700.0)
+    status = build_status(core_of(world, "n4"), NO_PEERS, {}, world.machines["n4"].to_local(world.now))
+    assert status.leaderless_seconds == pytest.approx(700.0, rel=0.02)

@@ -1,0 +1,41 @@
+"""Test that the corrections suggested in manifest errors are valid when they are copied verbatim."""
+
+from __future__ import annotations
+
+import pytest
+import yaml
+
+from hasys.api.schema.formats import check_label, check_service_unit
+from hasys.api.schema.manifest_hints import suggest_list, suggest_name
+
+
+@pytest.mark.parametrize(
+    ("text", "argv"),
+    [
+        ("python3 -m http.server 8080", ["python3", "-m", "http.server", "8080"]),
+        ("/usr/bin/x --name 'a b' 7", ["/usr/bin/x", "--name", "a b", "7"]),
+        ("cd /srv && ./run > log", ["sh", "-c", "cd /srv && ./run > log"]),
+        ('echo "it', ["sh", "-c", 'echo "it']),
+        ("서버 시작", ["서버", "시작"]),
+    ],
+)
+def test_command_string_is_suggested_as_argv_list(text: str, argv: list[str]) -> None:
+    assert yaml.safe_load(suggest_list(text, "command")) == argv
+
+
+def test_string_of_names_is_suggested_as_list() -> None:
+    assert suggest_list("web-ip", "after") == "[web-ip]"
+    assert suggest_list("web-ip, data", "after") == "[web-ip, data]"
+
+
+def test_field_names_from_other_tools_and_typos_get_suggestions() -> None:
+    assert suggest_name("namespace", ["name", "group"]) == "; did you mean 'group'?"
+    assert suggest_name("namespace", ["name"]) == "; did you mean 'name'?"
+    assert suggest_name("afer", ["after", "run"]) == "; did you mean 'after'?"
+
+
+def test_nearly_valid_name_gets_corrected_suggestion() -> None:
+    assert check_label("Web_App").endswith(": write web-app")
+    assert check_label("웹").endswith("at either end")
+    assert check_service_unit("nginx").endswith("write nginx.service")
+    assert "write it like" in check_service_unit("nginx.socket/")

@@ -1,0 +1,118 @@
+"""Test the WhatIf service, which predicts the effect of an operation or a node loss from the leader's state."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from hasys.api.client.auth import ADMIN, Caller
+from hasys.api.schema.convert import duration, seconds
+from hasys.api.schema.errors import Invalid
+from hasys.api.server.call_context import CallContext
+from hasys.api.server.what_if import WhatIfService, last_move_durations
+from hasys.model.errors import NotFound
+from hasys.store.leader.assignments import AssignmentCache
+from hasys.store.leader.status import StatusBuilder
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import monitors_pb2 as mpb
+from hasys.v1 import objects_pb2 as pb
+from tests.unit.store.test_controllers import ControllerHarness, config, running_controllers
+
+pytestmark = pytest.mark.anyio
+CALL = CallContext(Caller(ADMIN, "bob"), 5.0)
+Spec = pb.OperationSpec
+
+
+async def make_service(env: ControllerHarness) -> WhatIfService:
+    """Return the service of an established leader. The group runs on n1, and the witness is unreachable."""
+    await env.apply_group()
+    await env.settle()
+    env.leases.holding["web"] = frozenset({"n1"})
+    loop = asyncio.get_running_loop()
+
+    def clock() -> float:
+        return loop.time() + 60
+
+    source = StatusBuilder(
+        config(), env.machine, env.engine, env.leases, AssignmentCache(env.machine), env.controllers, clock
+    )
+    return WhatIfService(env.machine, source, clock)
+
+
+async def simulate(service: WhatIfService, **spec: object) -> api.WhatIfResponse:
+    return await service.ask(api.WhatIfRequest(operation=pb.OperationSpec(**spec)), CALL)  # type: ignore[arg-type]
+
+
+async def test_switchover_is_predicted_without_writing() -> None:
+    async with running_controllers() as env:
+        service = await make_service(env)
+        before = env.machine.revision
+        response = await simulate(service, type=Spec.Switchover, group="web")
+        (web,) = response.groups
+        assert (response.refused, web.node, web.target) == (False, "n1", "n2")
+        assert seconds(web.longest) > 60, "the stop time is in it"
+        assert not web.HasField("expected"), "it never moved"
+        await env.settle()
+        assert env.machine.revision == before
+
+
+async def test_predicted_refusal_has_message_of_real_refusal() -> None:
+    async with running_controllers() as env:
+        service = await make_service(env)
+        env.leases.alive = {"n1"}
+        response = await simulate(service, type=Spec.Switchover, group="web", node="n2")
+        assert response.refused
+        assert "n2 cannot take web" in response.message
+        assert "n2" in response.groups[0].obstacles
+        with pytest.raises(Invalid, match="'shop' does not exist"):
+            await simulate(service, type=Spec.Switchover, group="shop")
+
+
+async def test_empty_request_and_unknown_node_are_rejected() -> None:
+    async with running_controllers() as env:
+        service = await make_service(env)
+        with pytest.raises(Invalid, match="name an operation, or a node"):
+            await service.ask(api.WhatIfRequest(), CALL)
+        with pytest.raises(NotFound, match="'n9'"):
+            await service.ask(api.WhatIfRequest(lost="n9"), CALL)
+
+
+async def test_losing_majority_is_predicted_to_stop_every_group() -> None:
+    async with running_controllers() as env:
+        service = await make_service(env)
+        (web,) = (await service.ask(api.WhatIfRequest(lost="n1"), CALL)).groups
+        assert (web.node, web.target) == ("n1", "")
+        assert web.reason == "without n1 there would be no majority: n2, w not reached"
+
+
+async def test_unplugging_needs_reported_interface_and_only_link_isolates_node() -> None:
+    async with running_controllers() as env:
+        service = await make_service(env)
+
+        async def unplugged(interface: str) -> api.WhatIfResponse:
+            node_interface = api.NodeInterface(node="n1", interface=interface)
+            return await service.ask(api.WhatIfRequest(unplugged=node_interface), CALL)
+
+        addresses = {"10.0.0.1": "eth0", "192.0.2.1": "eth1"}
+        service._status.metrics.put("n1", mpb.NodeFigures(addresses=addresses))
+        with pytest.raises(NotFound, match="n1 has no interface 'eth7': eth0, eth1"):
+            await unplugged("eth7")
+        assert list((await unplugged("eth1")).groups) == [], "no address of a group is there"
+        assert (await unplugged("eth0")).groups[0].reason.startswith("without n1 there would be no majority")
+
+
+def event(reason: str, epoch: int, elapsed: float, group: str = "web") -> pb.Event:
+    return pb.Event(reason=reason, epoch=epoch, duration=duration(elapsed), regarding=pb.Key(kind="Group", name=group))
+
+
+async def test_expected_duration_is_that_of_last_move_of_same_kind() -> None:
+    oldest_first = [
+        event("GroupAssigned", 1, 0), event("GroupRunning", 1, 9),
+        event("FailoverStarted", 2, 0.9), event("GroupRunning", 2, 0.3),
+        event("MoveStarted", 3, 5), event("GroupRunning", 3, 7),
+        event("MoveStarted", 4, 5), event("GroupRunning", 4, 2),
+        event("MoveStarted", 5, 0), event("GroupFailed", 5, 1),
+        event("FailoverStarted", 6, 9, "db"),
+    ]  # fmt: skip
+    assert last_move_durations(reversed(oldest_first)) == pytest.approx({("web", False): 1.2, ("web", True): 2.0})

@@ -1,0 +1,154 @@
+"""Tests for shell completion and for the argument forms that users know from kubectl, pcs, crm and systemctl."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import click
+import pytest
+from click.shell_completion import BashComplete
+
+from hasys.api.schema.kinds import Ref
+from hasys.cli.command_suggestions import COMMAND_SUGGESTIONS
+from hasys.cli.main import app
+from hasys.model.errors import Unreached
+from hasys.v1 import objects_pb2 as pb
+from tests.unit.cli.conftest import Run
+from tests.unit.cli.fake_cluster import FakeCluster, contract_view, web_group, web_ip
+from tests.unit.cli.test_objects import _event
+
+Completer = Callable[[str], list[str]]
+
+
+@pytest.fixture
+def populated_cluster(cluster: FakeCluster) -> FakeCluster:
+    """Return a cluster with two groups, one virtual IP and two nodes."""
+    mail, nodes = web_group(), [pb.Node(metadata=pb.Metadata(name=name)) for name in ("n1", "n2")]
+    mail.metadata.name = "mail"
+    mail.metadata.labels["team"] = "post"
+    cluster.put(web_group(), mail, web_ip(), *nodes)
+    cluster.view = contract_view()
+    return cluster
+
+
+@pytest.fixture
+def complete(populated_cluster: FakeCluster) -> Completer:
+    """Return a function that lists the completions for the end of a command line."""
+
+    def completions(line: str) -> list[str]:
+        *args, incomplete = line.split(" ")
+        return [item.value for item in BashComplete(app, {}, "hasys", "_X").get_completions(args, incomplete)]
+
+    return completions
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("st", ["status", "stop", "start", "store"]),
+        ("get gr", ["groups"]),
+        ("get groups,no", ["groups,nodes"]),
+        ("get group ", ["mail", "web"]),
+        ("get group web ", ["mail"]),
+        ("get vip/", ["vip/web-ip"]),
+        ("describe vip w", ["web-ip"]),
+        ("delete group m", ["mail"]),
+        ("get all -g ", ["mail", "web"]),
+        ("status ", ["mail", "web"]),
+        ("events ", ["mail", "n1", "n2", "web"]),
+        ("switchover web --to ", ["n1", "n2"]),
+        ("switchover web ", ["n1", "n2"]),
+        ("retry web ", ["web-ip"]),
+        ("run n", ["n1", "n2"]),
+        ("node restart-process n", ["n1", "n2"]),
+        ("get nothing ", []),
+    ],
+)
+def test_completion_offers_commands_kinds_and_names(complete: Completer, line: str, expected: list[str]) -> None:
+    assert complete(line) == expected
+
+
+def test_completion_offers_files_and_no_names_when_cluster_is_unreachable(
+    complete: Completer, populated_cluster: FakeCluster
+) -> None:
+    items = BashComplete(app, {}, "hasys", "_X").get_completions(["apply", "-f"], "we")
+    assert [(item.type, item.value) for item in items] == [("file", "we")]
+    populated_cluster.connect_error = Unreached("no server reached")
+    assert complete("status ") == []
+
+
+def test_several_objects_can_be_named_and_missing_ones_are_reported(hasys: Run, populated_cluster: FakeCluster) -> None:
+    result = hasys("get", "group", "web", "no", "mail")
+    assert [line.split()[0] for line in result.stdout.splitlines()] == ["NAME", "web", "mail"]
+    assert (result.exit_code, result.stderr) == (1, "hasys: Group/no: no such object\n")
+    assert hasys("get", "group/web", "vip/web-ip", "-o", "name").stdout == "Group/web\nVirtualIP/web-ip\n"
+    assert hasys("describe", "groups").stdout.count("kind: Group") == 2
+    assert hasys("delete", "group", "web", "mail", "--wait=false").exit_code == 0
+    assert [ref.name for ref in populated_cluster.deleted] == ["web", "mail"]
+
+
+@pytest.mark.parametrize(
+    ("command", "lines"),
+    [
+        ("get groups", 3), ("get group,nodes -A", 9), ("get groups -l team=post", 2), ("get vip -n web", 2),
+        ("get vip -n mail", 0), ("status -g web", 8), ("status group/web", 8), ("history -g web", 1),
+    ],
+)  # fmt: skip
+def test_list_commands_accept_kubectl_style_arguments(
+    hasys: Run, populated_cluster: FakeCluster, command: str, lines: int
+) -> None:
+    result = hasys(*command.split())
+    assert (result.exit_code, len(result.stdout.splitlines())) == (0, lines), result.output
+
+
+@pytest.mark.parametrize(
+    ("args", "reasons"),
+    [
+        ("web", ["GroupRunning", "DriftRepaired"]), ("-g web", ["GroupRunning", "DriftRepaired"]),
+        ("group/web", ["GroupRunning", "DriftRepaired"]), ("vip/web-ip", ["DriftRepaired"]), ("mail", []),
+        ("n1", ["GroupRunning", "DriftRepaired", "NodeReady"]), ("node n2", []),
+    ],
+)  # fmt: skip
+def test_events_can_be_selected_by_group_node_or_resource(
+    hasys: Run, populated_cluster: FakeCluster, args: str, reasons: list[str]
+) -> None:
+    subjects = {"GroupRunning": "Group//web", "DriftRepaired": "VirtualIP/web/web-ip", "NodeReady": "Node//n1"}
+    for number, (reason, subject) in enumerate(subjects.items(), start=1):
+        populated_cluster.put(_event(reason, Ref(*subject.split("/")), number))
+    result = hasys("events", *args.split())
+    assert result.exit_code == 0, result.output
+    assert [line.split()[2] for line in result.stdout.splitlines()[1:]] == reasons
+
+
+def test_target_node_can_be_positional_but_must_not_contradict_option(
+    hasys: Run, populated_cluster: FakeCluster
+) -> None:
+    hasys("switchover", "group/web", "n2", "--timeout", "10ms")
+    assert (populated_cluster.operations[-1].group, populated_cluster.operations[-1].node) == ("web", "n2")
+    assert "n2 or n1? name one" in hasys("switchover", "web", "n2", "--to", "n1").stderr
+    assert "names no group" in hasys("switchover", "node/n1").stderr
+
+
+def test_commands_of_other_tools_suggest_the_hasys_equivalent(hasys: Run) -> None:
+    for command, hint in COMMAND_SUGGESTIONS.items():
+        result = hasys(command)
+        assert (result.exit_code, hint in result.stderr) == (2, True)
+        assert not isinstance(app, click.Group) or command not in app.list_commands(click.Context(app))
+
+
+def test_help_and_version_work_in_conventional_forms(hasys: Run) -> None:
+    assert hasys("help").stdout == hasys("--help").stdout
+    assert hasys("help", "get").stdout == hasys("get", "--help").stdout
+    assert hasys("--version").stdout.splitlines() == hasys("version").stdout.splitlines()[:1]
+    assert "say which KIND: groups, nodes" in hasys("get").stderr
+    assert "-f - for standard input" in hasys("apply").stderr
+
+
+def test_flags_accept_explicit_values(hasys: Run, populated_cluster: FakeCluster, tmp_path: Path) -> None:
+    path = tmp_path / "web.yaml"
+    path.write_text("apiVersion: hasys/v1\nkind: Group\nmetadata: {name: web}\nspec: {nodes: [{name: n1}]}\n")
+    for value, dry in (("client", True), ("server", True), ("none", False)):
+        assert hasys("apply", path, f"--dry-run={value}").exit_code == 0
+        assert populated_cluster.applied[-1][1] is dry
+    assert hasys("apply", "-f", path, "--dry-run=maybe").exit_code == 2

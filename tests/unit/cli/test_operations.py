@@ -1,0 +1,213 @@
+"""Tests for the commands that request operations: the spec that each one sends, and its output and exit status."""
+
+from __future__ import annotations
+
+import pytest
+
+from hasys.api.schema.errors import Fault, Invalid
+from hasys.api.schema.kinds import Ref
+from hasys.model.errors import HasysError, NoMajority, TimedOut, Unavailable, Unknown, Unreached
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from tests.unit.cli.conftest import Run
+from tests.unit.cli.fake_cluster import FakeCluster, operation_ends
+
+Spec = pb.OperationSpec
+
+
+@pytest.mark.parametrize(
+    ("command", "spec"),
+    [
+        ("switchover web", Spec(type=Spec.Switchover, group="web")),
+        ("switchover web --to n2 --reason patch", Spec(type=Spec.Switchover, group="web", node="n2", reason="patch")),
+        ("failover web --force --to n2", Spec(type=Spec.Failover, group="web", node="n2", force=True)),
+        ("resolve web --node n1 --role active", Spec(type=Spec.Resolve, group="web", node="n1", role="active")),
+        ("fence-confirm n1 --yes", Spec(type=Spec.FenceConfirm, node="n1")),
+        ("stop web --reason patch", Spec(type=Spec.Stop, group="web", reason="patch")),
+        ("start web", Spec(type=Spec.Start, group="web")),
+        ("start web --to n2", Spec(type=Spec.Start, group="web", node="n2")),
+        ("pause web", Spec(type=Spec.Pause, group="web")),
+        ("resume web", Spec(type=Spec.Resume, group="web")),
+        ("retry web", Spec(type=Spec.Retry, group="web")),
+        ("retry web web-app", Spec(type=Spec.Retry, group="web", step="web-app")),
+        ("drain n1", Spec(type=Spec.Drain, node="n1")),
+        ("node restart-process n1 guard", Spec(type=Spec.RestartProcess, node="n1", role="guard")),
+        ("undrain n1", Spec(type=Spec.Undrain, node="n1")),
+    ],
+)
+def test_each_command_requests_its_operation(hasys: Run, cluster: FakeCluster, command: str, spec: Spec) -> None:
+    cluster.changes = [operation_ends("Running"), operation_ends("Succeeded", milliseconds=140)]
+    result = hasys(*command.split())
+    assert result.exit_code == 0, result.output
+    assert cluster.operations == [spec]
+    assert "done in 140ms" in result.stdout
+
+
+def test_failover_to_inconsistent_replica_needs_second_confirmation(
+    hasys: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("hasys.cli.commands.operations._is_interactive", lambda: True)
+    cluster.forecasts[""] = api.WhatIfResponse(refused=True, needs="acceptMixture")
+    cluster.changes = [operation_ends("Succeeded")]
+    forced = ("failover", "web", "--force", "--accept-loss", "--to", "n2")
+    assert hasys(*forced, text="n\n").exit_code == 1
+    assert not cluster.operations
+    confirmed = hasys(*forced, text="y\n")
+    assert "In the copy on n2 old and new files are mixed" in confirmed.stderr
+    assert hasys(*forced, "--accept-mixture").exit_code == 0
+    expected = Spec(type=Spec.Failover, group="web", node="n2", force=True, accept_loss=True, accept_mixture=True)
+    assert cluster.operations == [expected, expected]
+
+
+def test_failed_operation_exits_with_1_and_reason(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.changes = [operation_ends("Failed", "n2 is not ready")]
+    result = hasys("switchover", "web", "--to", "n2")
+    assert result.exit_code == 1
+    assert result.stderr == "hasys: switchover of web to n2 failed: n2 is not ready\n"
+
+
+def test_timeout_exits_with_4_and_reports_progress(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.changes = [operation_ends("Running", "web-app stops on n1")]
+    result = hasys("switchover", "web", "--timeout", "50ms")
+    assert result.exit_code == 4
+    assert "switchover of web is still Running (web-app stops on n1); operation op-1" in result.stderr
+
+
+def test_refused_operation_reports_reason(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.connect_error = Invalid([Fault(Ref("Operation", "", "drain-1"), "spec.node", "node 'n9' does not exist")])
+    assert hasys("drain", "n9").stderr == "hasys: drain of n9 is refused: node 'n9' does not exist\n"
+
+
+def test_refusal_without_quorum_mentions_majority(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.connect_error = Unavailable("n1 and n2 do not answer")
+    result = hasys("failover", "web", "--force", "--to", "n2")
+    assert result.exit_code == 1
+    assert result.stderr == "hasys: no majority: failover of web to n2 needs one: n1 and n2 do not answer\n"
+
+
+def test_failover_requires_force_flag(hasys: Run, cluster: FakeCluster) -> None:
+    result = hasys("failover", "web", "--to", "n2")
+    assert result.exit_code == 2
+    assert "hasys switchover web --to n2" in result.stderr
+    assert cluster.operations == []
+
+
+def test_fence_confirm_prompts_and_does_nothing_when_declined(hasys: Run, cluster: FakeCluster) -> None:
+    result = hasys("fence-confirm", "n1", text="n\n")
+    assert result.exit_code == 1
+    assert cluster.operations == []
+    assert "switched off" in result.stderr
+    assert result.stderr.endswith("hasys: not confirmed: nothing was done\n")
+
+
+@pytest.mark.parametrize("timeout", ["10", "soon", "-1s"])
+def test_invalid_duration_is_a_usage_error(hasys: Run, cluster: FakeCluster, timeout: str) -> None:
+    assert hasys("pause", "web", "--timeout", timeout).exit_code == 2
+
+
+def test_timeout_reports_blocking_resource(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.changes = [operation_ends("Running")]
+    web = cluster.view.groups.add(name="web", phase="Stopping", reason="n1 stops it, then n2 starts it")
+    web.resources.add(kind="Application", name="web-app", node="n1", state="Stopping", message="ignores SIGTERM")
+    web.resources.add(kind="VirtualIP", name="web-ip", node="n1", state="Running")
+    result = hasys("switchover", "web", "--timeout", "50ms")
+    assert result.exit_code == 4
+    blocker = "n1 stops it, then n2 starts it; Application/web-app is Stopping on n1: ignores SIGTERM"
+    assert f"switchover of web is still Running ({blocker}); operation op-1" in result.stderr
+
+
+def test_resolve_reports_role_of_node(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.changes = [operation_ends("Succeeded", "web is Running on n2", milliseconds=140)]
+    result = hasys("resolve", "web", "--node", "n1", "--role", "standby")
+    assert result.stdout == "resolve of web with n1 as standby done in 140ms: web is Running on n2\n"
+
+
+def test_fence_confirm_prints_error_on_new_line_at_end_of_input(hasys: Run, cluster: FakeCluster) -> None:
+    result = hasys("fence-confirm", "n1", text="")
+    assert result.exit_code == 1
+    assert result.stderr.splitlines()[-1] == "hasys: not confirmed: nothing was done"
+    assert cluster.operations == []
+
+
+WATCH_ERRORS = [
+    NoMajority("no majority: 1 of 3 voters"),
+    Unreached("no server reached"),
+    Unavailable("there is no leader"),
+    Unknown("connection reset"),
+    TimedOut("no answer within 5 s"),
+]
+
+
+@pytest.mark.parametrize("error", WATCH_ERRORS)
+def test_stored_operation_with_unknown_outcome_exits_with_4_and_its_name(
+    hasys: Run, cluster: FakeCluster, error: HasysError
+) -> None:
+    cluster.watch_error = error
+    result = hasys("switchover", "web", "--to", "n2")
+    assert len(cluster.operations) == 1
+    assert result.exit_code == 4
+    stored = "switchover of web to n2 is stored as op-1, Pending; its end cannot be seen"
+    assert result.stderr == f"hasys: {stored}: {error}; look with: hasys get operation op-1\n"
+
+
+def test_stored_operation_with_unknown_outcome_reports_last_state(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.changes, cluster.watch_error = [operation_ends("Running")], Unknown("connection reset")
+    assert "is stored as op-1, Running; its end cannot be seen" in hasys("drain", "n1").stderr
+
+
+def test_command_suggested_for_stored_operation_works(hasys: Run, cluster: FakeCluster) -> None:
+    operation = pb.Operation(spec=Spec(type=Spec.Drain, node="n1"))
+    operation.metadata.name = "op-1"
+    cluster.put(operation)
+    result = hasys("get", "operation", "op-1")
+    assert result.exit_code == 0, result.output
+    assert "op-1" in result.stdout
+
+
+def test_stored_run_with_unknown_outcome_exits_with_4_and_its_name(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.watch_error = Unreached("no server reached")
+    result = hasys("run", "n1", "--", "true")
+    assert result.exit_code == 4
+    assert "run of n1 is stored as op-1, Pending; its end cannot be seen: no server reached" in result.stderr
+
+
+def test_pause_accepts_duration_or_end_time(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.changes = [operation_ends("Succeeded")]
+    assert hasys("pause", "web", "--for", "2h").exit_code == 0
+    assert hasys("pause", "web", "--until", "2030-01-01 06:00Z").exit_code == 0
+    first, second = cluster.operations
+    assert (first.lasts.seconds, second.until.ToJsonString()) == (7200, "2030-01-01T06:00:00Z")
+    assert hasys("pause", "web", "--for", "2h", "--until", "06:00").exit_code == 2
+
+
+def test_scheduled_switchover_is_stored_and_prints_how_to_cancel(hasys: Run, cluster: FakeCluster) -> None:
+    result = hasys("switchover", "web", "n2", "--at", "2030-01-01 02:00Z")
+    assert result.exit_code == 0, result.output
+    assert cluster.operations[0].at.ToJsonString() == "2030-01-01T02:00:00Z"
+    assert "switchover of web to n2 is planned for 2030-01-01 02:00:00" in result.stdout
+    assert "'hasys cancel op-1'" in result.stdout
+
+
+def test_pending_operation_is_canceled_by_name(hasys: Run, cluster: FakeCluster) -> None:
+    waiting = pb.Operation(metadata=pb.Metadata(name="move-1"), spec=Spec(type=Spec.Switchover, group="web"))
+    cluster.put(waiting)
+    cluster.changes = [operation_ends("Succeeded")]
+    result = hasys("cancel", "move-1")
+    assert result.exit_code == 0, result.output
+    assert cluster.operations == [Spec(type=Spec.Cancel, group="web", cancels="move-1")]
+
+
+def test_interactive_stop_prompts_when_other_groups_depend_on_group(
+    hasys: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("hasys.cli.commands.operations._is_interactive", lambda: True)
+    cluster.changes = [operation_ends("Succeeded")]
+    assert hasys("stop", "db").exit_code == 0
+    cluster.forecasts[""] = api.WhatIfResponse(message="without db these go on for now: web")
+    refused = hasys("stop", "db", text="n\n")
+    assert refused.exit_code == 1
+    assert "without db these go on for now: web" in refused.stdout
+    assert "Stop db all the same" in refused.stderr
+    assert len(cluster.operations) == 1
+    assert hasys("stop", "db", text="y\n").exit_code == 0
+    assert hasys("stop", "db", "--yes").exit_code == 0

@@ -1,0 +1,47 @@
+"""Tests that a command whose optional libraries are missing prints one line on how to install them.
+
+Everything else must work without these libraries.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from hasys.cli.optional_dependencies import MODULES_BY_EXTRA
+
+_SCRIPT_WITHOUT_EXTRAS = """\
+import sys
+for name in {names!r}: sys.modules[name] = None
+from hasys.cli.main import app
+import hasys.cli.top.command as top
+top.sys = type("OnATerminal", (), dict(stdin=type("In", (), dict(isatty=bool)), stdout=None))
+top.sys.stdin.isatty = lambda: True
+top.sys.stdout = top.sys.stdin
+app({words!r}, prog_name="hasys")
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("extra", "args"), [("top", ["top"]), ("telemetry", ["telemetry", "run", "--config", "none"])])
+def test_missing_library_error_names_the_extra_to_install(extra: str, args: list[str]) -> None:
+    program = _SCRIPT_WITHOUT_EXTRAS.format(
+        names=[name for names in MODULES_BY_EXTRA.values() for name in names], words=args
+    )
+    result = subprocess.run(
+        [sys.executable, "-c", program], capture_output=True, text=True, env={"TERM": "xterm"}, check=False
+    )
+    assert (result.returncode, result.stderr) == (
+        1,
+        f"hasys: hasys {extra} needs libraries that are not installed: "
+        f"{sys.executable} -m pip install 'hasys[{extra}]'\n",
+    )
+
+
+def test_extras_match_pyproject() -> None:
+    project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text("utf-8"))["project"]
+    assert set(project["optional-dependencies"]) == set(MODULES_BY_EXTRA)

@@ -1,0 +1,53 @@
+"""Tests that a removed node leaves no runtime state behind, unless part of a group may still be present."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from hasys.config import NodeConfig
+from hasys.config.reading import load
+from hasys.guard.protocol import Plan
+from hasys.guard.state_file import PersistentState, StateFile
+from hasys.node import runtime_cleanup
+from hasys.util.role_lock import RoleLock
+
+
+@pytest.fixture
+def removed_node(cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[NodeConfig, list[str]]:
+    """Return the configuration of a node whose guard has saved its state, and a list that records nftables commands."""
+    nft_commands: list[str] = []
+    monkeypatch.setattr(
+        runtime_cleanup, "Nft", lambda: type("Nft", (), {"run": lambda _, command: nft_commands.append(command)})()
+    )
+    monkeypatch.setattr("hasys.linux.cgroup.mount_point", lambda: tmp_path / "cgroup")
+    config = replace(load(cluster_dir / "n1"), run_dir=tmp_path / "run" / "demo-n1")
+    (tmp_path / "cgroup/hasys.demo-n1/groups").mkdir(parents=True)
+    StateFile(config.run_dir).save(PersistentState())
+    return config, nft_commands
+
+
+def test_address_filter_cgroup_and_run_directory_are_removed(
+    removed_node: tuple[NodeConfig, list[str]], tmp_path: Path
+) -> None:
+    config, nft_commands = removed_node
+    assert runtime_cleanup.clean_up(config)
+    assert nft_commands == ["delete table netdev hasys_demo_n1"]
+    assert not (tmp_path / "cgroup/hasys.demo-n1").exists()
+    assert not (tmp_path / "run").exists()
+
+
+@pytest.mark.parametrize("blocker", ["a group", "the guard"])
+def test_nothing_is_removed_while_group_or_guard_may_be_active(
+    removed_node: tuple[NodeConfig, list[str]], blocker: str
+) -> None:
+    config, nft_commands = removed_node
+    if blocker == "a group":
+        StateFile(config.run_dir).save(PersistentState().with_plan(Plan("web", 1, 1, ())))
+    else:
+        RoleLock(config.run_dir, "guard").acquire()
+    assert not runtime_cleanup.clean_up(config)
+    assert nft_commands == []
+    assert config.run_dir.exists()

@@ -1,0 +1,82 @@
+"""Tests that ``hasys site move`` stops nothing before the replicas are in sync and ends a futile outage early."""
+
+from __future__ import annotations
+
+import math
+from typing import cast
+
+import pytest
+
+from hasys.cli.session import ClusterClient
+from hasys.model.errors import Refused
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows import site_switchover
+from tests.proofs import proves
+from tests.unit.cli import virtual_time
+
+pytestmark = proves("A25")
+REPLICA_BEHIND = "db: dr1: its replica is behind"
+
+
+class FakeLeader:
+    """A leader whose replica on dr1 is in sync from ``in_sync_at`` on, unless stopping the group leaves it behind."""
+
+    def __init__(self, in_sync_at: float, *, stop_leaves_it_behind: bool = False) -> None:
+        self.operations: list[tuple[str, str, float]] = []
+        self._in_sync_at, self._behind_after_stop = in_sync_at, stop_leaves_it_behind
+        self._primary_site, self._phase = "", "Running"
+
+    async def status(self) -> api.StatusResponse:
+        return api.StatusResponse(
+            cluster=api.ClusterView(quorum=True, home=self._primary_site),
+            nodes=[api.NodeView(name="n1", state="Ready"), api.NodeView(name="dr1", state="Ready", site="busan")],
+            groups=[
+                api.GroupView(name="db", phase=self._phase),
+                api.GroupView(name="halted", phase="Stopped", paused=True),
+            ],
+        )
+
+    async def create_operation(self, spec: pb.OperationSpec) -> None:
+        self.operations.append((pb.OperationSpec.Type.Name(spec.type), spec.group, virtual_time.now()))
+        self._phase = "Stopped" if spec.type == pb.OperationSpec.Stop else "Running"
+
+    async def move_site(self, _to: str, *, plan: bool = False, prepare: bool = False) -> api.MoveSiteResponse:
+        if plan:
+            return api.MoveSiteResponse(destinations={"db": "dr1"})
+        if prepare:
+            return api.MoveSiteResponse(waits=[REPLICA_BEHIND] if virtual_time.now() < self._in_sync_at else [])
+        if self._behind_after_stop:
+            return api.MoveSiteResponse(waits=[REPLICA_BEHIND])
+        self._primary_site, self._phase = "busan", "Running"
+        return api.MoveSiteResponse()
+
+
+def run_site_move(leader: FakeLeader) -> None:
+    async def run() -> None:
+        cluster = cast(ClusterClient, leader)
+        await site_switchover._execute_move(
+            cluster, await site_switchover._plan_move(cluster, "busan"), site_switchover.STOP_TIMEOUT_SECONDS, 300.0
+        )
+
+    virtual_time.run(run())
+
+
+def test_running_groups_stop_only_after_their_replicas_are_in_sync() -> None:
+    leader = FakeLeader(in_sync_at=7.0)
+    run_site_move(leader)
+    assert leader.operations == [("Stop", "db", pytest.approx(7.1, abs=0.2))]
+
+
+def test_nothing_is_stopped_if_a_replica_never_gets_in_sync() -> None:
+    leader = FakeLeader(in_sync_at=math.inf)
+    with pytest.raises(Refused, match=f"nothing was stopped: {REPLICA_BEHIND}"):
+        run_site_move(leader)
+    assert leader.operations == []
+
+
+def test_groups_restart_before_stop_timeout_when_stop_leaves_replica_behind() -> None:
+    leader = FakeLeader(in_sync_at=0.0, stop_leaves_it_behind=True)
+    with pytest.raises(Refused, match="start again where they were"):
+        run_site_move(leader)
+    assert leader.operations == [("Stop", "db", 0.0), ("Start", "db", pytest.approx(10.0, abs=0.5))]

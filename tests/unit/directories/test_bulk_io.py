@@ -1,0 +1,196 @@
+"""Test that bulk operations on small files have the same result as the individual steps."""
+
+from __future__ import annotations
+
+import os
+import random
+import struct
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hasys.directories import native
+from hasys.directories.fs.tree import ID_XATTR, Tree
+from hasys.directories.protocol import object_diff
+from hasys.directories.protocol.changes import ROOT, Attributes, Created, Written
+from hasys.directories.protocol.interfaces import SMALL_FILE_BYTES, ApplyError, DigestDepth, ObjectState
+from hasys.directories.storage.object_store import DiskStore
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the marks of objects need root")
+FIRST_ID, SECOND_ID = b"1" * 16, b"2" * 16
+FILE_STATE = ObjectState(FIRST_ID, 0o100750, Attributes(0o750, 7, 8, 3, 5, 1_000_000_001), xattrs=((b"user.a", b"x"),))
+
+
+class InlineLoop:
+    """A fake event loop that completes every job immediately."""
+
+    def run_in_thread(self, job: Callable[[], Any], on_done: Callable[[Any], None]) -> None:
+        on_done(job())
+
+    def fsync(self, fd: int, data_only: bool, on_done: Callable[[str], None]) -> None:
+        on_done("")
+
+
+@pytest.fixture(params=["fast", "python"])
+def disk(tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> DiskStore:
+    """Return an object store, once with the native fast path and once in pure Python."""
+    if request.param == "python":
+        monkeypatch.setattr(native, "DISABLED_REASON", "left out")
+    elif native.DISABLED_REASON:
+        pytest.skip(native.DISABLED_REASON)
+    return DiskStore(Tree(os.open(tmp_path, os.O_RDONLY)), InlineLoop())
+
+
+def test_bulk_created_file_equals_one_created_step_by_step(disk: DiskStore, tmp_path: Path) -> None:
+    assert disk.create_file(ROOT, b"quick", FILE_STATE, b"abc")
+    stepwise_state = ObjectState(
+        SECOND_ID, *(getattr(FILE_STATE, name) for name in ("mode", "attributes", "device", "target", "tags"))
+    )
+    disk.apply(object_diff.creation_change(ROOT, b"slow", stepwise_state))
+    disk.apply(Written(SECOND_ID, 0, b"abc", 1_000_000_001))
+    disk.forget(SECOND_ID)
+    bulk_entry, stepwise_entry = disk.entries(ROOT, [b"quick", b"slow"], DigestDepth.DATA)
+    assert (bulk_entry.id, stepwise_entry.id) == (FIRST_ID, SECOND_ID)
+    assert bulk_entry.digest == stepwise_entry.digest
+    assert disk.read_small_file(ROOT, bulk_entry) == (read_state(disk, b"quick", FIRST_ID), b"abc")
+    assert (tmp_path / "quick").read_bytes() == b"abc"
+
+
+def read_state(disk: DiskStore, name: bytes, id: bytes) -> ObjectState:
+    """Read an object's state with the individual operations."""
+    disk.locate(id, ROOT, name)
+    state = disk.get_state(id)
+    disk.forget(id)
+    return state
+
+
+def test_digest_detects_every_difference(disk: DiskStore, tmp_path: Path) -> None:
+    assert disk.create_file(ROOT, b"f", FILE_STATE, b"abc")
+    digests = set()
+    for change in (
+        lambda: None,
+        lambda: (tmp_path / "f").write_bytes(b"abd"),
+        lambda: (tmp_path / "f").chmod(0o700),
+        lambda: os.setxattr(tmp_path / "f", "user.a", b"y"),
+        lambda: os.chown(tmp_path / "f", 9, 8),
+        lambda: os.utime(tmp_path / "f", ns=(5, 6)),
+    ):
+        change()
+        digests.add(disk.entries(ROOT, [b"f"], DigestDepth.DATA)[0].digest)
+    assert len(digests) == 6
+
+
+def test_links_and_directories_have_digests(disk: DiskStore, tmp_path: Path) -> None:
+    (tmp_path / "link").symlink_to("there")
+    (tmp_path / "folder").mkdir()
+    os.mkfifo(tmp_path / "pipe")
+    entries = disk.entries(ROOT, None, DigestDepth.ATTRIBUTES)
+    assert {entry.name for entry in entries} == {b"link", b"folder", b"pipe"}  # The replica's own files are not listed.
+    for entry in entries:
+        assert entry.digest == object_diff.digest(read_state(disk, entry.name, entry.id)), entry
+    assert disk.list_names(ROOT, directories_only=True) == [b"folder"]
+
+
+def test_create_file_leaves_an_existing_name_unchanged(disk: DiskStore, tmp_path: Path) -> None:
+    (tmp_path / "f").write_bytes(b"mine")
+    assert not disk.create_file(ROOT, b"f", FILE_STATE, b"abc")
+    assert (tmp_path / "f").read_bytes() == b"mine"
+
+
+def test_failed_create_leaves_no_file(disk: DiskStore, tmp_path: Path) -> None:
+    invalid = ObjectState(FIRST_ID, 0o100644, Attributes(0o644, 0, 0, 3, 5, 5), xattrs=((b"nobody.knows", b"x"),))
+    with pytest.raises(ApplyError):
+        disk.create_file(ROOT, b"f", invalid, b"abc")
+    assert not (tmp_path / "f").exists()
+
+
+def test_default_acl_of_directory_is_not_inherited(disk: DiskStore, tmp_path: Path) -> None:
+    """The file's state already includes the ACL if the file inherited one on the primary."""
+    entries = ((1, 7, -1), (2, 7, 1000), (4, 5, -1), (16, 7, -1), (32, 0, -1))  # Owner, a user, group, mask, others.
+    os.setxattr(
+        tmp_path, "system.posix_acl_default", struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *e) for e in entries)
+    )
+    assert disk.create_file(ROOT, b"f", FILE_STATE, b"abc")
+    assert read_state(disk, b"f", FIRST_ID).xattrs == FILE_STATE.xattrs
+    assert (tmp_path / "f").stat().st_mode == FILE_STATE.mode
+
+
+def test_holes_are_preserved(disk: DiskStore, tmp_path: Path) -> None:
+    size = SMALL_FILE_BYTES
+    assert disk.create_file(
+        ROOT, b"f", ObjectState(FIRST_ID, 0o100644, Attributes(0o644, 0, 0, size, 5, 5)), bytes(size)
+    )
+    assert ((tmp_path / "f").stat().st_size, (tmp_path / "f").stat().st_blocks < 16) == (size, True)
+    disk.apply(Created(ROOT, b"g", SECOND_ID, 0o100644, 0, 0, 5))
+    disk.apply(Written(SECOND_ID, 50 << 30, b"end", 5))
+    assert disk.seek_data(SECOND_ID, 0) >= (50 << 30) - (1 << 16)
+    assert disk.seek_data(SECOND_ID, 51 << 30) == 51 << 30
+
+
+def test_read_small_file_returns_none_for_grown_removed_or_replaced_file(disk: DiskStore, tmp_path: Path) -> None:
+    assert disk.create_file(ROOT, b"f", FILE_STATE, b"abc")
+    (entry,) = disk.entries(ROOT)
+    os.truncate(tmp_path / "f", SMALL_FILE_BYTES + 1)
+    assert disk.read_small_file(ROOT, entry) is None
+    (tmp_path / "f").unlink()
+    assert disk.read_small_file(ROOT, entry) is None
+    assert disk.create_file(ROOT, b"f", ObjectState(SECOND_ID, 0o100644, Attributes(0o644, 0, 0, 0, 5, 5)), b"")
+    assert disk.read_small_file(ROOT, entry) is None
+
+
+def create_random_files(directory: Path, rng: random.Random) -> None:
+    """Create files of all types, some with unusual attributes."""
+    for number in range(70):
+        path = directory / str(number)
+        kind = rng.randrange(9)
+        if kind == 0:
+            path.mkdir()
+        elif kind == 1:
+            path.symlink_to("there")
+        elif kind == 2:
+            os.mkfifo(path)
+        else:
+            path.write_bytes(
+                rng.randbytes(rng.choice((0, 1, 127, 128, 129, 5000, SMALL_FILE_BYTES, SMALL_FILE_BYTES + 1)))
+            )
+        if kind not in (1, 2) and rng.random() < 0.3:
+            os.setxattr(path, rng.choice(("user.a", ID_XATTR)), rng.randbytes(rng.choice((0, 24, 30))))
+        os.chown(path, rng.randrange(9), rng.randrange(9), follow_symlinks=False)
+        times = rng.choice((-5, 0, 1_700_000_000_123_456_789, 9_000_000_000_000_000_000))
+        os.utime(path, ns=(5, times), follow_symlinks=False)
+
+
+@pytest.mark.skipif(bool(native.DISABLED_REASON), reason=native.DISABLED_REASON)
+@pytest.mark.parametrize("depth", [DigestDepth.ATTRIBUTES, DigestDepth.DATA])
+def test_native_and_python_paths_return_the_same_entries(
+    depth: DigestDepth, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Both must also adopt the same files that were restored from a backup."""
+    create_random_files(tmp_path, random.Random(5))
+    disk = DiskStore(Tree(os.open(tmp_path, os.O_RDONLY)), InlineLoop())
+    with monkeypatch.context() as python:
+        python.setattr(native, "DISABLED_REASON", "left out")
+        first = disk.entries(ROOT, None, depth)
+    assert disk.entries(ROOT, None, depth) == first
+    assert [disk.read_small_file(ROOT, entry) for entry in first if entry.size <= SMALL_FILE_BYTES]
+    adoptable = {
+        entry.name: (b"%016d" % position, entry.digest if position % 3 else b"another.")
+        for position, entry in enumerate(first)
+    }
+    adopted = []
+    for disabled_reason in ("", "left out"):
+        monkeypatch.setattr(native, "DISABLED_REASON", disabled_reason)
+        for entry in first:
+            os.removexattr(tmp_path / os.fsdecode(entry.name), ID_XATTR, follow_symlinks=False)
+        adopted.append(
+            [
+                entry.id if entry.id == adoptable[entry.name][0] else b""
+                for entry in disk.entries(ROOT, [entry.name for entry in first], DigestDepth.ATTRIBUTES, adoptable)
+            ]
+        )
+    assert adopted[0] == adopted[1]
+    assert depth == DigestDepth.DATA or adopted[0] == [
+        id if position % 3 else b"" for position, (id, _) in enumerate(adoptable.values())
+    ]

@@ -1,0 +1,43 @@
+"""Test that a replica that cannot be opened is released, so that its disk can be unmounted and a retry finds it
+unlocked.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from hasys.directories import control_protocol
+from hasys.directories.storage.local_replica import OpenReplica
+from hasys.directories.storage.metadata_file import MetadataFile
+from hasys.directories.storage.metadata_writer import MetadataWriter
+from hasys.model.directory_replicas import CopySet, Notes
+from hasys.model.errors import Refused
+from tests.proofs import proves
+from tests.unit.directories.test_metadata_and_intent_log import ManualLoop
+
+
+@proves("D6")
+@pytest.mark.parametrize("message", ["has lost its copy", "has a copy of c/other"])
+def test_unusable_replica_is_released(tmp_path: Path, message: str) -> None:
+    data, state_dir, loop = tmp_path / "data", tmp_path / "lib", ManualLoop()
+    (data / ".hasys").mkdir(parents=True)
+    (state_dir / "directories").mkdir(parents=True)
+    if "lost" in message:
+        (state_dir / "directories" / "shop.known").touch()
+    else:
+        directory_fd = os.open(data / ".hasys", os.O_RDONLY)
+        metadata_file = MetadataFile(directory_fd, MetadataWriter(loop, pytest.fail))  # type: ignore[arg-type]
+        metadata_file.write(Notes("c/other", CopySet({"n1": "1"}, generation=1)), lambda: None)
+        loop.run()
+        metadata_file.close()
+        os.close(directory_fd)
+    directories = (control_protocol.Directory("data", str(data)),)
+    settings = control_protocol.Settings("c/shop", "shop", "n1", directories, {}, "", "", "", str(state_dir))
+    before = os.listdir("/proc/self/fd")
+    for _ in range(2):
+        with pytest.raises(Refused, match=message):
+            OpenReplica(settings, loop, tmp_path / "run", pytest.fail)  # type: ignore[arg-type]
+    assert os.listdir("/proc/self/fd") == before

@@ -1,0 +1,242 @@
+"""Test that the replica metadata and the write-intent log survive a power cut at any byte and have a single owner."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from hasys.directories.protocol.environment import Checkpoint, IntentRecord
+from hasys.directories.storage import write_intent_log
+from hasys.directories.storage.metadata_file import MetadataFile
+from hasys.directories.storage.metadata_writer import MetadataWriter
+from hasys.directories.storage.write_intent_log import IntentLogFile
+from hasys.linux.fuse.event_loop import EventLoop
+from hasys.model.directory_replicas import CopySet, Notes
+from hasys.model.errors import Refused
+
+A, B, C = (Checkpoint(name, bytes(15) + name) for name in (b"a", b"b", b"c"))
+FILE_RECORD = IntentRecord(b"f" * 16, (b"d" * 16, b"e" * 16), 3, 1 << 40, hard_linked=True, name=b"f")
+DIRECTORY_RECORD = IntentRecord(b"d" * 16)
+
+
+class ManualLoop:
+    """A fake event loop whose background jobs run only when the test calls :meth:`run`."""
+
+    def __init__(self) -> None:
+        self.pending: list[Callable[[], None]] = []
+
+    def run_in_thread(self, job: Callable[[], object], on_done: Callable[[object], None]) -> None:
+        self.pending.append(lambda: on_done(job()))
+
+    def run(self) -> None:
+        while self.pending:
+            self.pending.pop(0)()
+
+
+@pytest.fixture
+def directory_fd(tmp_path: Path) -> Iterator[int]:
+    fd = os.open(tmp_path, os.O_RDONLY)
+    yield fd
+    os.close(fd)
+
+
+@pytest.fixture
+def loop() -> ManualLoop:
+    return ManualLoop()
+
+
+def make_writer(loop: object) -> MetadataWriter:
+    def on_failure(reason: str) -> None:
+        raise AssertionError(reason)
+
+    assert isinstance(loop, ManualLoop | EventLoop)
+    return MetadataWriter(loop, on_failure)  # type: ignore[arg-type]
+
+
+def test_metadata_is_read_back_and_torn_write_leaves_previous_version(
+    directory_fd: int, loop: ManualLoop, tmp_path: Path
+) -> None:
+    first, second = Notes("x", CopySet({"n1": "1"}, generation=1)), Notes("x", CopySet({"n1": "1"}, generation=2))
+    metadata_file = MetadataFile(directory_fd, make_writer(loop))
+    assert not metadata_file.initialized
+    confirmed: list[int] = []
+    metadata_file.write(first, lambda: confirmed.append(1))
+    assert not confirmed
+    loop.run()
+    metadata_file.write(second, lambda: confirmed.append(2))
+    loop.run()
+    assert confirmed == [1, 2]
+    metadata_file.close()
+
+    reopened = MetadataFile(directory_fd, make_writer(loop))
+    assert (reopened.initialized, reopened.metadata) == (True, second)
+    reopened.close()
+    content = bytearray((tmp_path / "notes").read_bytes())
+    content[40] ^= 1  # The second version is stored in the first slot.
+    (tmp_path / "notes").write_bytes(content)
+    reopened = MetadataFile(directory_fd, make_writer(loop))
+    assert reopened.metadata == first
+    reopened.close()
+
+
+def test_only_one_process_can_open_the_replica(directory_fd: int, loop: ManualLoop) -> None:
+    metadata_file = MetadataFile(directory_fd, make_writer(loop))
+    with pytest.raises(Refused, match="another process"):
+        MetadataFile(directory_fd, make_writer(loop))
+    metadata_file.close()
+
+
+def test_no_write_is_confirmed_after_a_disk_failure(directory_fd: int, loop: ManualLoop) -> None:
+    events: list[str] = []
+    metadata_file = MetadataFile(directory_fd, MetadataWriter(loop, events.append))  # type: ignore[arg-type]
+    metadata_file.close()
+    metadata_file.write(Notes("x"), lambda: events.append("written"))
+    metadata_file.write(Notes("x"), lambda: events.append("written"))
+    loop.run()
+    assert len(events) == 1
+    assert "cannot be written" in events[0]
+
+
+def make_filled_log(folder: int, loop: ManualLoop) -> IntentLogFile:
+    log = IntentLogFile(folder, make_writer(loop))
+    for checkpoint, records in ((A, [DIRECTORY_RECORD]), (B, [FILE_RECORD]), (C, [DIRECTORY_RECORD])):
+        log.open(checkpoint)
+        log.add(records, lambda: None)
+        if checkpoint is not C:
+            log.mark_durable(checkpoint.name, lambda: None)
+    loop.run()
+    return log
+
+
+def test_log_returns_the_records_since_each_checkpoint(directory_fd: int, loop: ManualLoop) -> None:
+    make_filled_log(directory_fd, loop).close()
+    log = IntentLogFile(directory_fd, make_writer(loop))
+    assert log.durable_checkpoints() == [A, B]
+    assert set(log.records_since(b"a")) == {DIRECTORY_RECORD, FILE_RECORD}
+    assert list(log.records_since(b"c")) == [DIRECTORY_RECORD]
+    log.merge(b"b")
+    assert (log.durable_checkpoints(), set(log.records_since(b"a"))) == ([A], {DIRECTORY_RECORD, FILE_RECORD})
+    log.drop_before(b"c")
+    assert (log.durable_checkpoints(), set(log.records_since(b"a"))) == ([], set())
+    loop.run()
+    log.close()
+    log = IntentLogFile(directory_fd, make_writer(loop))
+    assert list(log.records_since(b"c")) == [DIRECTORY_RECORD]
+    log.clear(lambda: None)
+    loop.run()
+    assert not list(log.records_since(b"c"))
+    log.close()
+
+
+def test_records_are_confirmed_in_order_once_durable(directory_fd: int, loop: ManualLoop) -> None:
+    log = IntentLogFile(directory_fd, make_writer(loop))
+    confirmed: list[int] = []
+    log.add([DIRECTORY_RECORD], lambda: confirmed.append(0))
+    assert confirmed == [0]  # There is no segment to record it in.
+    log.open(A)
+    for number in (1, 2, 3):
+        log.add([DIRECTORY_RECORD], lambda number=number: confirmed.append(number))  # type: ignore[misc]
+    assert confirmed == [0]
+    assert len(loop.pending) == 1  # One sync covers the first record, and another covers all the rest.
+    loop.run()
+    assert confirmed == [0, 1, 2, 3]
+    log.close()
+
+
+def test_power_cut_at_any_byte_loses_only_unconfirmed_records(
+    directory_fd: int, loop: ManualLoop, tmp_path: Path
+) -> None:
+    log = make_filled_log(directory_fd, loop)
+    before = log._end
+    log.add([FILE_RECORD], lambda: None)
+    loop.run()
+    after = log._end
+    log.close()
+    content = (tmp_path / "lists").read_bytes()
+    for offset in range(before, after):
+        (tmp_path / "lists").write_bytes(content[:offset] + bytes(len(content) - offset))
+        log = IntentLogFile(directory_fd, make_writer(loop))
+        assert (log.durable_checkpoints(), list(log.records_since(b"c"))) == ([A, B], [DIRECTORY_RECORD])
+        log.mark_durable(b"c", lambda: None)
+        loop.run()
+        log.close()
+        log = IntentLogFile(directory_fd, make_writer(loop))
+        assert log.durable_checkpoints() == [A, B, C]
+        log.close()
+
+
+def test_log_file_stays_small_over_time(
+    directory_fd: int, loop: ManualLoop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(write_intent_log, "PREALLOCATE_BYTES", 4096)
+    log = make_filled_log(directory_fd, loop)
+    confirmed: list[int] = []
+    for number in range(300):
+        log.add([IntentRecord(number.to_bytes(16, "big"))], lambda number=number: confirmed.append(number))  # type: ignore[misc]
+        if number % 10 == 0:
+            log.open(Checkpoint(b"%d" % number, bytes(16)))
+            log.mark_durable(b"%d" % number, lambda: None)
+            log.drop_before(b"%d" % number)
+            loop.run()
+    loop.run()
+    assert confirmed == list(range(300))
+    last = set(log.records_since(b"290"))
+    log.close()
+    assert (tmp_path / "lists").stat().st_size < 4 * 4096
+    log = IntentLogFile(directory_fd, make_writer(loop))
+    assert set(log.records_since(b"290")) == last == {IntentRecord(n.to_bytes(16, "big")) for n in range(291, 300)}
+    log.close()
+
+
+def test_log_uses_its_preallocated_space_on_a_full_disk(
+    directory_fd: int, loop: ManualLoop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(write_intent_log, "PREALLOCATE_BYTES", 4096)
+    log = make_filled_log(directory_fd, loop)
+    write, full_size = os.pwrite, (tmp_path / "lists").stat().st_size
+
+    def pwrite(fd: int, data: bytes | memoryview, offset: int) -> int:
+        """Write only the part that fits into the current size of the file."""
+        rest = memoryview(data)[: max(0, os.fstat(fd).st_size - offset)]
+        if not rest:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return write(fd, rest, offset)
+
+    monkeypatch.setattr(os, "pwrite", pwrite)
+    confirmed: list[int] = []
+    log._size = 1 << 20  # This makes the file due for a rewrite.
+    for number in range(20):
+        log.add([IntentRecord(number.to_bytes(16, "big"))], lambda number=number: confirmed.append(number))  # type: ignore[misc]
+        loop.run()
+    log.close()
+    assert confirmed == list(range(20))
+    assert (tmp_path / "lists").stat().st_size == full_size
+    assert os.listdir(tmp_path) == ["lists"]
+    log = IntentLogFile(directory_fd, make_writer(loop))
+    assert set(log.records_since(b"c")) == {DIRECTORY_RECORD, *(IntentRecord(n.to_bytes(16, "big")) for n in range(20))}
+    log.close()
+
+
+def test_partly_written_record_on_a_full_disk_is_not_confirmed(
+    directory_fd: int, monkeypatch: pytest.MonkeyPatch, loop: ManualLoop
+) -> None:
+    events: list[str] = []
+    log = IntentLogFile(directory_fd, MetadataWriter(loop, events.append))  # type: ignore[arg-type]
+    log.open(A)
+    loop.run()
+    write_sizes = iter((5,))
+
+    def pwrite(fd: int, data: bytes | memoryview, offset: int) -> int:
+        if (written := next(write_sizes, 0)) == 0:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return written
+
+    monkeypatch.setattr(os, "pwrite", pwrite)
+    log.add([FILE_RECORD], lambda: events.append("answered"))
+    loop.run()
+    assert events == ["No space left on device: the notes of the copy cannot be written"]
+    log.close()

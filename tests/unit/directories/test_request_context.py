@@ -1,0 +1,31 @@
+"""Test changes to a file between the arrival of a request and the moment when it may run."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+from hasys.directories.fs.request_context import RequestContext
+from hasys.directories.fs.tree import FILE, Node
+from hasys.directories.protocol.changes import Attributes, AttributesChanged
+from tests.proofs import proves
+
+ID = b"i" * 16
+
+
+@proves("D4")
+def test_change_to_a_file_removed_meanwhile_is_not_replicated() -> None:
+    node, replicated, waiting = Node(5, FILE, None, b"f", None), [], []
+    disk: Any = SimpleNamespace(tree=SimpleNamespace(nodes={}, ids={ID: node}))
+    replicator: Any = SimpleNamespace(
+        before_change=lambda touched, proceed: waiting.append(proceed),
+        after_change=lambda changes, on_done: replicated.append(tuple(changes)),
+    )
+    change = AttributesChanged(ID, Attributes(mode=0o600))
+    context = RequestContext(disk, replicator, SimpleNamespace(), lambda reason: False)  # type: ignore[arg-type]
+    for _ in range(2):
+        context.run_change(1, replicator, (), lambda: ((change,), b""))
+    waiting[0]()
+    node.name = None
+    waiting[1]()
+    assert replicated == [(change,), ()]

@@ -1,0 +1,154 @@
+"""Test that a node does not start a group by its ownership token while a clone or its peer may be running it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+
+import pytest
+
+from hasys.guard.clone_detection import AddressClaim
+from hasys.guard.plan_entries import Address
+from hasys.guard.state_file import AgentProcess, PersistentState
+from hasys.lease.holder import ISOLATION_TTLS
+from tests.proofs import proves
+from tests.unit.guard.fakes import TIMING, GuardHarness
+from tests.unit.guard.test_ownership_tokens import IP, PLAN, DeferredWriter, TokenHarness
+
+OWN, PEER, OTHER_MAC = "10.77.0.1", "10.77.0.2", "02:00:00:00:00:09"
+WAIT_SECONDS = (ISOLATION_TTLS + 1) * TIMING.ttl
+
+
+class FakeProber:
+    """A network in which one other machine answers for the addresses in ``answered``."""
+
+    def __init__(self, answered: Collection[str]) -> None:
+        self.answered = answered
+        self.probes = 0
+
+    def interfaces_of(self, addresses: Collection[str]) -> Mapping[str, str]:
+        return dict.fromkeys(addresses, "eth0")
+
+    def exchange(self, targets: Collection[Address]) -> list[AddressClaim]:
+        self.probes += 1
+        return [AddressClaim(target.address, OTHER_MAC) for target in targets if target.address in self.answered]
+
+
+class BootedNode(TokenHarness):
+    """A node that has just booted and whose agent has planned the group."""
+
+    def __init__(self, *answered: str, token: bool = True, policy: str = "safe") -> None:
+        self.disk, self.prober = DeferredWriter(), FakeProber(answered)
+        state, tokens = PersistentState(agent=AgentProcess(7, 99, "/cg/agent")), {"web": PLAN.epoch} if token else {}
+        GuardHarness.__init__(self, state, disk=self.disk, tokens=tokens, policy=policy)
+        self.guard.deps.prober, self.guard.deps.peer_addresses = self.prober, {OWN: PEER}
+        self.guard.start()
+        self.guard.agent_connected = True
+        self.advance_isolated(1.0)
+        self.guard.plan(PLAN)
+
+    @property
+    def is_serving(self) -> bool:
+        return "web" in self.address_filter.held
+
+
+@proves("S1a")
+@pytest.mark.parametrize("policy", ["safe", "alone-allowed"])
+@pytest.mark.parametrize("address", [OWN, IP.address])
+def test_group_waits_until_duplicate_machine_is_gone(address: str, policy: str) -> None:
+    node = BootedNode(address, policy=policy)
+    node.advance_isolated(3 * WAIT_SECONDS)
+    assert not node.is_serving
+    assert f"{OTHER_MAC} answers for {address}" in node.guard.health().message
+    node.prober.answered = ()
+    node.advance_isolated(WAIT_SECONDS)
+    assert node.is_serving
+    assert node.guard.health().armed
+
+
+@proves("S1a")
+def test_clone_starts_nothing_when_it_receives_grants_for_original() -> None:
+    node = BootedNode(OWN)
+    node.advance(WAIT_SECONDS, web=(PLAN.epoch, PLAN.version))
+    assert not node.is_serving
+
+
+@proves("S1a")
+def test_clone_never_confirms_a_grant() -> None:
+    """Without a confirmation, no leader trusts the clone's reports."""
+    node = BootedNode(OWN)
+    node.advance(WAIT_SECONDS, web=(PLAN.epoch, PLAN.version))
+    node.advance_isolated(2 * TIMING.ttl)
+    node.advance(WAIT_SECONDS)
+    assert {(k.confirmed, k.released, k.retained) for k in node.sockets.sent} == {(None, (), (("web", PLAN.epoch),))}
+
+
+def test_clone_follows_leader_instead_of_token_once_original_is_gone() -> None:
+    node = BootedNode(OWN)
+    node.advance(WAIT_SECONDS)
+    node.prober.answered = ()
+    for _ in range(round(2 * WAIT_SECONDS / 0.02)):
+        node.advance(0.02)
+        assert not node.is_serving
+    assert node.sockets.sent[-1].confirmed is not None
+
+
+@pytest.mark.parametrize("answered", [(), (PEER,), (OWN, PEER, IP.address)], ids=["silence", "peer", "proxy ARP"])
+def test_node_without_duplicate_starts_normally_and_stops_probing(answered: tuple[str, ...]) -> None:
+    node = BootedNode(*answered)
+    node.advance_isolated(WAIT_SECONDS - 1.0)
+    assert node.is_serving
+    probes = node.prober.probes
+    node.advance_isolated(WAIT_SECONDS)
+    assert node.prober.probes == probes
+
+
+def test_grant_starts_group_even_when_foreign_machine_has_its_address() -> None:
+    node = BootedNode(IP.address)
+    node.advance(1.0, web=(PLAN.epoch, PLAN.version))
+    assert node.is_serving
+
+
+def test_failover_target_neither_probes_nor_waits() -> None:
+    node = BootedNode(OWN, IP.address, token=False)
+    node.grant(web=(PLAN.epoch, PLAN.version))
+    assert (node.is_serving, node.prober.probes) == (True, 0)
+
+
+def test_operator_override_starts_group_despite_duplicate() -> None:
+    node = BootedNode(OWN)
+    node.advance_isolated(WAIT_SECONDS)
+    epoch = node.guard.start_override("web", PLAN.epoch + 1, "the other machine is a printer")
+    node.guard.plan(replace(PLAN, epoch=epoch))
+    node.advance_isolated(WAIT_SECONDS)
+    assert node.is_serving
+
+
+def test_node_accepts_grants_when_own_address_cannot_be_probed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(FakeProber, "interfaces_of", lambda self, addresses: {})
+    node = BootedNode()
+    node.advance(1.0, web=(PLAN.epoch, PLAN.version))
+    assert node.is_serving
+
+
+@proves("S1a")
+def test_clone_confirms_no_grant_when_its_link_comes_up_late() -> None:
+    node = BootedNode()  # The address is configured, but the link carries nothing yet.
+    node.prober.answered = (OWN,)
+    node.advance(WAIT_SECONDS, web=(PLAN.epoch, PLAN.version))
+    assert not node.is_serving
+    assert node.sockets.sent[-1].confirmed is None
+
+
+@proves("S1a")
+def test_group_planned_late_waits_for_probe_of_its_address(monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr("hasys.guard.core.Guard.plan", lambda self, plan: "pending")
+        node = BootedNode(IP.address)
+    node.advance_isolated(WAIT_SECONDS)
+    node.guard.plan(PLAN)
+    node.advance_isolated(WAIT_SECONDS)
+    assert not node.is_serving
+    node.prober.answered = ()
+    node.advance_isolated(WAIT_SECONDS)
+    assert node.is_serving

@@ -1,0 +1,71 @@
+"""Tests that the web UI shows no outdated report as current and no group name that the user may not see."""
+
+from __future__ import annotations
+
+import pytest
+
+from hasys.api.client.status_stream import StatusMerger
+from hasys.manager.cluster_state import ClusterState, SentState
+from hasys.manager.outages.probe import merge_responses
+from hasys.manager.outages.tracker import OutageTracker
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as objects
+from tests.unit.manager.event_builders import T0, event
+from tests.unit.manager.statuses import with_majority, without_majority
+
+
+def _add_objects(cluster_state: ClusterState, *stored: objects.Object) -> None:
+    cluster_state.apply_changes(api.Change(type=api.WatchResponse.ADDED, object=item) for item in stored)
+
+
+def test_outage_start_is_time_of_stop_and_not_of_assignment() -> None:
+    cluster_state, tracker = ClusterState(), OutageTracker(0.0, T0)
+    for second in range(200):
+        tracker.observe(with_majority() if second <= 100 else without_majority("n2"), second)
+    cluster_state.apply_status(merge_responses(tracker.recent_responses()), tracker.change_times())
+    assert cluster_state.groups()[0].since.ToSeconds() == T0 + 100
+
+    failed = objects.Group(metadata=objects.Metadata(name="web"), status=objects.GroupStatus(phase="Failed"))
+    failed.status.phase_since.FromSeconds(T0 + 7)
+    _add_objects(cluster_state, objects.Object(group=failed))
+    cluster_state.apply_status(with_majority(phase="Failed"), {"web": (T0 + 500) * 10**6})  # The manager started later.
+    assert cluster_state.groups()[0].since.ToSeconds() == T0 + 7
+
+
+def test_lost_node_has_no_metrics() -> None:
+    merger, ready = StatusMerger(), api.StatusResponse(nodes=[api.NodeView(name="n1", state="Ready")])
+    ready.figures["n1"].traffic["eth0"].sent = 1
+    assert merger.merge(ready).nodes[0].HasField("figures")
+    lost = api.StatusResponse(changes=True, nodes=[api.NodeView(name="n1", state="Lost")])
+    assert not merger.merge(lost).nodes[0].HasField("figures")
+
+
+@pytest.mark.parametrize("state", ["Lost", "NotReady"])
+def test_old_primary_is_not_shown_as_primary_after_failover(state: str) -> None:
+    database = objects.Object()
+    database.postgresql.metadata.name, database.postgresql.metadata.group = "pg", "web"
+    for node in ("n1", "n2"):
+        database.postgresql.status.copies[node].state = "Primary"
+    status = with_majority(node="n2")
+    status.nodes.add(name="n1", state=state)
+    status.groups[0].resources.add(kind="PostgreSQL", name="pg", node="n2")
+    cluster_state = ClusterState()
+    _add_objects(cluster_state, database)
+    cluster_state.apply_status(status)
+    assert dict(cluster_state.groups()[0].replication) == {"pg/n1": "Unknown", "pg/n2": "Primary"}
+
+
+def test_live_update_does_not_name_hidden_group() -> None:
+    status = with_majority()
+    status.groups.add(name="payroll").resources.add(name="salaries")
+    status.nodes[0].message = "salaries of payroll does not stop"
+    status.nodes[0].figures.monitors.add(group="payroll")
+    cluster_state = ClusterState()
+    cluster_state.apply_status(status)
+    events = [event(1, "NodeDrained", cause="for payroll"), event(2, "OperationFailed", cause="payroll stays on n1")]
+    _add_objects(cluster_state, *(objects.Object(event=item) for item in events))
+    update = cluster_state.changes_since(SentState(), lambda group: group.view.name == "web")
+    assert update is not None
+    assert [item.reason for item in update.events] == ["NodeDrained"]
+    assert "payroll" not in str(update)
+    assert "salaries" not in str(update)

@@ -1,0 +1,145 @@
+"""Tests for the live update stream to a user's browser: the full state first, then only the changes."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+from starlette.websockets import WebSocket
+
+from hasys.api.schema.access import Permissions, Role
+from hasys.manager.auth.accounts import User
+from hasys.manager.cluster_state import ClusterState
+from hasys.manager.clusters import ClusterRegistry
+from hasys.manager.live_updates import STALE_SECONDS, stream_updates
+from hasys.manager.routes import SESSION_COOKIE, Routes
+from hasys.manager.rpc_dispatch import Requester
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.v1 import api_pb2 as api
+from tests.proofs import proves
+
+pytestmark = pytest.mark.anyio
+REQUESTER = Requester("192.0.2.1", user=User("kim"))
+
+
+@dataclass
+class FakeCluster:
+    id: str
+    contact_age: float | None = 0.0
+    error: str = ""
+    role: Role = Role.VIEWER
+    state: ClusterState = field(default_factory=ClusterState)
+
+    @property
+    def name(self) -> str:
+        return self.id
+
+    def rights(self, user: User) -> Permissions:
+        return Permissions(self.role)
+
+
+class FakeClusters(list[FakeCluster]):
+    """A list of clusters that signals a change before each message, so that the stream never waits."""
+
+    now = 100.0
+
+    def subscribe(self, changed: object) -> object:
+        changed.set()  # type: ignore[attr-defined]
+        return lambda: None
+
+
+@pytest.fixture
+def clusters() -> FakeClusters:
+    result = FakeClusters([FakeCluster("a"), FakeCluster("b")])
+    for cluster in result:
+        cluster.state.apply_status(api.StatusResponse(groups=[api.GroupView(name="web")]))
+    return result
+
+
+def cluster_ids(message: pb.Live) -> list[str]:
+    return [cluster.id for cluster in message.clusters]
+
+
+async def test_update_includes_only_changed_clusters(clusters: FakeClusters) -> None:
+    stream = stream_updates(cast("Clusters", clusters), REQUESTER, lambda: clusters.now)
+    assert cluster_ids(await anext(stream)) == ["a", "b"]
+    assert cluster_ids(await anext(stream)) == []
+    clusters[1].state.apply_status(api.StatusResponse(groups=[api.GroupView(name="web", active="n2")]))
+    second = await anext(stream)
+    assert cluster_ids(second) == ["b"]
+    assert [group.view.active for group in second.clusters[0].groups] == ["n2"]
+    await stream.aclose()
+
+
+@proves("F10")
+async def test_update_reports_joined_and_removed_nodes(clusters: FakeClusters) -> None:
+    stream = stream_updates(cast("Clusters", clusters), REQUESTER, lambda: clusters.now)
+    await anext(stream)
+    for nodes in (["n1", "n2"], ["n2"]):  # The browser never receives n1.
+        status = api.StatusResponse(
+            groups=[api.GroupView(name="web")], nodes=[api.NodeView(name=node) for node in nodes]
+        )
+        clusters[0].state.apply_status(status)
+    (left,) = (await anext(stream)).clusters
+    assert ([node.name for node in left.nodes], list(left.gone_nodes)) == (["n2"], [])
+    clusters[0].state.apply_status(
+        api.StatusResponse(groups=[api.GroupView(name="web")], nodes=[api.NodeView(name="n3")])
+    )
+    (changed,) = (await anext(stream)).clusters
+    assert ([node.name for node in changed.nodes], list(changed.gone_nodes)) == (["n3"], ["n2"])
+    await stream.aclose()
+
+
+async def test_unreachable_cluster_is_reported_once_with_last_contact_time(clusters: FakeClusters) -> None:
+    stream = stream_updates(cast("Clusters", clusters), REQUESTER, lambda: clusters.now)
+    await anext(stream)
+    clusters.now = 100.0 + STALE_SECONDS + 1
+    clusters[1].contact_age = STALE_SECONDS + 1
+    unreachable = await anext(stream)
+    assert [(cluster.id, cluster.heard.seconds) for cluster in unreachable.clusters] == [("b", 100)]
+    assert cluster_ids(await anext(stream)) == []
+    clusters[1].contact_age = 0.0
+    recovered = await anext(stream)
+    assert [(cluster.id, cluster.HasField("heard")) for cluster in recovered.clusters] == [("b", False)]
+    await stream.aclose()
+
+
+async def test_full_state_is_resent_when_user_regains_permissions(clusters: FakeClusters) -> None:
+    stream = stream_updates(cast("Clusters", clusters), REQUESTER, lambda: clusters.now)
+    await anext(stream)
+    clusters[0].role = Role.NOBODY
+    (lost,) = (await anext(stream)).clusters
+    assert (lost.id, lost.role, len(lost.groups)) == ("a", "", 0)
+    clusters[0].role = Role.OPERATOR
+    (regained,) = (await anext(stream)).clusters
+    assert (regained.role, len(regained.groups)) == ("Operator", 1)
+    await stream.aclose()
+
+
+async def test_abrupt_browser_disconnect_raises_no_error(tmp_path: Path) -> None:
+    async def authenticate(_: str) -> object:
+        return SimpleNamespace(name="kim", digest="d")
+
+    async def find(_: str) -> User:
+        return User("kim")
+
+    sent_types: list[str] = []
+
+    async def send(message: Any) -> None:
+        sent_types.append(message["type"])
+        if sent_types.count("websocket.send") == 2:
+            raise RuntimeError("Unexpected ASGI message 'websocket.send', after sending 'websocket.close'.")
+
+    async def receive() -> dict[str, str]:
+        return {"type": "websocket.connect"}
+
+    sessions: Any = SimpleNamespace(use=authenticate, look=lambda _: None)
+    accounts: Any = SimpleNamespace(find=find)
+    routes = Routes(accounts, sessions, ClusterRegistry(tmp_path, lambda: 0.0), {}, lambda: 0.0, tmp_path)
+    headers = [(b"cookie", f"{SESSION_COOKIE}=secret".encode())]
+    scope = {"type": "websocket", "path": "/api/live", "headers": headers, "client": ("192.0.2.1", 1)}
+    await routes._serve_live(WebSocket(scope, receive, send))
+    assert sent_types == ["websocket.accept", "websocket.send", "websocket.send"]

@@ -1,0 +1,72 @@
+"""Tests that the manager derives the same permissions from ``Access`` objects as the cluster does."""
+
+from __future__ import annotations
+
+import pytest
+
+from hasys.api.schema.access import Role
+from hasys.api.schema.kinds import wrap
+from hasys.manager.cluster_state import ClusterState, SentState
+from hasys.manager.v1 import manager_pb2 as manager_pb
+from hasys.model import cluster_level
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from tests.proofs import proves
+
+
+@pytest.fixture
+def cluster_state() -> ClusterState:
+    """Return a cluster with the groups ``web`` and ``db``, in which ``kim`` operates ``web``."""
+    state = ClusterState()
+    state.apply_status(api.StatusResponse(groups=[api.GroupView(name="web"), api.GroupView(name="db")]))
+    kim = pb.AccessSpec(person="kim", role=pb.Access.Operator, groups=["web"])
+    apply_objects(
+        state, pb.Cluster(metadata=pb.Metadata(name="c"), status=pb.ClusterStatus(level=cluster_level.LEVEL)),
+        *(pb.Group(metadata=pb.Metadata(name=name)) for name in ("web", "db")),
+        pb.Access(metadata=pb.Metadata(name="kim"), spec=kim),
+    )  # fmt: skip
+    return state
+
+
+def apply_objects(state: ClusterState, *messages: pb.Cluster | pb.Group | pb.Access | pb.Event) -> None:
+    state.apply_changes(api.Change(type=api.WatchResponse.MODIFIED, object=wrap(message)) for message in messages)
+
+
+@proves("F9")
+def test_user_has_only_permissions_of_own_access_object(cluster_state: ClusterState) -> None:
+    assert cluster_state.rights("kim").group_roles == {"web": Role.OPERATOR}
+    assert cluster_state.rights("park").highest_role == Role.NOBODY
+
+
+def test_every_user_is_viewer_while_cluster_level_predates_access(cluster_state: ClusterState) -> None:
+    old = pb.ClusterStatus(level=cluster_level.kind_level("Access") - 1)
+    apply_objects(cluster_state, pb.Cluster(metadata=pb.Metadata(name="c"), status=old))
+    assert (cluster_state.is_legacy, cluster_state.rights("park").global_role) == (True, Role.VIEWER)
+
+
+def test_events_without_group_need_global_access_except_node_events(cluster_state: ClusterState) -> None:
+    for number, kind in enumerate(("Access", "Node", "Group"), 1):
+        subject = pb.Key(kind=kind, name="db")
+        apply_objects(
+            cluster_state, pb.Event(metadata=pb.Metadata(name=f"e{number}"), regarding=subject, reason="NodeLost")
+        )
+
+    def visible_kinds(user: str) -> list[str]:
+        rights = cluster_state.rights(user)
+        update = cluster_state.changes_since(SentState(), lambda group: rights.can_view(group.view.name))
+        assert isinstance(update, manager_pb.ClusterNews)
+        return [event.regarding.kind for event in update.events]
+
+    assert visible_kinds("kim") == ["Node"]
+    boss = pb.AccessSpec(person="boss")
+    apply_objects(cluster_state, pb.Access(metadata=pb.Metadata(name="boss"), spec=boss))
+    assert visible_kinds("boss") == ["Access", "Node", "Group"]
+
+
+def test_directory_group_grants_permissions_and_others_are_not_forwarded(cluster_state: ClusterState) -> None:
+    operators = pb.AccessSpec(directory_group="operators", role=pb.Access.Operator, groups=["db"])
+    apply_objects(cluster_state, pb.Access(metadata=pb.Metadata(name="operators"), spec=operators))
+    directory_groups = ("canteen", "operators")
+    assert cluster_state.rights("park", directory_groups).group_roles == {"db": Role.OPERATOR}
+    assert cluster_state.rights("park", ("canteen",)).highest_role == Role.NOBODY
+    assert cluster_state.relevant_groups(directory_groups) == ["operators"]

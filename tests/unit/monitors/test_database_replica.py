@@ -1,0 +1,38 @@
+"""Tests for the check that decides whether this node's database replica may serve reads."""
+
+from __future__ import annotations
+
+import pytest
+
+from hasys.monitors.database_replica import ReplicaCheck
+from hasys.monitors.registry import with_defaults
+from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
+from hasys.v1 import monitors_pb2 as mpb
+from tests.proofs import proves
+from tests.unit.monitors.test_checks import FakeAgentState
+
+pytestmark = pytest.mark.anyio
+
+
+@proves("J4")
+@pytest.mark.parametrize(
+    ("status", "expected_error"),
+    [
+        (ReplicaStatus(ReplicaState.IN_SYNC, behind=0.1), ""),
+        (ReplicaStatus(ReplicaState.FOLLOWING, behind=10.0), ""),
+        (ReplicaStatus(ReplicaState.FOLLOWING, behind=10.1), "the copy of pg is more than 10 s behind"),
+        (ReplicaStatus(ReplicaState.PRIMARY, partner="n2"), "the copy of pg is the primary, and n2 follows"),
+        (ReplicaStatus(ReplicaState.PRIMARY), ""),
+        (ReplicaStatus(ReplicaState.BROKEN, "its disk is full"), "the copy of pg is Broken: its disk is full"),
+        (None, "this node has no copy of pg of db"),
+    ],
+)
+async def test_replica_serves_reads_when_streaming_with_low_lag(
+    status: ReplicaStatus | None, expected_error: str
+) -> None:
+    """A primary passes the check only while it has no synchronous standby."""
+    agent, lookups = FakeAgentState(), []
+    agent.copy = lambda group, name: lookups.append((group, name)) or status
+    spec = with_defaults(mpb.MonitorSpec(copy=mpb.CopyMonitor(group="db", database="pg")))
+    assert (await ReplicaCheck(spec.copy, agent).run()).error == expected_error
+    assert lookups == [("db", "pg")]

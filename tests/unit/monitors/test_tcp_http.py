@@ -1,0 +1,155 @@
+"""Tests for the TCP and HTTP checks and their name resolution. All servers run on loopback."""
+
+from __future__ import annotations
+
+import http.server
+import socket
+import ssl
+import threading
+from collections.abc import Iterator
+
+import anyio
+import pytest
+
+from hasys.monitors import http as http_check
+from hasys.monitors.http import HttpCheck
+from hasys.monitors.name_resolution import HostResolver
+from hasys.monitors.tcp import TcpCheck
+from hasys.monitors.threads import PreviousCallHung, ThreadRunner
+from hasys.v1 import monitors_pb2 as mpb
+from tests import ports
+
+pytestmark = pytest.mark.anyio
+
+
+class _Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        self.send_response(503 if self.path == "/busy" else 200)
+        self.end_headers()
+        self.wfile.write(f"all is well at {self.path}".encode())
+
+    def log_message(self, format: str, *args: object) -> None:
+        return
+
+
+@pytest.fixture
+def web_port() -> Iterator[int]:
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), _Handler) as server:
+        thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
+        thread.start()
+        yield server.server_address[1]
+        server.shutdown()
+        thread.join()
+
+
+@pytest.fixture
+def free_port() -> int:
+    return ports.free_port()
+
+
+def make_resolver(host: str = "127.0.0.1", timeout: float = 5.0) -> HostResolver:
+    return HostResolver(host, ThreadRunner(anyio.CapacityLimiter(1)), timeout)
+
+
+async def test_tcp_check_reports_open_and_closed_port(web_port: int, free_port: int) -> None:
+    assert (await TcpCheck(mpb.TcpMonitor(port=web_port), make_resolver()).run()).ok
+    closed = await TcpCheck(mpb.TcpMonitor(port=free_port), make_resolver()).run()
+    assert (closed.error, closed.detail) == (f"127.0.0.1 port {free_port} takes no connection", "Connection refused")
+
+
+async def test_tcp_check_matches_expected_response(web_port: int) -> None:
+    request = "GET / HTTP/1.0\r\n\r\n"
+    assert (await TcpCheck(mpb.TcpMonitor(port=web_port, send=request, expect="all is well"), make_resolver()).run()).ok
+    other = await TcpCheck(mpb.TcpMonitor(port=web_port, send=request, expect="nothing like it"), make_resolver()).run()
+    assert other.error == f"127.0.0.1 port {web_port} does not answer as expected"
+
+
+async def test_http_check_verifies_status_and_content(web_port: int, free_port: int) -> None:
+    async def check_error(path: str, port: int = web_port, **spec: object) -> str:
+        url = f"http://127.0.0.1:{port}{path}"
+        monitor = mpb.HttpMonitor(url=url, **spec)  # type: ignore[arg-type]
+        return (
+            await HttpCheck(monitor, make_resolver(), ThreadRunner(anyio.CapacityLimiter(4)), 5.0).run()
+        ).error.removeprefix(url)
+
+    assert await check_error("/") == ""
+    assert await check_error("/?a=b", contains="at /?a=b") == ""
+    assert await check_error("/busy") == " answers with status 503"
+    assert await check_error("/busy", statuses=[503]) == ""
+    assert await check_error("/", contains="sick") == " does not contain the expected text"
+    assert await check_error("/", free_port) == " does not answer"
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+async def test_resolution_failure_is_inconclusive_and_names_the_host(
+    monkeypatch: pytest.MonkeyPatch, hangs: bool
+) -> None:
+    finished = threading.Event()
+
+    def fail_lookup(*_: object, **__: object) -> None:
+        if hangs:
+            finished.wait(10)
+        raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
+
+    monkeypatch.setattr(socket, "getaddrinfo", fail_lookup)
+    timeout = 0.05 if hangs else 5.0
+    tcp = TcpCheck(mpb.TcpMonitor(port=1), make_resolver("db.test", timeout))
+    http = HttpCheck(
+        mpb.HttpMonitor(url="http://db.test/"),
+        make_resolver("db.test", timeout),
+        ThreadRunner(anyio.CapacityLimiter(4)),
+        1.0,
+    )
+    for result in (await tcp.run(), await tcp.run(), await http.run()):
+        assert result.error.startswith("the name db.test ")
+        assert ("not resolved within 0.05 s" if hangs else "Temporary failure") in result.error
+        assert result.inconclusive
+    finished.set()
+
+
+async def test_next_address_is_tried_when_first_refuses(monkeypatch: pytest.MonkeyPatch, web_port: int) -> None:
+    addresses = [(2, 1, 6, "", ("127.0.0.2", 0)), (2, 1, 6, "", ("127.0.0.1", 0))]
+    getaddrinfo = socket.getaddrinfo
+    monkeypatch.setattr(
+        socket, "getaddrinfo", lambda host, *a, **k: addresses if host == "web.test" else getaddrinfo(host, *a, **k)
+    )
+    assert (await TcpCheck(mpb.TcpMonitor(port=web_port), make_resolver("web.test")).run()).ok
+    monitor = mpb.HttpMonitor(url=f"http://web.test:{web_port}/", contains="all is well")
+    assert (await HttpCheck(monitor, make_resolver("web.test"), ThreadRunner(anyio.CapacityLimiter(4)), 5.0).run()).ok
+
+
+async def test_cancelled_http_check_releases_its_thread() -> None:
+    runner = ThreadRunner(anyio.CapacityLimiter(4))
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        url = f"http://127.0.0.1:{server.getsockname()[1]}/"
+        check = HttpCheck(mpb.HttpMonitor(url=url), make_resolver(), runner, 60.0)
+        with anyio.move_on_after(0.1):
+            await check.run()
+        with anyio.fail_after(5):
+            while runner._is_busy:
+                await anyio.lowlevel.checkpoint()
+
+
+async def test_hung_call_is_abandoned_and_blocks_new_calls_until_it_returns() -> None:
+    release = threading.Event()
+    runner = ThreadRunner(anyio.CapacityLimiter(2))
+    with anyio.move_on_after(0.05):
+        await runner.call(lambda: release.wait(10), "x")
+    with pytest.raises(PreviousCallHung, match="x: the last look still hangs"):
+        await runner.call(lambda: True, "x")
+    release.set()
+    with anyio.fail_after(5):
+        while True:
+            try:
+                assert await runner.call(lambda: True, "x")
+                break
+            except PreviousCallHung:
+                await anyio.lowlevel.checkpoint()
+
+
+def test_tls_verification_is_same_on_every_python_version() -> None:
+    context = http_check._create_tls_context(insecure=False)
+    assert not context.verify_flags & ssl.VERIFY_X509_STRICT
+    assert context.verify_mode is ssl.CERT_REQUIRED
+    assert context.check_hostname
+    assert http_check._create_tls_context(insecure=True).verify_mode is ssl.CERT_NONE

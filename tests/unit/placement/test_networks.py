@@ -1,0 +1,38 @@
+"""Test that an Active that reaches no other node gives its group only to a node that is known to be alive."""
+
+from __future__ import annotations
+
+import pytest
+
+from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, NodeObservation, Role
+from hasys.model.networks import FaultLevel, InterfaceFault
+from hasys.model.records import Assignment, GroupRecord, NodeRecord
+from hasys.model.timing import PROFILES
+from hasys.placement.networks import find_better_nodes
+
+FAULT_AT = 100.0
+
+
+@pytest.mark.parametrize(
+    ("fault_level", "seen_at", "expected"),
+    [
+        (FaultLevel.SILENT, FAULT_AT + 0.5, ["n2"]),
+        (FaultLevel.SILENT, FAULT_AT - 2, []),
+        (FaultLevel.LINK, FAULT_AT - 0.1, ["n2"]),
+    ],
+)
+def test_unreachable_peers_fault_moves_group_only_to_node_seen_since(fault_level, seen_at, expected):
+    fault = InterfaceFault("eth0", fault_level, "lost", ("n2",))
+    observations = {
+        "n1": NodeObservation(heard=FAULT_AT + 1, confirmed=FAULT_AT + 1, networks=(fault,), networks_since=FAULT_AT),
+        "n2": NodeObservation(heard=seen_at, confirmed=seen_at),
+    }
+    nodes = {name: Node(name, Role.VOTER, NodeRecord(), seen=observation) for name, observation in observations.items()}
+    group = Group(
+        "web", (Candidate("n1", 100), Candidate("n2", 50)), record=GroupRecord(assignment=Assignment("n1", 1)),
+        interfaces=dict.fromkeys(nodes, frozenset({"eth0"})),
+    )  # fmt: skip
+    view = ClusterView(
+        PROFILES["wan"], leader_since=0.0, silent_since=0.0, now=FAULT_AT + 1, nodes=nodes, groups={"web": group}
+    )
+    assert find_better_nodes(group, fault, ["n2"], view) == expected

@@ -1,0 +1,103 @@
+"""Test when a node counts as lost: in time for the failover, but never for a brief outage or a leader change."""
+
+from __future__ import annotations
+
+import pytest
+
+from hasys.model.cluster_view import ClusterView, Node, Role
+from hasys.model.records import NodeState
+from hasys.model.timing import PROFILES, Timing
+from hasys.placement.node_conditions import boot_grace, discovery_timeout, lost_at
+from tests.unit.placement.builders import make_node, with_changes
+from tests.unit.placement.decisions import condition_at
+
+ALL_PROFILES = pytest.mark.parametrize("timing", PROFILES.values(), ids=list(PROFILES))
+
+
+def node_seen_at(at: float, *, confirmed: float | None = None) -> Node:
+    return make_node("n1", at, confirmed=at if confirmed is None else confirmed)
+
+
+def leader_view(timing: Timing, *, since: float = 0.0, silent_since: float = 0.0, cold: bool = False) -> ClusterView:
+    return ClusterView(timing, leader_since=since, silent_since=silent_since, now=since, cold=cold)
+
+
+@ALL_PROFILES
+def test_node_is_lost_only_after_suspicion_timeout(timing: Timing) -> None:
+    node, view = node_seen_at(50.0), leader_view(timing)
+    assert condition_at(node, 50.0 + timing.suspicion_timeout * 0.99, view).is_ready
+    assert condition_at(node, 50.0 + timing.suspicion_timeout, view).is_lost
+
+
+@ALL_PROFILES
+def test_node_is_declared_lost_before_its_grant_expires(timing: Timing) -> None:
+    """The new assignment must be committed when the grant expires, so that one datagram completes the failover."""
+    assert timing.suspicion_timeout + timing.rtt + timing.fsync < timing.grant_expiry
+
+
+@ALL_PROFILES
+def test_node_that_receives_nothing_is_timed_from_last_confirmation(timing: Timing) -> None:
+    node = node_seen_at(60.0, confirmed=60.0 - timing.leader_fallback - 0.01)
+    assert lost_at(node, leader_view(timing)) == pytest.approx(
+        60.0 - timing.leader_fallback - 0.01 + timing.suspicion_timeout
+    )
+
+
+@ALL_PROFILES
+def test_node_that_confirms_is_timed_from_last_keepalive(timing: Timing) -> None:
+    assert (
+        lost_at(node_seen_at(60.0, confirmed=60.0 - timing.keepalive), leader_view(timing))
+        == 60.0 + timing.suspicion_timeout
+    )
+
+
+SLOWER_PROFILES = pytest.mark.parametrize("profile", ["default", "wan"])
+"""Profiles to change to ``fast``, whose leader fallback and suspicion timeout are shorter than two of their periods."""
+
+
+@SLOWER_PROFILES
+def test_node_on_old_longer_periods_is_not_lost_under_new_timeouts(profile: str) -> None:
+    old, new = PROFILES[profile], PROFILES["fast"]
+    view = leader_view(new.relaxed_for(old.ttl))
+    node = node_seen_at(60.0, confirmed=60.0 - old.keepalive)  # confirms the previous keep-alive's grant
+    assert condition_at(node, 60.0 + old.keepalive + old.retry, view).is_ready
+    elected = leader_view(new.relaxed_for(old.ttl), since=90.0, silent_since=10.0)
+    assert condition_at(node_seen_at(9.0), 90.0 + old.keepalive + 3 * old.retry, elected).is_ready
+    assert new.relaxed_for(new.ttl) == new
+
+
+@ALL_PROFILES
+def test_new_leader_waits_for_discovery_timeout_before_declaring_node_lost(timing: Timing) -> None:
+    """The wait does not depend on how long the election took."""
+    view = leader_view(timing, since=90.0, silent_since=10.0)
+    assert lost_at(Node("n1"), view) == pytest.approx(90.0 + discovery_timeout(view))
+    assert condition_at(Node("n1"), 90.0, view).state is NodeState.NOT_READY
+
+
+@ALL_PROFILES
+def test_losing_leader_and_active_together_needs_one_suspicion_timeout(timing: Timing) -> None:
+    """The time without contact counts from the old leader's last heartbeat round, not from the election."""
+    election = timing.election_max + 2 * timing.rtt
+    view = leader_view(timing, since=election, silent_since=0.0)
+    assert lost_at(Node("n1"), view) <= max(timing.suspicion_timeout, election + discovery_timeout(view))
+    assert lost_at(Node("n1"), view) < timing.grant_expiry + timing.keepalive + 2 * timing.rtt
+
+
+@ALL_PROFILES
+def test_absent_node_gets_boot_grace_after_cold_start(timing: Timing) -> None:
+    view = leader_view(timing, cold=True)
+    assert lost_at(Node("n1"), view) == pytest.approx(boot_grace(view))
+
+
+def test_not_ready_condition_has_reason() -> None:
+    view = leader_view(PROFILES["default"])
+    unarmed = make_node("n1", 9.0, message="no gate", armed=False)
+    no_agent = make_node("n1", 9.0, agent_alive=False)
+    assert condition_at(unarmed, 9.0, view).reason == "no gate"
+    assert condition_at(no_agent, 9.0, view).reason == "its agent does not run"
+
+
+def test_witness_condition_follows_its_store_connection() -> None:
+    view = leader_view(PROFILES["default"])
+    assert condition_at(Node("w", Role.WITNESS), 999.0, view).is_ready
+    assert condition_at(with_changes(Node("w", Role.WITNESS), connected=False), 999.0, view).is_lost

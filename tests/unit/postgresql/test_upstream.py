@@ -1,0 +1,49 @@
+"""Tests for interpreting the state that an upstream server reports."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from hasys.resources.postgresql import upstream
+from hasys.resources.postgresql.decisions import is_wal_removed
+from hasys.resources.postgresql.interfaces import Peer
+from hasys.resources.postgresql.upstream import Upstream, UpstreamUnavailable
+
+QUERY_RESULT = {
+    "version": 15,
+    "system": "7001",
+    "recovers": False,
+    "settled": 3,
+    "names": "",
+    "line": "00000003",
+    "segment": 1 << 24,
+    "oldest": "0000000000000002",
+    "kept": [3],
+    "history": "1\t0/2000100\t\n2\t0/2000200\t\n",
+    "spaces": [],
+    "locales": ["C.UTF-8"],
+    "arrived": 0,
+    "size": 0,
+    "asynchronous": False,
+    "files": [],
+}
+
+
+def query_upstream(monkeypatch: pytest.MonkeyPatch, **overrides: object) -> Upstream:
+    monkeypatch.setattr(upstream, "_psql", lambda *args: json.dumps(QUERY_RESULT | overrides))
+    return upstream._query_state(None, Peer("n2", "192.0.2.2"), "n1", "", 0, release=False)
+
+
+def test_server_promoted_during_query_is_not_yet_primary(monkeypatch):
+    """The query found no timeline, and a moment later found the server out of recovery."""
+    with pytest.raises(UpstreamUnavailable, match="no primary yet"):
+        query_upstream(monkeypatch, line=None)
+
+
+def test_segment_with_timeline_fork_is_looked_up_under_next_timeline(monkeypatch):
+    """A standby on timeline 1 needs the segment of timeline 2, although that of timeline 3 has the same records."""
+    assert is_wal_removed(0x2000050, query_upstream(monkeypatch))
+    assert not is_wal_removed(0x2000050, query_upstream(monkeypatch, kept=[2, 3]))
+    assert not is_wal_removed(0x2000150, query_upstream(monkeypatch))

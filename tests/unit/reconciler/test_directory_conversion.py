@@ -1,0 +1,85 @@
+"""Tests for the settings that a replicated directory worker receives, and for changing them while it runs."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from hasys.directories.control_protocol import Role, State
+from hasys.reconciler.replicas.directory import conversion
+from hasys.v1 import objects_pb2 as pb
+from tests.proofs import proves
+
+LOCAL_NODE = conversion.LocalNode(
+    "n1", "c", Path("/run"), Path("/lib"), Path("ca"), Path("cert"), Path("key"), (), 1, 2.0
+)
+
+
+@proves("D9")
+@pytest.mark.parametrize(
+    ("path", "protocol", "exported"),
+    [
+        ("/srv/files", pb.ShareSpec.NFS, True),
+        ("/srv/files/plans", pb.ShareSpec.NFS, True),
+        ("/srv/files/plans", pb.ShareSpec.SMB, False),
+        ("/srv/filesystem", pb.ShareSpec.NFS, False),
+    ],
+)
+def test_d9_nfs_exported_directory_gets_stable_inode_numbers_from_next_start(
+    path: str, protocol: pb.ShareSpec.Protocol, exported: bool
+) -> None:
+    share = pb.Share(spec=pb.ShareSpec(path=path, protocol=protocol))
+    cache: Any = SimpleNamespace(groups={}, nodes={}, resources=lambda _group: {"share": share})
+    directory = pb.ReplicatedDirectory(
+        metadata=pb.Metadata(name="data"), spec=pb.ReplicatedDirectorySpec(path="/srv/files")
+    )
+    settings = conversion.build_settings(LOCAL_NODE, cache, "shop", [directory])
+    assert [entry.exported for entry in settings.directories] == [exported]
+    running = tuple(replace(entry, exported=False) for entry in settings.directories)
+    assert bool(conversion.describe_pending_change(State(Role.WRITING, directories=running), settings)) is exported
+    assert not conversion.describe_pending_change(State(Role.WRITING, directories=settings.directories), settings)
+
+
+def two_sites(level: int = 14, **takeover: Any) -> Any:
+    """Return a cache with n1 and n2 at one site and dr1 at another."""
+    sites = {"n1": "", "n2": "", "dr1": "busan"}
+    nodes = {name: pb.Node(spec=pb.NodeSpec(site=site)) for name, site in sites.items()}
+    group = pb.Group(spec=pb.GroupSpec(nodes=[pb.GroupNode(name=name, **takeover) for name in sites]))
+    return SimpleNamespace(groups={"shop": group}, nodes=nodes, level=level)
+
+
+@proves("A25")
+def test_a25_remote_replica_is_asynchronous_unless_takeover_is_automatic() -> None:
+    assert conversion.find_async_nodes("n1", two_sites(), "shop") == {"dr1"}
+    assert conversion.find_async_nodes("dr1", two_sites(), "shop") == {"n1", "n2"}
+    assert conversion.find_async_nodes("n1", two_sites(takeover=pb.GroupNode.Auto), "shop") == set()
+    assert conversion.find_async_nodes("n1", two_sites(level=13), "shop") == set(), (
+        "an older worker does not know rounds"
+    )
+
+
+@proves("A25")
+def test_a25_remote_replica_gets_final_batch_when_group_moves_there_or_stops() -> None:
+    cache = two_sites()
+    assert conversion.find_final_batch_target("n1", cache, "shop") == "dr1"
+    for node, target in {"n2": "", "dr1": "dr1"}.items():
+        cache.groups["shop"].status.assignment.node = node
+        assert conversion.find_final_batch_target("n1", cache, "shop") == target
+
+
+@pytest.mark.parametrize(
+    ("assigned", "primary", "accepted"),
+    [("n1", "n1", {"n1"}), ("dr1", "n1", {"n1", "dr1"}), ("", "dr1", {"n1", "dr1"})],
+    ids=["the other site is a rival", "the group moves there", "the group has stopped there"],
+)
+def test_replica_accepts_remote_primary_only_when_own_cluster_names_it(assigned, primary, accepted):
+    cache = two_sites()
+    cache.resources = lambda _group: {}
+    status = cache.groups["shop"].status
+    status.assignment.node, status.directories.writer = assigned, primary
+    peers = conversion.build_settings(replace(LOCAL_NODE, node="n2"), cache, "shop", []).peers
+    assert {node for node, peer in peers.items() if peer.may_write} == accepted

@@ -1,0 +1,136 @@
+"""Tests for changes to the in-sync set in a two-node cluster.
+
+While the store has no leader, the node that wrote last decides alone. It hands the set back afterwards.
+"""
+
+from types import SimpleNamespace
+
+import anyio
+import pytest
+
+from hasys.directories import control_protocol
+from hasys.directories.control_protocol import Role, State
+from hasys.model.directory_replicas import SUPERSEDE_GENERATION_STEP, Begin, CopySet, Drop, Notes
+from hasys.model.errors import Refused
+from hasys.reconciler.replicas.directory.store_requests import PEER_REPORT_SECONDS, StoreRequestHandler
+from hasys.store.records import in_sync_set_message
+from hasys.v1 import api_pb2
+from hasys.v1 import objects_pb2 as pb
+
+pytestmark = pytest.mark.anyio
+DELEGATED_SET = CopySet({"n1": "a", "n2": "b"}, "n1", 4, 7, 9, "line", kept=True)
+
+
+class HandlerHarness:
+    """The store request handler of n1. The harness also acts as its cache, its store and its arbiter disk."""
+
+    def __init__(self, data_dir, tasks=None):
+        self.has_leader, self.assigned_node, self.record, self.requests = True, "n2", DELEGATED_SET, []
+        self.arbiter_result, self.arbiter_writes = True, []
+        local = SimpleNamespace(node="n1", keeps=True, takes_over=False, data_dir=data_dir)
+        cache = SimpleNamespace(groups=self)
+        self.context = SimpleNamespace(
+            here=local,
+            cache=cache,
+            cluster=self,
+            tasks=tasks,
+            sworn=lambda group: False,
+            has_leader=lambda: self.has_leader,
+            leader_uptime=lambda: 60.0 * self.has_leader,
+            declare_alone=self.declare_alone,
+            on_sync_change=lambda: None,
+        )
+        self.handler = StoreRequestHandler(self.context, "shop", list, lambda state: True)
+
+    def get(self, name):
+        status = pb.GroupStatus(
+            assignment=pb.Assignment(node=self.assigned_node), directories=in_sync_set_message(self.record)
+        )
+        return pb.Group(status=status)
+
+    async def declare_alone(self, group, alone):
+        self.arbiter_writes.append(alone)
+        if isinstance(self.arbiter_result, Exception):
+            raise self.arbiter_result
+        return self.arbiter_result
+
+    async def change_copy_set(self, request, timeout):
+        self.requests.append(request)
+        if request.HasField("give_back"):
+            self.record = CopySet(DELEGATED_SET.members, "n1", generation=10)
+        return api_pb2.ChangeCopySetResponse(copies=in_sync_set_message(self.record))
+
+
+async def test_node_decides_locally_only_without_leader(tmp_path):
+    harness = HandlerHarness(tmp_path)
+    request = control_protocol.Ask(1, Drop(("n2",)), 9)
+    assert not (await harness.handler.handle(request, None, 4)).alone
+    harness.has_leader = False
+    assert (await harness.handler.handle(request, None, 4)).alone
+
+
+async def test_primary_adopted_by_leader_changes_set_with_its_original_epoch(tmp_path):
+    harness = HandlerHarness(tmp_path)
+    state = State(Role.WRITING, "a", copies=DELEGATED_SET)
+    for change in (Drop(("n2",)), Begin("a", "new")):
+        await harness.handler.handle(control_protocol.Ask(1, change, 9), state, 5)
+    assert [request.epoch for request in harness.requests] == [DELEGATED_SET.epoch, 5]
+
+
+async def test_set_is_handed_back_when_group_moves_and_not_retaken_without_leader(tmp_path):
+    async with anyio.create_task_group() as tasks:
+        harness = HandlerHarness(tmp_path, tasks)
+        harness.handler.reconcile(None)
+        assert not harness.requests, "what an earlier agent decided is not known before the copy says it"
+        harness.handler.reconcile(State(Role.RECEIVING, "a", Notes("d", DELEGATED_SET)))
+    assert [request.WhichOneof("change") for request in harness.requests] == ["give_back"]
+    harness.has_leader = False
+    begin = control_protocol.Ask(2, Begin("a", "new", keeps=True), 9)
+    assert "on its way to the other node" in (await harness.handler.handle(begin, None, 4)).refused
+    harness.has_leader = True
+    await harness.handler.handle(begin, None, 4)
+    harness.has_leader = False
+    assert (await harness.handler.handle(begin, None, 4)).alone
+
+
+def takeover_harness(data_dir):
+    harness = HandlerHarness(data_dir)
+    harness.context.here.takes_over = True
+    harness.assigned_node = "n1"
+    harness.record = CopySet({"n1": "a"}, "n1", 4, 7, 10, "line", kept=True)
+    return harness
+
+
+async def test_dropping_peer_without_leader_is_recorded_on_arbiter_first(tmp_path):
+    harness, drop = takeover_harness(tmp_path), control_protocol.Ask(1, Drop(("n2",)), 9)
+    harness.has_leader = False
+    assert (await harness.handler.answer(drop, State(Role.WRITING, "a", copies=DELEGATED_SET), 4)).alone
+    assert harness.arbiter_writes == [True]
+    harness.disk = Refused("arbiter: the disk does not answer")
+    assert not (await harness.handler.answer(drop, State(Role.WRITING, "a", copies=DELEGATED_SET), 4)).alone
+
+
+async def test_store_gets_second_write_to_inform_peer_when_arbiter_fails(tmp_path):
+    harness = takeover_harness(tmp_path)
+    harness.disk = Refused("arbiter: the disk does not answer")
+    await harness.handler.answer(
+        control_protocol.Ask(1, Drop(("n2",)), 9), State(Role.WRITING, "a", copies=DELEGATED_SET), 4
+    )
+    assert [request.WhichOneof("change") for request in harness.requests] == ["drop", "settle"]
+    assert harness.requests[1].settle.above == 10 + SUPERSEDE_GENERATION_STEP
+
+
+@pytest.mark.parametrize(("permitted", "waits"), [("", True), ("n2", False)])
+async def test_rebooted_replica_waits_briefly_for_leader_to_choose_one(tmp_path, permitted, waits):
+    harness = HandlerHarness(tmp_path)
+    harness.record = CopySet(DELEGATED_SET.members, "n1", 4, 7, 9, "line", permitted=permitted)
+
+    async def refuse(request, timeout):
+        return api_pb2.ChangeCopySetResponse(copies=in_sync_set_message(harness.record), refused="it may lack changes")
+
+    harness.change_copy_set = refuse
+    started_at, begin = anyio.current_time(), control_protocol.Ask(1, Begin("rebooted", "new"), 9)
+    with anyio.fail_after(60):
+        while not (await harness.handler.handle(begin, None, 4)).refused:
+            pass
+    assert (anyio.current_time() - started_at >= PEER_REPORT_SECONDS) == waits

@@ -1,0 +1,64 @@
+"""Tests for the agent's supervision of the replicated directory worker."""
+
+from types import SimpleNamespace
+
+import anyio
+import pytest
+
+from hasys.directories import control_protocol
+from hasys.directories.client import WorkerGone
+from hasys.directories.control_protocol import Role
+from hasys.model.directory_replicas import CopySet
+from hasys.reconciler.replicas.directory.worker import RETRY_SECONDS, WorkerSupervisor
+from hasys.resources.replicated_directory import mount_points
+from hasys.v1 import objects_pb2 as pb
+from tests.proofs import proves
+
+pytestmark = [pytest.mark.anyio, proves("D2")]
+
+
+class UnresponsiveWorker:
+    """A worker connection that accepts every message and never responds."""
+
+    def __init__(self):
+        self.received = []
+
+    async def send(self, message):
+        self.received.append(message)
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+async def test_hung_worker_is_abandoned_only_when_another_replica_exists(monkeypatch, replicas):
+    supervisor = WorkerSupervisor(SimpleNamespace(here=SimpleNamespace(takes_over=False)), "shop")
+    disconnected = []
+    monkeypatch.setattr(supervisor, "ensure_running", lambda: None)
+    monkeypatch.setattr(mount_points, "disconnect", disconnected.append)
+    supervisor._connection, supervisor._sent_settings = (
+        UnresponsiveWorker(),
+        control_protocol.Settings("c/shop", "shop", "n1", (), {}, "", "", "", ""),
+    )
+    members = {"n1": "1", "n2": "2"} if replicas == 2 else {"n1": "1"}
+    supervisor.state = control_protocol.State(Role.WRITING, copies=CopySet(members=members))
+    reason = ""
+    with anyio.move_on_after(60):
+        reason = await supervisor.serve("files", 1, lambda state, error: None)
+    assert ("has not answered" in reason) == (replicas == 2)
+    assert len(disconnected) == replicas - 1
+
+
+@pytest.mark.parametrize(("role", "reported"), [(Role.ENDING, []), (Role.WRITING, ["Broken"])])
+async def test_worker_that_exits_on_request_is_not_reported_as_broken(monkeypatch, role, reported):
+    """Otherwise a start that follows a stop is refused until the next worker has reported."""
+    reports = []
+    reporter = SimpleNamespace(copy=lambda ref, status: reports.append(status.state))
+    supervisor = WorkerSupervisor(SimpleNamespace(here=SimpleNamespace(takes_over=False), reporter=reporter), "shop")
+    monkeypatch.setattr(supervisor, "directories", lambda: [pb.ReplicatedDirectory()])
+
+    async def run():
+        supervisor.state = control_protocol.State(role, "life")
+        raise WorkerGone("the worker of the directories has ended")
+
+    monkeypatch.setattr(supervisor, "_run_session", run)
+    with anyio.move_on_after(RETRY_SECONDS / 2):
+        await supervisor._supervise(anyio.CancelScope(), anyio.Event())
+    assert reports == reported

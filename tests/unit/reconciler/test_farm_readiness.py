@@ -1,0 +1,67 @@
+"""Tests for how a farm instance reports to its guard whether it is ready for clients."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import cast
+
+import pytest
+
+from hasys.placement.start_order import Progress
+from hasys.reconciler.farm_readiness import FarmReadiness
+from hasys.reconciler.resource_runner import ResourceRunner
+from tests.proofs import proves
+
+pytestmark = [proves("E1"), pytest.mark.anyio]
+
+
+@dataclass
+class FakeRunner:
+    """The part of a resource runner on which readiness depends."""
+
+    progress: Progress = Progress.UP
+    adopted: bool = False
+    stopping: bool = False
+
+    @property
+    def is_up(self) -> bool:
+        return self.progress is Progress.UP
+
+
+class RecordingGuard:
+    def __init__(self) -> None:
+        self.updates: list[tuple[int, bool]] = []
+
+    async def set_serving(self, group: str, epoch: int, ready: bool) -> None:
+        assert group == "web@n1"
+        self.updates.append((epoch, ready))
+
+
+async def readiness_updates(*states: FakeRunner, group: str = "web@n1") -> list[tuple[int, bool]]:
+    """Reconcile an instance with one resource once per given state, and return the updates that the guard received."""
+    guard = RecordingGuard()
+    readiness = FarmReadiness(group, guard)
+    for runner in states:
+        await readiness.update(3, [cast("Unit", runner)])
+    return guard.updates
+
+
+async def test_instance_is_ready_while_all_is_up_and_each_change_is_sent_once() -> None:
+    up, failed = FakeRunner(), FakeRunner(Progress.FAILED)
+    assert await readiness_updates(FakeRunner(Progress.BUSY), up, up, failed, failed, up) == [
+        (3, False),
+        (3, True),
+        (3, False),
+        (3, True),
+    ]
+    assert await readiness_updates(up, FakeRunner(stopping=True)) == [(3, True), (3, False)]
+    assert await readiness_updates(up, group="web") == []
+
+
+async def test_new_agent_reports_nothing_until_adopted_resources_settle() -> None:
+    adopted = FakeRunner(Progress.WAITING, adopted=True)
+    assert await readiness_updates(adopted, FakeRunner(Progress.BUSY, adopted=True), FakeRunner(adopted=True)) == [
+        (3, True)
+    ]
+    assert await readiness_updates(adopted, FakeRunner(Progress.FAILED, adopted=True)) == [(3, False)]
+    assert await readiness_updates(FakeRunner(Progress.WAITING)) == [(3, False)], "it was not there"

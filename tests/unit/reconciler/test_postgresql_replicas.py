@@ -1,0 +1,211 @@
+"""Tests that a database replica is a standby or the primary as its group moves, and ends with its resource."""
+
+import anyio
+import pytest
+
+from hasys.api.schema.kinds import wrap
+from hasys.model.database_replicas import Pair
+from hasys.model.errors import Refused
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.replicas.postgresql import BROKEN_RETRY_SECONDS
+from hasys.reconciler.store_client import WatchBatch
+from hasys.resources.driver import PermanentError
+from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
+from hasys.v1 import objects_pb2 as pb
+from tests.proofs import proves
+from tests.unit.reconciler.fakes import app, deleting, group, running_agent
+
+pytestmark = [pytest.mark.anyio, proves("J4")]
+
+
+def database():
+    metadata = pb.Metadata(name="db", group="web", uid="7")
+    return pb.PostgreSQL(metadata=metadata, spec=pb.PostgreSQLSpec(cluster="15/main"))
+
+
+def assigned_group(node="n1", epoch=1, primary="n2", **assignment):
+    result = group(node, epoch, **assignment)
+    result.status.copies["db"].CopyFrom(
+        pb.Copies(primary=primary, partner="n1", generation=epoch, system="7", number=2)
+    )
+    return result
+
+
+def node(name):
+    spec = pb.NodeSpec(addresses=["10.0.0.2", "10.1.0.2"])
+    return pb.Node(metadata=pb.Metadata(name=name), spec=spec)
+
+
+async def test_standby_follows_primary_until_permit_and_is_promoted_without_restart(tmp_path):
+    """The previous Active stops gracefully first and writes until then. All of those writes must be replicated."""
+    async with running_agent(tmp_path) as agent:
+        agent.put(node("n2"), assigned_group("n2"), database())
+        await anyio.sleep(1)
+        assert agent.take_log() == ["gate", "db follows n2"]
+        agent.put(assigned_group("n1", 2))
+        await anyio.sleep(1)
+        assert agent.take_log() == ["plan web@2 v1: db"]
+        agent.permit("web", 2)
+        await anyio.sleep(1)
+        assert agent.take_log() == ["db follows no more", "db leads"]
+
+
+async def test_replica_follows_new_primary_after_switchover(tmp_path):
+    async with running_agent(tmp_path) as agent:
+        agent.put(node("n2"), assigned_group(), database())
+        agent.permit("web", 1)
+        await anyio.sleep(1)
+        agent.take_log()
+        agent.put(assigned_group("n2", 2, previous_node="n1", previous_epoch=1))
+        await anyio.sleep(1)
+        assert agent.take_log() == ["stop db", "release web@1", "db follows n2"]
+
+
+async def test_switchover_checkpoint_precedes_stop_of_every_resource(tmp_path):
+    async with running_agent(tmp_path) as agent:
+        agent.put(node("n2"), assigned_group(), database(), app(after=["db"]))
+        agent.permit("web", 1)
+        await anyio.sleep(1)
+        managed = agent.replicas.replica_for(database())
+        replica = await managed.get_replica()
+        replica.status, replica.checkpoint_time = ReplicaStatus(ReplicaState.PRIMARY), 20
+        managed.on_change()
+        await anyio.sleep(1)
+        agent.take_log()
+        agent.put(assigned_group("n2", 2, previous_node="n1", previous_epoch=1))
+        await anyio.sleep(25)
+        assert agent.take_log()[:3] == ["db has written a checkpoint", "stop app", "stop db"]
+
+
+async def test_replica_is_stopped_and_unmanaged_when_resource_is_deleted(tmp_path):
+    async with running_agent(tmp_path) as agent:
+        agent.put(assigned_group("n2"), database())
+        await anyio.sleep(1)
+        agent.take_log()
+        agent.put(deleting(database()))
+        await anyio.sleep(1)
+        assert agent.take_log() == ["db follows no more", "stop db", "db is the distribution's"]
+
+
+async def test_replica_record_is_refreshed_after_refused_change(tmp_path):
+    async with running_agent(tmp_path) as agent:
+        agent.put(assigned_group(), database())
+        record_store = agent.replicas.replica_for(database()).record_store(1)
+        assert record_store.record.generation == 1
+
+        async def refuse(request):
+            agent.store.change_requests.append(request)
+            raise Refused("the record of the copies has changed")
+
+        agent.store.change_copies, agent.store.stored["web"] = refuse, assigned_group(epoch=5)
+        with pytest.raises(Refused):
+            await record_store.apply(Pair("n2", 9))
+        (sent,) = agent.store.change_requests
+        assert (sent.epoch, sent.generation, sent.pair.partner, sent.pair.floor) == (1, 1, "n2", 9)
+        assert record_store.record.generation == 5
+
+
+async def test_group_is_released_when_node_has_no_database(tmp_path):
+    """Without a PostgreSQL cluster on this node there is nothing to stop, so the next node may start."""
+    async with running_agent(tmp_path) as agent:
+        agent.open_error = PermanentError("/etc/postgresql/15/main/postgresql.conf does not exist on this node")
+        agent.put(node("n2"), assigned_group(), database())
+        agent.permit("web", 1)
+        await anyio.sleep(1)
+        agent.take_log()
+        agent.put(assigned_group("n2", 2, previous_node="n1", previous_epoch=1))
+        await anyio.sleep(1)
+        assert agent.take_log() == ["release web@1"]
+
+
+async def test_last_primary_is_writable_after_it_is_unmanaged(tmp_path):
+    async with running_agent(tmp_path) as agent:
+        agent.put(assigned_group(primary="n1"), database())
+        agent.permit("web", 1)
+        await anyio.sleep(1)
+        agent.take_log()
+        agent.put(deleting(database()))
+        await anyio.sleep(1)
+        agent.delete(database())
+        await anyio.sleep(1)
+        assert agent.take_log()[-2:] == ["stop db", "db is the distribution's, writable"]
+
+
+async def test_replica_is_unmanaged_when_group_was_deleted_while_agent_was_down(tmp_path):
+    before = ObjectCache()
+    before.apply(WatchBatch([(wrap(o), False) for o in (assigned_group(primary="n1"), database())], synced=True))
+    async with running_agent(tmp_path) as agent:
+        for name in agent.replicas.restore(before):
+            agent.queue.wake(name)
+        await anyio.sleep(1)
+        assert agent.take_log()[-2:] == ["stop db", "db is the distribution's, writable"]
+
+
+async def test_replica_of_previous_agent_is_kept_while_still_desired(tmp_path):
+    before = ObjectCache()
+    before.apply(WatchBatch([(wrap(o), False) for o in (assigned_group("n2"), database())], synced=True))
+    async with running_agent(tmp_path) as agent:
+        agent.put(node("n2"), assigned_group("n2"), database())
+        for name in agent.replicas.restore(before):
+            agent.queue.wake(name)
+        await anyio.sleep(1)
+        assert agent.take_log() == ["gate", "db follows n2"]
+
+
+async def test_replica_disk_error_does_not_crash_agent(tmp_path):
+    """A crash would also affect the agent's other groups."""
+    async with running_agent(tmp_path) as agent:
+        agent.open_error = OSError(5, "Input/output error")
+        agent.put(node("n2"), assigned_group("n2"), database())
+        await anyio.sleep(1)
+        messages = [status.message for report in agent.store.reports for status in report.replicas.values()]
+        assert "Input/output error" in messages[-1]
+        agent.open_error = None
+        await anyio.sleep(BROKEN_RETRY_SECONDS)
+        assert agent.take_log() == ["gate", "db follows n2"]
+
+
+async def test_primary_is_not_writable_after_its_node_is_removed_from_group(tmp_path):
+    """Another node continues with the data, so a second writable database would diverge."""
+    async with running_agent(tmp_path) as agent:
+        agent.put(node("n2"), assigned_group(primary="n1"), database())
+        agent.permit("web", 1)
+        await anyio.sleep(1)
+        without_n1 = assigned_group("n2", 2, primary="n1", previous_node="n1", previous_epoch=1)
+        del without_n1.spec.nodes[:]
+        without_n1.spec.nodes.add(name="n2")
+        agent.put(without_n1)
+        await anyio.sleep(1)
+        assert agent.take_log()[-1] == "db is the distribution's"
+
+
+async def test_primary_is_failed_while_its_disk_hangs(tmp_path):
+    """The group moves if another replica can take over. Otherwise it stays, and nothing needs a restart."""
+    async with running_agent(tmp_path) as agent:
+        agent.put(node("n2"), assigned_group(), database())
+        agent.permit("web", 1)
+        await anyio.sleep(1)
+        managed = agent.replicas.replica_for(database())
+        replica = await managed.get_replica()
+        for hangs, state in ((False, "Running"), (True, "Failed: no write"), (False, "Running")):
+            replica.is_disk_hung, replica.status = (
+                hangs,
+                ReplicaStatus(ReplicaState.PRIMARY, "no write" if hangs else ""),
+            )
+            managed.on_change()
+            await anyio.sleep(1)
+            assert agent.store.reported_states("db")[-1] == state
+        assert agent.take_log()[-1] == "db leads"
+
+
+async def test_standby_follows_until_deleted_group_has_stopped(tmp_path):
+    """Applications may commit while they shut down."""
+    async with running_agent(tmp_path) as agent:
+        agent.put(node("n2"), assigned_group("n2"), database())
+        await anyio.sleep(1)
+        for holder, version in (("n2", 2), ("", 3)):
+            deleted = assigned_group(holder, version=version)
+            deleted.metadata.deleting.GetCurrentTime()
+            agent.put(deleted, deleting(database()))
+            await anyio.sleep(1)
+            assert ("stop db" in agent.take_log()) == (not holder)

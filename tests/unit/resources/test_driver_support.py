@@ -1,0 +1,148 @@
+"""Test the small modules that drivers share: setting defaults, output files, runtime records and cgroup discovery."""
+
+from __future__ import annotations
+
+import shutil
+import signal
+from pathlib import Path
+
+import pytest
+
+from hasys.resources import spec_defaults
+from hasys.resources.application import output_files, process
+from hasys.resources.application.cgroup import Cgroup, find_mount
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.application.service import ServicePaths
+from hasys.resources.driver import PermanentError, ResourceInstance, TemporaryError
+from hasys.resources.runtime_records import RuntimeRecords
+from hasys.v1 import objects_pb2 as pb
+
+
+def test_absent_setting_has_schema_default() -> None:
+    spec = pb.ApplicationSpec()
+    assert spec_defaults.retries(spec.restart) == 3
+    assert spec_defaults.seconds(spec.restart, "start_time") == 1.0
+    assert spec_defaults.seconds(spec.restart, "backoff") == 0.5
+    assert spec_defaults.seconds(spec.run, "stop_timeout") == 10.0
+    assert spec_defaults.text(spec.run, "stop_signal") == "SIGTERM"
+    assert spec_defaults.seconds(pb.DelaySpec(), "duration") == 0.0
+
+
+def test_explicit_zero_is_not_replaced_by_default() -> None:
+    spec = pb.ApplicationSpec(restart=pb.Restart(retries=0))
+    spec.restart.backoff.FromSeconds(0)
+    assert spec_defaults.retries(spec.restart) == 0
+    assert spec_defaults.seconds(spec.restart, "backoff") == 0.0
+
+
+@pytest.mark.parametrize("spelling", ["SIGUSR1", "usr1", "USR1", str(int(signal.SIGUSR1))])
+def test_signal_is_parsed_from_several_spellings(spelling: str) -> None:
+    assert process.parse_signal(spelling) == signal.SIGUSR1
+
+
+@pytest.mark.parametrize("spelling", ["SIGNOTHING", "0", "99", ""])
+def test_invalid_signal_is_refused(spelling: str) -> None:
+    with pytest.raises(PermanentError, match="is no signal"):
+        process.parse_signal(spelling)
+
+
+@pytest.mark.parametrize(
+    ("code", "description"),
+    [
+        (0, "exit status 0"),
+        (-9, "killed by SIGKILL"),
+        (-64 - 99, "killed by signal 163"),
+        (127, "exit status 127 (the command was not found)"),
+        (None, "ended"),
+    ],
+)
+def test_exit_status_is_described(code: int | None, description: str) -> None:
+    assert process.describe_exit(code) == description
+
+
+def test_tail_is_bounded_in_bytes_for_any_output(tmp_path: Path) -> None:
+    file = tmp_path / "log"
+    file.write_bytes("ä€".encode() * 10_000 + b"\xff\xfe\0")
+    tail = output_files.tail(file)
+    assert 0 < len(tail.encode()) <= output_files.TAIL_BYTES
+    assert "\0" not in tail
+    assert output_files.tail(tmp_path / "none") == ""
+
+
+def test_last_line_skips_empty_lines(tmp_path: Path) -> None:
+    file = tmp_path / "log"
+    file.write_text("first\nlast \n\n  \n")
+    assert output_files.last_line(file) == "last"
+
+
+def test_truncated_output_keeps_complete_lines_from_the_end(tmp_path: Path) -> None:
+    outputs = OutputFiles(tmp_path)
+    file = outputs.ensure_file("web", "app")
+    lines = [f"{n:07}\n" for n in range(output_files.TRUNCATE_AT_BYTES)]
+    with output_files.pipe_path(file).open("w") as pipe:
+        for start in range(0, len(lines), 1000):
+            pipe.writelines(lines[start : start + 1000])
+            pipe.flush()
+            outputs.drain(file)
+            assert file.stat().st_size <= output_files.TRUNCATE_AT_BYTES
+    retained = file.read_text().splitlines()
+    assert retained[-1] == f"{output_files.TRUNCATE_AT_BYTES - 1:07}"
+    assert all(len(line) == 7 for line in retained)
+    outputs.remove_group("web")
+
+
+def test_removed_pipe_is_recreated(tmp_path: Path) -> None:
+    outputs = OutputFiles(tmp_path / "output")
+    outputs.ensure_file("web", "app")
+    shutil.rmtree(tmp_path / "output")
+    file = outputs.ensure_file("web", "app")
+    with output_files.pipe_path(file).open("w") as pipe:
+        pipe.write("here\n")
+    outputs.drain(file)
+    assert output_files.tail(file) == "here\n"
+    outputs.remove_group("web")
+
+
+def test_record_from_another_boot_is_ignored(tmp_path: Path) -> None:
+    records = RuntimeRecords(tmp_path)
+    records.write("web", "app", {"pid": 7})
+    assert records.read("web", "app") == {"pid": 7, "boot": records.boot_id}
+    records.boot_id = "another"
+    assert records.read("web", "app") is None
+
+
+@pytest.mark.parametrize("content", [b"", b"{", b"[]", b"\xff"])
+def test_corrupt_record_is_ignored(tmp_path: Path, content: bytes) -> None:
+    records = RuntimeRecords(tmp_path)
+    records.write("web", "app", {})
+    (tmp_path / "web" / "app.json").write_bytes(content)
+    assert records.read("web", "app") is None
+
+
+def test_cgroup_mount_is_found_or_reported_missing(tmp_path: Path) -> None:
+    mounts = tmp_path / "mounts"
+    mounts.write_text("proc /proc proc rw 0 0\ncgroup2 /sys/fs/cgroup/unified cgroup2 rw 0 0\n")
+    assert find_mount(mounts) == Path("/sys/fs/cgroup/unified")
+    mounts.write_text("cgroup2 /bare/sys/fs/cgroup cgroup2 rw 0 0\ncgroup2 /sys/fs/cgroup cgroup2 rw 0 0\n")
+    assert find_mount(mounts) == Path("/sys/fs/cgroup")
+    mounts.write_text("cgroup2 /cg\\040roups cgroup2 rw 0 0\n")
+    assert find_mount(mounts) == Path("/cg roups")
+    mounts.write_text("")
+    with pytest.raises(PermanentError, match="cgroup2 is not mounted"):
+        find_mount(mounts)
+
+
+def test_unusable_record_or_output_directory_is_reported(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    unusable, cgroup = tmp_path / "file/below", Cgroup(tmp_path / "none")
+    paths = ServicePaths(
+        ResourceInstance("n1", "web", "app", 1), cgroup, cgroup, RuntimeRecords(unusable), OutputFiles(unusable)
+    )
+    for use in (paths.save_record, paths.output_file):
+        with pytest.raises(TemporaryError, match=rf"^{unusable}: Not a directory$"):
+            use()
+
+
+def test_missing_cgroup_is_empty(tmp_path: Path) -> None:
+    cgroup = Cgroup(tmp_path / "none")
+    assert (cgroup.is_populated(), cgroup.pids(), list(cgroup.children())) == (False, [], [])

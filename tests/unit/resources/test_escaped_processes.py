@@ -1,0 +1,81 @@
+"""Test that a process that has left its cgroup is reported, together with the setting that fixes the problem."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hasys.resources.application import escaped_processes as module
+from hasys.resources.application.cgroup import CompositeCgroup
+from hasys.resources.application.escaped_processes import describe_escaped
+from hasys.resources.driver import ResourceInstance
+from tests.proofs import proves
+
+pytestmark = proves("S1b")
+
+INSTANCE = ResourceInstance("n1", "web", "vm", 3)
+
+
+@pytest.fixture
+def cgroup_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return the root of a fake cgroup hierarchy."""
+    monkeypatch.setattr(module, "find_mount", lambda: tmp_path)
+    return tmp_path
+
+
+@pytest.fixture
+def escaped_pid(cgroup_root: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
+    """Start a process that has the environment of a hasys program and appears in /machine.slice/guest1.scope."""
+    marker_env = {"HASYS_GROUP": INSTANCE.group, "HASYS_RESOURCE": INSTANCE.name}
+    process = subprocess.Popen(["sleep", "60"], env={**os.environ, **marker_env})
+    monkeypatch.setattr(module, "_cgroup_of", lambda directory: "/machine.slice/guest1.scope")
+    yield process.pid
+    process.kill()
+    process.wait()
+
+
+def make_cgroup(root: Path, *external: str, populated: bool = True) -> CompositeCgroup:
+    cgroup = CompositeCgroup(root / "hasys.demo-n1/groups/web/vm", tuple(f"{root}/{path}" for path in external))
+    cgroup.path.mkdir(parents=True)
+    (cgroup.path / "cgroup.events").write_text(f"populated {populated:d}\n")
+    return cgroup
+
+
+def test_escaped_process_is_reported_with_its_cgroup(cgroup_root: Path, escaped_pid: int) -> None:
+    message = describe_escaped(INSTANCE, make_cgroup(cgroup_root), Path("/no/pipe"))
+    assert message == f"process {escaped_pid} (sleep) in /machine.slice/guest1.scope: name that cgroup in runsIn"
+
+
+@pytest.mark.parametrize("pattern", ["machine.slice/guest1.scope", "machine.slice/guest*"])
+def test_process_in_cgroup_listed_in_runs_in_is_not_reported(cgroup_root: Path, escaped_pid: int, pattern: str) -> None:
+    assert describe_escaped(INSTANCE, make_cgroup(cgroup_root, pattern), Path("/no/pipe")) == ""
+
+
+def test_empty_cgroup_without_escaped_process_hints_at_external_daemon(cgroup_root: Path) -> None:
+    assert "if somebody else runs it" in describe_escaped(
+        INSTANCE, make_cgroup(cgroup_root, populated=False), Path("/no/pipe")
+    )
+
+
+def test_external_cgroups_are_watched_and_killed_but_never_removed(cgroup_root: Path) -> None:
+    scope = cgroup_root / "machine.slice/machine-qemu-1-guest1.scope"
+    scope.mkdir(parents=True)
+    (scope / "cgroup.events").write_text("populated 1\n")
+    (scope / "cgroup.kill").write_text("")
+    cgroup = make_cgroup(cgroup_root, "machine.slice/machine-qemu*guest1.scope", populated=False)
+    assert cgroup.is_populated()
+    cgroup.kill()
+    assert (scope / "cgroup.kill").read_text() == "1"
+    cgroup.remove()
+    assert scope.exists()
+
+
+def test_process_of_another_node_on_same_machine_is_not_reported(
+    cgroup_root: Path, escaped_pid: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(module, "_cgroup_of", lambda directory: "/hasys.shop-n1/groups/web/vm")
+    assert describe_escaped(INSTANCE, make_cgroup(cgroup_root), Path("/no/pipe")) == ""

@@ -1,0 +1,71 @@
+"""Test that a fence undoes every kind of resource completely, or that the manual says what remains."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import anyio
+import pytest
+
+from hasys.api.schema import kinds
+from hasys.api.schema.kinds import RESOURCE_KINDS, Resource
+from hasys.api.schema.manifest import load
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.driver import AddressTarget, CgroupTarget, DriverContext, FuseTarget, MountTarget, ResourceInstance
+from hasys.resources.registry import DriverFactory
+from hasys.resources.runtime_records import RuntimeRecords
+from hasys.resources.systemd_unit.systemctl import Systemctl
+from tests.proofs import proves
+from tests.unit.reconciler.fakes import FakeAddresses, FakeMounts
+
+ROOT = Path(__file__).parents[3]
+AFTER_A_FENCE: dict[str, tuple[set[type], str]] = {
+    "VirtualIP": ({AddressTarget}, ""),
+    "Application": ({CgroupTarget}, ""),
+    "Database": ({CgroupTarget}, ""),
+    "PostgreSQL": ({CgroupTarget}, ""),
+    "SystemdUnit": ({CgroupTarget}, ""),
+    "SharedDisk": ({MountTarget}, ""),
+    "ReplicatedVolume": ({MountTarget}, ""),
+    "Command": ({CgroupTarget}, "A fence skips the `undo`: what the command changed stays on that node"),
+    "Delay": (set(), ""),
+    "ReplicatedDirectory": ({FuseTarget, CgroupTarget}, ""),
+    "ConfigFile": (set(), ""),
+    "Share": (set(), ""),
+    "DnsName": (set(), "After a fence it stays as it is"),
+    "LoadBalancer": (set(), "A fence leaves its rules on that node"),
+}
+"""For each kind, the fence targets that its driver gives the guard, and what a fence leaves behind on the node.
+
+The second item is a quotation from docs/flow.md.
+"""
+HINT = "a fence undoes addresses, processes and mounts alone: docs/development.md, 'What a fence undoes'"
+
+
+def example_resource(kind: str) -> Resource:
+    """Return the first resource of the given kind in the example manifests."""
+    sources = [(path.name, path.read_text("utf-8")) for path in sorted((ROOT / "examples").glob("*.yaml"))]
+    resources = (kinds.resource_in(obj) for source in sources for obj in load([source]).objects)
+    return next(resource for resource in resources if resource is not None and kinds.kind_name(resource) == kind)
+
+
+@proves("S1b")
+@pytest.mark.parametrize("kind", RESOURCE_KINDS)
+def test_fence_undoes_resource_or_manual_says_what_remains(kind: str, tmp_path: Path) -> None:
+    assert kind in AFTER_A_FENCE, f"what does a fence leave of a {kind}? {HINT}"
+    targets, remains = AFTER_A_FENCE[kind]
+    replica: Any = SimpleNamespace(cgroup_path=tmp_path)
+    factory = DriverFactory(
+        Cgroup(tmp_path), FakeAddresses([]), RuntimeRecords(tmp_path), OutputFiles(tmp_path), FakeMounts([]),
+        Systemctl(), lambda resource: replica, lambda resource: replica,
+    )  # fmt: skip
+    context = DriverContext(
+        ResourceInstance("n1", "web", "it", 1), anyio.lowlevel.checkpoint, lambda: None, lambda *_: None
+    )
+    assert {type(target) for target in factory.create(example_resource(kind), context).fence_targets()} == targets
+    manual = re.sub(r"\s+", " ", (ROOT / "docs/flow.md").read_text("utf-8"))
+    assert remains in manual, "docs/flow.md does not say it"

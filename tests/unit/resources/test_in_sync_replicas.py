@@ -1,0 +1,146 @@
+"""Test that the in-sync replicas of a volume are recorded before anything is written that only one of them has."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+import anyio
+import pytest
+
+from hasys.model.database_replicas import Change, Lead, Pair, ReplicaRecord, apply_change
+from hasys.model.drbd import Peer, Volume
+from hasys.model.errors import NotFound, Refused, Unavailable
+from hasys.model.records import GroupRecord
+from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
+from hasys.resources.volume.in_sync_replicas import STORE_TIMEOUT_SECONDS, InSyncRecorder
+from hasys.resources.volume.replicated_volume import DrbdReplica
+from hasys.v1 import objects_pb2 as pb
+from tests.proofs import proves
+
+pytestmark = [pytest.mark.anyio, proves("B2")]
+
+IN_SYNC = Volume("Secondary", "UpToDate", 4, (Peer("", "Connected", "Secondary", "UpToDate", 0),))
+DISCONNECTED = Volume("Secondary", "UpToDate", 4, (Peer("", "WFConnection", "Unknown", "DUnknown", 0),))
+RESYNCING = Volume("Secondary", "UpToDate", 4, (Peer("", "SyncSource", "Secondary", "Inconsistent", 4),))
+
+
+@dataclass
+class FakeRecordStore:
+    """The store's replica record, which applies changes by the real rules."""
+
+    epoch: int = 1
+    record: ReplicaRecord = field(default_factory=ReplicaRecord)
+    node: str = "n1"
+    nodes: tuple[str, ...] = ("n1", "n2")
+    error: Exception | None = None
+    changes: list[Change] = field(default_factory=list)
+
+    def record_store(self, epoch: int) -> FakeRecordStore:
+        self.epoch = epoch
+        return self
+
+    def other_nodes(self) -> list[str]:
+        return [node for node in self.nodes if node != self.node]
+
+    async def apply(self, change: Change) -> ReplicaRecord:
+        self.changes.append(change)
+        if self.error:
+            raise self.error
+        self.record = apply_change(self.record, change, self.node, self.epoch, self.record.generation)
+        return self.record
+
+
+class FakeDrbd:
+    """A DRBD that reports the volume state that the test sets, and whose promotion always succeeds."""
+
+    def __init__(self, volume: Volume) -> None:
+        self.volume = volume
+
+    async def status(self, resource: str, device: str) -> Volume:
+        return self.volume
+
+    async def set_role(self, role: str, resource: str, timeout: float) -> str:
+        self.volume = Volume("Primary", *(getattr(self.volume, name) for name in ("disk", "size", "peers")))
+        return ""
+
+
+def make_replica(
+    store: FakeRecordStore, drbd: FakeDrbd, record_event: Callable[[str, str], None] = lambda reason, cause: None
+) -> DrbdReplica:
+    instance = ResourceInstance(store.node, "db", "data", store.epoch)
+    context = DriverContext(instance, anyio.lowlevel.checkpoint, lambda: None, record_event)
+    return DrbdReplica(
+        context, pb.ReplicatedVolumeSpec(drbd_resource="r0"), drbd, InSyncRecorder(instance, "uid", store)
+    )  # type: ignore[arg-type]
+
+
+def failover_candidates(store: FakeRecordStore) -> list[str]:
+    group = GroupRecord(copies={"data": store.record})
+    return [node for node in ("n1", "n2") if not group.outdated_reason(node)]
+
+
+async def test_peer_may_take_over_only_while_in_sync() -> None:
+    store, drbd, events = FakeRecordStore(), FakeDrbd(IN_SYNC), []
+    replica = make_replica(store, drbd, lambda reason, cause: events.append(f"{reason}: {cause}"))
+    await replica.promote(lambda reason: None)
+    assert failover_candidates(store) == ["n1", "n2"]
+    for volume, expected in ((DISCONNECTED, ["n1"]), (RESYNCING, ["n1"]), (IN_SYNC, ["n1", "n2"])):
+        drbd.volume = volume
+        await replica.check_replication()
+        assert failover_candidates(store) == expected
+    assert events == [
+        "PartnerDropped: n2 may not take over any more: not connected to the other node (WFConnection)",
+        "PartnerJoined: n2 has everything, and may take over",
+    ]
+    count = len(store.changes)
+    await replica.check_replication()
+    assert len(store.changes) == count, "the store hears of changes alone"
+
+
+async def test_new_primary_is_only_candidate_until_peer_has_caught_up() -> None:
+    """Otherwise the old Active could return while this node is off and serve its outdated data."""
+    store = FakeRecordStore(epoch=2, node="n2", record=ReplicaRecord(system="uid", primary="n1", epoch=1, partner="n2"))
+    await make_replica(store, FakeDrbd(DISCONNECTED)).promote(lambda reason: None)
+    assert failover_candidates(store) == ["n2"]
+
+
+async def test_outdated_replica_is_not_promoted() -> None:
+    store = FakeRecordStore(epoch=2, node="n2", record=ReplicaRecord(system="uid", primary="n1", epoch=1))
+    with pytest.raises(PermanentError, match="r0: the copy on n2 may be older than that on n1"):
+        await make_replica(store, FakeDrbd(DISCONNECTED)).promote(lambda reason: None)
+
+
+@pytest.mark.parametrize(
+    ("error", "delay"), [(Unavailable("no leader"), STORE_TIMEOUT_SECONDS), (NotFound("an old store"), 0.0)]
+)
+async def test_failing_store_delays_promotion_by_at_most_its_timeout(error: Exception, delay: float) -> None:
+    store, started_at = FakeRecordStore(error=error), anyio.current_time()
+    await make_replica(store, FakeDrbd(DISCONNECTED)).promote(lambda reason: None)
+    assert anyio.current_time() - started_at == pytest.approx(delay, abs=0.01)
+
+
+async def test_node_under_override_promotes_before_store_knows_of_it() -> None:
+    store = FakeRecordStore(error=Refused("db is not on n2 at epoch 2: n1 has epoch 1"), node="n2")
+    await make_replica(store, FakeDrbd(DISCONNECTED)).promote(lambda reason: None)
+    assert len(store.changes) == 1
+
+
+async def test_change_is_retried_when_record_was_newer_than_known() -> None:
+    store = FakeRecordStore(record=ReplicaRecord(generation=1))
+
+    async def conflict_once(change: Change) -> ReplicaRecord:
+        store.record, store.apply = ReplicaRecord(generation=2), type(store).apply.__get__(store)  # type: ignore[method-assign]
+        raise Refused("the record of the copies has changed")
+
+    store.apply = conflict_once  # type: ignore[method-assign]
+    await make_replica(store, FakeDrbd(IN_SYNC)).promote(lambda reason: None)
+    assert store.changes == [Lead(0, "uid", 0), Pair("n2", 0)]
+
+
+async def test_volume_with_three_replicas_restricts_no_node() -> None:
+    store = FakeRecordStore(
+        nodes=("n1", "n2", "n3"), record=ReplicaRecord(system="uid", primary="n1", epoch=1, partner="n2")
+    )
+    await make_replica(store, FakeDrbd(IN_SYNC)).promote(lambda reason: None)
+    assert store.record.can_serve("n3")

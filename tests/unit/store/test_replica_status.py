@@ -1,0 +1,51 @@
+"""Test the status that users see for the replicas of a replicated directory."""
+
+from __future__ import annotations
+
+import time
+
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from hasys.store.leader import replica_status
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+
+def build_views(**statuses: pb.CopyStatus) -> list[api.CopyView]:
+    """Return the replica views of a group whose primary is n1 and whose replica on n2 is out of sync."""
+    group = pb.Group(spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n1"), pb.GroupNode(name="n2")]))
+    group.status.directories.CopyFrom(pb.CopySet(writer="n1", members={"n1": "life"}))
+    return list(
+        replica_status.replica_views(group, pb.ReplicatedDirectory(status=pb.ResourceStatus(copies=statuses)), None)
+    )
+
+
+def test_resyncing_replica_is_joining_before_remaining_size_is_known() -> None:
+    other = pb.OtherCopy(joining=True, why="it is brought up to date")
+    primary = pb.CopyStatus(state="Writing", directory=pb.DirectoryCopy(others={"n2": other}, listed=40))
+    n1, n2 = build_views(n1=primary, n2=pb.CopyStatus(state="Receiving"))
+    assert (n1.state, n2.state, n2.listed) == ("Writing", "Joining", 40)
+
+
+def test_directory_added_to_running_group_shows_not_yet_replicated() -> None:
+    views = build_views()
+    assert {(view.state, view.why) for view in views} == {("Unknown", replica_status.NOT_YET_REPLICATED)}
+    assert replica_status.summarize(views) == ""
+
+
+def test_a25_remote_replica_lag_is_age_of_its_last_consistent_state() -> None:
+    def summary(seconds: int, **flags: bool) -> str:
+        until = Timestamp(seconds=int(time.time()) - seconds)
+        others = {"dr1": pb.OtherCopy(far=True, until=until, **flags)}
+        primary = pb.CopyStatus(state="Writing", directory=pb.DirectoryCopy(life="a", others=others))
+        remote = pb.CopyStatus(state="Receiving", directory=pb.DirectoryCopy(life="b"))
+        group = pb.Group(spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n1"), pb.GroupNode(name="dr1")]))
+        group.status.directories.CopyFrom(pb.CopySet(members={"n1": "a"}, writer="n1", generation=3))
+        directory = pb.ReplicatedDirectory(status=pb.ResourceStatus(copies={"n1": primary, "dr1": remote}))
+        views = list(replica_status.replica_views(group, directory, None))
+        assert {view.node: view.state for view in views} == {"n1": "Writing", "dr1": "Following"}
+        return replica_status.summarize(views)
+
+    assert summary(20) == ""
+    assert summary(1260) == "dr1 is 21m behind"
+    assert summary(1260, current=True) == "", "nothing has changed since"
