@@ -23,7 +23,7 @@ from pathlib import Path
 from statistics import median
 
 from bench.failover import describe_host, format_table
-from hasys.linux.fuse import mount
+from hasys.directories.fuse import mount
 
 SERVER_SCRIPT = """
 import os, sys
@@ -32,7 +32,7 @@ from hasys.directories.fs.request_context import Nobody
 from hasys.directories.storage.object_store import Disk
 from hasys.directories.fs.filesystem import Served
 from hasys.directories.fs.tree import Tree
-from hasys.linux.fuse.event_loop import Loop
+from hasys.directories.fuse.event_loop import Loop
 kernel.go_first()
 loop = Loop()
 disk = Disk(Tree(os.open(sys.argv[1], os.O_RDONLY | os.O_DIRECTORY)), loop)

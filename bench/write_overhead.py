@@ -23,17 +23,17 @@ from statistics import median
 
 from bench.directories import sequential_write_rate
 from bench.failover import describe_host, format_table
+from hasys.directories.fuse import mount
 from hasys.directories.worker.tls_socket import TLS_RECORD_BYTES
-from hasys.linux.fuse import mount
 from hasys.util.tls import tls_context
 from tests.certs import issue, make_ca
 
 SERVER_SCRIPT = """
 import os, sys
-from hasys.linux.fuse import mount
-from hasys.linux.fuse.connection import Connection
-from hasys.linux.fuse.event_loop import Loop
-from hasys.linux.fuse.protocol import NOTHING, OPEN_OUT, ROOT_NODE, WRITE_IN, WRITE_OUT, Op, attr_out, entry
+from hasys.directories.fuse import mount
+from hasys.directories.fuse.connection import Connection
+from hasys.directories.fuse.event_loop import Loop
+from hasys.directories.fuse.protocol import NOTHING, OPEN_OUT, ROOT_NODE, WRITE_IN, WRITE_OUT, Op, attr_out, entry
 path, loop = sys.argv[1], Loop()
 directory, file = os.stat(path), os.stat(sys.argv[2])
 kernel = Connection(mount.mount(path, os.open(path, os.O_RDONLY), "floor"), loop.stop)

@@ -21,6 +21,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from hasys.directories.fuse import mount as fuse
 from hasys.guard.disks import DiskReleaser, ReleaseProgress
 from hasys.guard.plan_entries import (
     AddressEntry,
@@ -34,7 +35,6 @@ from hasys.guard.plan_entries import (
 from hasys.guard.state_file import AgentProcess, StoredPlan
 from hasys.linux import cgroup
 from hasys.linux.disks import process_holders
-from hasys.linux.fuse import mount as fuse
 from hasys.linux.netlink import InterfaceAddress, RouteNetlink
 from hasys.linux.procfs import started_at
 

@@ -1,1 +1,1 @@
-"""Interfaces to the Linux kernel and to system services: cgroups, netlink, procfs, disks, FUSE and DRBD."""
+"""Interfaces to the Linux kernel and to system services: cgroups, netlink, procfs, disks and DRBD."""

@@ -17,7 +17,7 @@ from anyio import to_thread
 
 from hasys.api.schema.addresses import applies_to_node, interface_on
 from hasys.api.schema.kinds import Resource
-from hasys.linux.fuse import mount
+from hasys.directories.fuse import mount
 from hasys.resources import spec_defaults
 from hasys.resources.application.process import DEFAULT_PATH, LOOKUP_TIMEOUT_SECONDS, CommandSpec, validate_command
 from hasys.resources.dns_name import driver as dns_name

@@ -24,9 +24,9 @@ from typing import Any
 from anyio.from_thread import BlockingPortal, start_blocking_portal
 
 from hasys.directories import control_protocol
+from hasys.directories.fuse import mount
 from hasys.directories.listener import ReplicationListener
 from hasys.directories.storage import standby_view
-from hasys.linux.fuse import mount
 from hasys.model.directory_replicas import CopySet, apply_change, initial_set
 from hasys.model.errors import Refused
 from tests.certs import ClusterCa, issue, make_ca

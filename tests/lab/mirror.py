@@ -13,11 +13,11 @@ from pathlib import Path
 from hasys.directories.fs import cache_limit, filesystem
 from hasys.directories.fs.request_context import NullReplicator
 from hasys.directories.fs.tree import Tree
+from hasys.directories.fuse import mount
+from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.changes import ROOT, Change, Created, Linked, ObjectId, Removed, Renamed
 from hasys.directories.protocol.interfaces import ApplyError
 from hasys.directories.storage.object_store import DiskStore
-from hasys.linux.fuse import mount
-from hasys.linux.fuse.event_loop import EventLoop
 
 
 class Mirror(NullReplicator):

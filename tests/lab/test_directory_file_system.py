@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.linux.fuse import mount
+from hasys.directories.fuse import mount
 from tests.lab.mirror import MirroredDirectory, snapshot_tree
 
 pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]

@@ -10,11 +10,8 @@ from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.file_io import clear_setid_bits
 from hasys.directories.fs.request_context import ChangeResult, RequestContext
 from hasys.directories.fs.tree import ABSENT_XATTR_BITS, FILE, Node
-from hasys.directories.protocol.changes import Attributes, AttributesChanged, Change, XattrChanged
-from hasys.directories.protocol.interfaces import Touched, TouchedRange
-from hasys.directories.storage.object_store import as_path
-from hasys.linux.fuse.connection import Handler
-from hasys.linux.fuse.protocol import (
+from hasys.directories.fuse.connection import Handler
+from hasys.directories.fuse.protocol import (
     GETXATTR,
     SETATTR_IN,
     SETXATTR_ACL_KILL_SGID,
@@ -25,6 +22,9 @@ from hasys.linux.fuse.protocol import (
     SetattrFlag,
     to_nanoseconds,
 )
+from hasys.directories.protocol.changes import Attributes, AttributesChanged, Change, XattrChanged
+from hasys.directories.protocol.interfaces import Touched, TouchedRange
+from hasys.directories.storage.object_store import as_path
 
 _PRIVATE_XATTR_PREFIX = b"trusted.hasys."
 

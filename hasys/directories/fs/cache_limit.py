@@ -9,9 +9,9 @@ from itertools import islice
 
 from hasys.directories.fs.request_context import RequestContext
 from hasys.directories.fs.tree import DIRECTORY, Node
+from hasys.directories.fuse.connection import notify
+from hasys.directories.fuse.protocol import INVAL_ENTRY, NOTIFY_INVAL_ENTRY
 from hasys.directories.storage.writeback import Executor
-from hasys.linux.fuse.connection import notify
-from hasys.linux.fuse.protocol import INVAL_ENTRY, NOTIFY_INVAL_ENTRY
 
 MAX_CACHED_NODES = 300_000
 """Each node costs about 250 bytes in the worker, or 360 if it was changed, and four times as much in the kernel."""

@@ -10,11 +10,8 @@ from functools import partial
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.request_context import ChangeResult, RequestContext
 from hasys.directories.fs.tree import Node
-from hasys.directories.protocol.changes import Allocated, Attributes, AttributesChanged, Change, Written
-from hasys.directories.protocol.interfaces import TouchedRange
-from hasys.directories.storage.writeback import Executor
-from hasys.linux.fuse.connection import Handler
-from hasys.linux.fuse.protocol import (
+from hasys.directories.fuse.connection import Handler
+from hasys.directories.fuse.protocol import (
     FALLOCATE_IN,
     FSYNC_DATA_ONLY,
     FSYNC_IN,
@@ -27,6 +24,9 @@ from hasys.linux.fuse.protocol import (
     WRITE_OUT,
     Op,
 )
+from hasys.directories.protocol.changes import Allocated, Attributes, AttributesChanged, Change, Written
+from hasys.directories.protocol.interfaces import TouchedRange
+from hasys.directories.storage.writeback import Executor
 
 _FULL_SYNC_FLAG = os.O_SYNC & ~os.O_DSYNC
 

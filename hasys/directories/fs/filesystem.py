@@ -14,13 +14,13 @@ from hasys.directories.fs.file_io import FileHandlers
 from hasys.directories.fs.inode_numbers import LocalInodeNumbers, StableInodeNumbers
 from hasys.directories.fs.namespace_requests import NamespaceHandlers
 from hasys.directories.fs.request_context import RequestContext
+from hasys.directories.fuse.connection import FuseConnection
+from hasys.directories.fuse.event_loop import EventLoop
+from hasys.directories.fuse.mount import mount, raise_read_ahead
+from hasys.directories.fuse.protocol import STATFS_OUT, Op
 from hasys.directories.protocol.interfaces import Replicator
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.storage.object_store import DiskStore
-from hasys.linux.fuse.connection import FuseConnection
-from hasys.linux.fuse.event_loop import EventLoop
-from hasys.linux.fuse.mount import mount, raise_read_ahead
-from hasys.linux.fuse.protocol import STATFS_OUT, Op
 
 
 class FuseFileSystem:

@@ -17,9 +17,9 @@ from typing import TypeAlias
 
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.tree import DIRECTORY, EXCLUDED, ID_XATTR, RESERVED_NAMES, Node, Tree
+from hasys.directories.fuse.protocol import ROOT_NODE
 from hasys.directories.protocol.changes import ObjectId
 from hasys.directories.storage.writeback import Executor
-from hasys.linux.fuse.protocol import ROOT_NODE
 
 _INDEX_ENTRY = Struct("=QQQ")
 """The stable number, the inode, and the inode of the parent directory."""

@@ -13,10 +13,8 @@ from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.cache_limit import CacheLimiter
 from hasys.directories.fs.request_context import ChangeResult, RequestContext
 from hasys.directories.fs.tree import ABSENT_XATTR_BITS, ID_XATTR, RESERVED_NAMES, Node
-from hasys.directories.protocol.changes import Change, Created, Linked, Removed, Renamed
-from hasys.directories.protocol.interfaces import Touched, TouchedDirectory
-from hasys.linux.fuse.connection import Handler
-from hasys.linux.fuse.protocol import (
+from hasys.directories.fuse.connection import Handler
+from hasys.directories.fuse.protocol import (
     CREATE_IN,
     DIRENT,
     ENTRY,
@@ -32,6 +30,8 @@ from hasys.linux.fuse.protocol import (
     Op,
     dirent,
 )
+from hasys.directories.protocol.changes import Change, Created, Linked, Removed, Renamed
+from hasys.directories.protocol.interfaces import Touched, TouchedDirectory
 
 _ALL_XATTRS_ABSENT = sum(ABSENT_XATTR_BITS.values())
 _EMPTY_ENTRY = bytes(ENTRY.size)

@@ -10,12 +10,12 @@ from typing import TypeAlias
 from hasys.directories.fs.inode_numbers import LocalInodeNumbers
 from hasys.directories.fs.syscalls import clamp_time
 from hasys.directories.fs.tree import EXCLUDED, Node
+from hasys.directories.fuse.connection import FuseConnection
+from hasys.directories.fuse.protocol import ROOT_NODE, attr_out, entry_out
 from hasys.directories.protocol.changes import Allocated, Attributes, AttributesChanged, Change, ObjectId, XattrChanged
 from hasys.directories.protocol.interfaces import Replicator, Touched, TouchedDirectory, TouchedRange
 from hasys.directories.protocol.object_ids import preexisting_id
 from hasys.directories.storage.object_store import DISK_FAILURE_ERRNOS, DiskStore
-from hasys.linux.fuse.connection import FuseConnection
-from hasys.linux.fuse.protocol import ROOT_NODE, attr_out, entry_out
 
 ChangeResult: TypeAlias = "tuple[Sequence[Change], bytes]"
 """The changes that a request has made, and the reply for the kernel once every required replica has them."""

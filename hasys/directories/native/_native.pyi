@@ -10,6 +10,8 @@ from types import ModuleType
 from typing import Any, TypeAlias
 
 from hasys.directories.fs.tree import Node
+from hasys.directories.fuse.async_fsync import AsyncFsync
+from hasys.directories.fuse.connection import FuseConnection
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.changes import ObjectId
 from hasys.directories.protocol.interfaces import DirEntry
@@ -17,8 +19,6 @@ from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.worker.connections import TlsLink
 from hasys.directories.worker.tls_socket import TlsSocket
-from hasys.linux.fuse.async_fsync import AsyncFsync
-from hasys.linux.fuse.connection import FuseConnection
 
 Files: TypeAlias = tuple[tuple[dict[ObjectId, Node], dict[Node, int]], ...]
 
@@ -45,7 +45,7 @@ class Pipe:
     def ready(self, events: int) -> None: ...
 
 class Requests:
-    """The FUSE request handler of one mount. It replaces :meth:`hasys.linux.fuse.connection.FuseConnection.ready`."""
+    """The FUSE request handler of one mount. It replaces :meth:`hasys.directories.fuse.connection.FuseConnection.ready`."""
 
     def __new__(
         cls,
@@ -60,7 +60,7 @@ class Requests:
     def ready(self, _events: int) -> None: ...
 
 class Syncs(AsyncFsync):
-    """A replacement for :class:`hasys.linux.fuse.async_fsync.Syncs` that runs fsync in threads."""
+    """A replacement for :class:`hasys.directories.fuse.async_fsync.Syncs` that runs fsync in threads."""
 
 def entries(
     directory: int,

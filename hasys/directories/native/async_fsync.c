@@ -1,4 +1,4 @@
-/* Runs fsync in threads that never take the GIL. hasys/linux/fuse/async_fsync.py does the same with io_submit.
+/* Runs fsync in threads that never take the GIL. hasys/directories/fuse/async_fsync.py does the same with io_submit.
 
    The kernel's own workers wait until the submitting CPU is free, behind every task of higher priority. These threads
    have the priority of the process and run on any free CPU. */

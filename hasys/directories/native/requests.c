@@ -17,8 +17,8 @@
 #include <time.h>
 #include <unistd.h>
 
-#define BUFFER_BYTES ((1 << 20) + 4096)  /* See hasys/linux/fuse/protocol.py. */
-#define MAX_BATCH 8                    /* See hasys/linux/fuse/connection.py. */
+#define BUFFER_BYTES ((1 << 20) + 4096)  /* See hasys/directories/fuse/protocol.py. */
+#define MAX_BATCH 8                    /* See hasys/directories/fuse/connection.py. */
 #define EXTENT_BYTES (4 << 20)         /* See hasys/directories/protocol/interfaces.py. */
 #define KILL_SUIDGID (1 << 2)          /* FUSE_WRITE_KILL_SUIDGID in newer kernel headers. */
 #define LARGE_WRITE (32 << 10)         /* A larger write is sent in chunks before it is written locally. */

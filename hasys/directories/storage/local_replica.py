@@ -16,6 +16,7 @@ from hasys.directories.control_protocol import Directory, Settings
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.tree import Tree
 from hasys.directories.fs.virtual_root import VirtualRoot, root_id
+from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.environment import LocalReplica
 from hasys.directories.storage import standby_view, write_tracking
 from hasys.directories.storage.external_changes import Finding
@@ -26,7 +27,6 @@ from hasys.directories.storage.object_store import DiskStore
 from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.storage.stall_detector import DiskStallDetector
 from hasys.directories.storage.write_intent_log import IntentLogFile
-from hasys.linux.fuse.event_loop import EventLoop
 from hasys.model.directory_replicas import Notes
 from hasys.model.errors import Refused
 from hasys.util import dataclass_json

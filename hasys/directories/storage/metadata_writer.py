@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeVar
 
-from hasys.linux.fuse.event_loop import EventLoop
+from hasys.directories.fuse.event_loop import EventLoop
 
 T = TypeVar("T")
 

@@ -6,7 +6,7 @@ import os
 import select
 from collections.abc import Callable
 
-from hasys.linux.fuse.event_loop import EventLoop
+from hasys.directories.fuse.event_loop import EventLoop
 from hasys.model.mounts import MOUNTINFO_PATH
 
 

@@ -15,8 +15,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from struct import pack
 
+from hasys.directories.fuse import mount as fuse
 from hasys.directories.storage import incarnation
-from hasys.linux.fuse import mount as fuse
 from hasys.model import mounts
 from hasys.model.errors import Refused
 from hasys.model.mounts import Mount

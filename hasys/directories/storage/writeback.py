@@ -18,10 +18,10 @@ class Executor(Protocol):
     """Runs slow operations outside the event loop."""
 
     def run_in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
-        """See :meth:`hasys.linux.fuse.event_loop.EventLoop.run_in_thread`."""
+        """See :meth:`hasys.directories.fuse.event_loop.EventLoop.run_in_thread`."""
 
     def fsync(self, fd: int, data_only: bool, on_done: Callable[[str], None]) -> None:
-        """See :meth:`hasys.linux.fuse.event_loop.EventLoop.fsync`."""
+        """See :meth:`hasys.directories.fuse.event_loop.EventLoop.fsync`."""
 
 
 class Writeback:

@@ -15,8 +15,8 @@ from pathlib import Path
 
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Lines, ToAgent, ToWorker, encode_line
+from hasys.directories.fuse.event_loop import READABLE, WRITABLE, EventLoop
 from hasys.directories.protocol.environment import StoreResponse
-from hasys.linux.fuse.event_loop import READABLE, WRITABLE, EventLoop
 from hasys.model.directory_replicas import Change
 from hasys.util.dataclass_json import DecodeError
 

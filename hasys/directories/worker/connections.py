@@ -17,13 +17,13 @@ from typing import Any
 
 from hasys.directories import native
 from hasys.directories.control_protocol import Settings, greeting
+from hasys.directories.fuse.event_loop import READABLE, WRITABLE, EventLoop
 from hasys.directories.protocol.environment import Buffer
 from hasys.directories.protocol.messages import Alive
 from hasys.directories.protocol.wire import FrameDecoder, pack
 from hasys.directories.storage.stall_detector import DiskStallDetector
 from hasys.directories.worker.rate_limiter import RateLimiter
 from hasys.directories.worker.tls_socket import DECRYPT_BUFFER_BYTES, TLS_RECORD_BYTES, FastPathHooks, TlsSocket
-from hasys.linux.fuse.event_loop import READABLE, WRITABLE, EventLoop
 from hasys.model.errors import HasysError
 
 TIMEOUT_SECONDS = 3.0

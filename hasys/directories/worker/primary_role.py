@@ -11,6 +11,8 @@ from functools import partial
 
 from hasys.directories.control_protocol import Event, Peer, Role, Settings, Standing, Write
 from hasys.directories.fs.filesystem import FuseFileSystem
+from hasys.directories.fuse import mount
+from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.messages import ToPrimary
 from hasys.directories.protocol.peer import PeerState, ReplicationLimits
 from hasys.directories.protocol.primary import Primary
@@ -23,8 +25,6 @@ from hasys.directories.worker.agent_channel import AgentChannel
 from hasys.directories.worker.connections import ConnectError, TlsLink, dial
 from hasys.directories.worker.resync_progress import ResyncProgress, TreeSize, measure_trees
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
-from hasys.linux.fuse import mount
-from hasys.linux.fuse.event_loop import EventLoop
 from hasys.model.directory_replicas import CopySet
 from hasys.model.timing import format_seconds
 

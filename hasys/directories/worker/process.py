@@ -18,6 +18,7 @@ from typing import TypeVar
 
 from hasys.directories import control_protocol, native
 from hasys.directories.control_protocol import Role, Settings, State, ToWorker, control_socket, handoff_socket
+from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.receiver import Receiver
 from hasys.directories.storage import quarantine_index, standby_view
 from hasys.directories.storage.external_changes import Finding
@@ -28,7 +29,6 @@ from hasys.directories.worker.agent_channel import AgentChannel, bind_private_so
 from hasys.directories.worker.connections import ConnectError, KeepaliveSender, TlsLink, accept
 from hasys.directories.worker.primary_role import PrimaryRole
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
-from hasys.linux.fuse.event_loop import EventLoop
 from hasys.model.errors import Refused
 
 OPEN_RETRY_SECONDS = 1.0

@@ -16,12 +16,12 @@ from typing import Any
 from hasys.directories import native
 from hasys.directories.control_protocol import Settings
 from hasys.directories.fs.tree import Node
+from hasys.directories.fuse.async_fsync import AsyncFsync
 from hasys.directories.protocol import wire
 from hasys.directories.protocol.changes import ObjectId
 from hasys.directories.protocol.environment import Buffer
 from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.worker.rate_limiter import RateLimiter
-from hasys.linux.fuse.async_fsync import AsyncFsync
 from hasys.util.tls import node_name, tls_context
 
 TLS_RECORD_BYTES = 16384

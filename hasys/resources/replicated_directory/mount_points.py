@@ -13,10 +13,10 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
+from hasys.directories.fuse import mount
 from hasys.directories.storage import bypass_detection, standby_view
 from hasys.linux.disks import process_holders
 from hasys.linux.disks.process_holders import HolderCriteria
-from hasys.linux.fuse import mount
 from hasys.model import mounts
 
 MAX_SCANNED_ENTRIES = 200

@@ -25,18 +25,9 @@ from hasys.directories.fs.file_io import FileHandlers
 from hasys.directories.fs.request_context import RequestContext
 from hasys.directories.fs.tree import FILE as FILE_KIND
 from hasys.directories.fs.tree import Node, Tree
-from hasys.directories.protocol import interfaces, wire
-from hasys.directories.protocol.changes import Removed, Written
-from hasys.directories.protocol.dirty_set import DirtySet
-from hasys.directories.protocol.environment import Buffer, LocalReplica
-from hasys.directories.protocol.messages import Applied, ApplyFailed, Flush, Flushed, Message, Ping, PutObject
-from hasys.directories.protocol.peer import Peer, PeerState
-from hasys.directories.protocol.primary import Primary
-from hasys.directories.storage.object_store import DiskStore
-from hasys.directories.worker.tls_socket import TLS_RECORD_BYTES
-from hasys.linux.fuse.connection import _REQUESTS_PER_ITERATION, FuseConnection
-from hasys.linux.fuse.event_loop import EventLoop
-from hasys.linux.fuse.protocol import (
+from hasys.directories.fuse.connection import _REQUESTS_PER_ITERATION, FuseConnection
+from hasys.directories.fuse.event_loop import EventLoop
+from hasys.directories.fuse.protocol import (
     BUFFER_BYTES,
     FALLOCATE_IN,
     FSYNC_IN,
@@ -47,6 +38,15 @@ from hasys.linux.fuse.protocol import (
     WRITE_KILL_SUIDGID,
     Op,
 )
+from hasys.directories.protocol import interfaces, wire
+from hasys.directories.protocol.changes import Removed, Written
+from hasys.directories.protocol.dirty_set import DirtySet
+from hasys.directories.protocol.environment import Buffer, LocalReplica
+from hasys.directories.protocol.messages import Applied, ApplyFailed, Flush, Flushed, Message, Ping, PutObject
+from hasys.directories.protocol.peer import Peer, PeerState
+from hasys.directories.protocol.primary import Primary
+from hasys.directories.storage.object_store import DiskStore
+from hasys.directories.worker.tls_socket import TLS_RECORD_BYTES
 from hasys.model.directory_replicas import Notes
 from hasys.model.errors import HasysError
 from tests.sim.directories.metadata import FakeMetadataFiles, MetadataDirectory

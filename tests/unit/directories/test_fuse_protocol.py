@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from hasys.linux.fuse import protocol
-from hasys.linux.fuse.connection import FuseConnection
-from hasys.linux.fuse.event_loop import EventLoop
-from hasys.linux.fuse.protocol import IN_HEADER, INIT_IN, INIT_OUT, OUT_HEADER, InitFlag, Op
+from hasys.directories.fuse import protocol
+from hasys.directories.fuse.connection import FuseConnection
+from hasys.directories.fuse.event_loop import EventLoop
+from hasys.directories.fuse.protocol import IN_HEADER, INIT_IN, INIT_OUT, OUT_HEADER, InitFlag, Op
 
 
 @pytest.mark.parametrize(

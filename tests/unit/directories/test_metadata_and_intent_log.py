@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.environment import Checkpoint, IntentRecord
 from hasys.directories.storage import write_intent_log
 from hasys.directories.storage.metadata_file import MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter
 from hasys.directories.storage.write_intent_log import IntentLogFile
-from hasys.linux.fuse.event_loop import EventLoop
 from hasys.model.directory_replicas import CopySet, Notes
 from hasys.model.errors import Refused
 

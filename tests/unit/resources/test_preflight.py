@@ -100,10 +100,10 @@ async def test_optional_resource_is_not_reported(preflight: Preflight) -> None:
 
 
 async def test_replicated_directory_requires_fuse(preflight: Preflight, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hasys.linux.fuse.mount.DEVICE", "/dev/none")
+    monkeypatch.setattr("hasys.directories.fuse.mount.DEVICE", "/dev/none")
     directory = named(pb.ReplicatedDirectory(spec=pb.ReplicatedDirectorySpec(path="/srv")), "data")
     assert await check_group(preflight, directory) == (
         "data: /dev/none: No such file or directory: the kernel needs its module fuse"
     )
-    monkeypatch.setattr("hasys.linux.fuse.mount.DEVICE", "/dev/null")
+    monkeypatch.setattr("hasys.directories.fuse.mount.DEVICE", "/dev/null")
     assert await check_group(preflight, directory) == ""

@@ -19,9 +19,9 @@ from anyio import to_thread
 from hasys.directories import control_protocol
 from hasys.directories.client import WorkerConnection, WorkerGone, connect
 from hasys.directories.control_protocol import Role, Settings, State
+from hasys.directories.fuse import mount
 from hasys.directories.storage import removal
 from hasys.directories.storage.local_replica import release_replica
-from hasys.linux.fuse import mount
 from hasys.model.directory_replicas import CopySet
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.plan_builder import ref_of

@@ -16,7 +16,7 @@ from queue import SimpleQueue
 from typing import Any, TypeAlias, TypeVar
 
 from hasys.directories import native
-from hasys.linux.fuse.async_fsync import AsyncFsync
+from hasys.directories.fuse.async_fsync import AsyncFsync
 
 T = TypeVar("T")
 Callback = Callable[[], None]

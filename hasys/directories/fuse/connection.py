@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
-from hasys.linux.fuse.protocol import BUFFER_BYTES, IN_HEADER, INIT_IN, MAJOR, OUT_HEADER, InitFlag, Op, init_out
+from hasys.directories.fuse.protocol import BUFFER_BYTES, IN_HEADER, INIT_IN, MAJOR, OUT_HEADER, InitFlag, Op, init_out
 
 Handler: TypeAlias = Callable[[int, int, memoryview, int, int], None]
 """Handles one request, given its unique ID, the node ID, the body after the header, and the caller's UID and GID.
@@ -39,7 +39,7 @@ class FuseConnection:
         self._buffers: list[bytearray] = []
 
     def ready(self, _events: int) -> None:
-        """Process the pending requests. This is the callback for :meth:`hasys.linux.fuse.event_loop.EventLoop.watch`."""
+        """Process the pending requests. This is the callback for :meth:`hasys.directories.fuse.event_loop.EventLoop.watch`."""
         for _ in range(_REQUESTS_PER_ITERATION):
             if not self._process_next():
                 return

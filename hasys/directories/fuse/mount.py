@@ -8,7 +8,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.linux.fuse.protocol import MAX_IO_BYTES
+from hasys.directories.fuse.protocol import MAX_IO_BYTES
 from hasys.model import mounts
 
 _NOSUID, _NODEV, _NOEXEC, _NOATIME = 2, 4, 8, 1024
