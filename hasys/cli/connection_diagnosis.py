@@ -21,7 +21,10 @@ def diagnose_unreachable(context: Context) -> str:
     """Return a line that describes the first cause that is found, or "" if the servers simply do not answer."""
     expiry_date = _expiry_date_if_expired(context.certificate)
     if expiry_date:
-        return f"the certificate {context.certificate} ended on {expiry_date}: hasys cert renew {context.certificate.parent}"
+        return (
+            f"the certificate {context.certificate} ended on {expiry_date}: "
+            f"hasys cert renew {context.certificate.parent}"
+        )
     try:
         tls_context = ssl.create_default_context(cafile=str(context.ca))
         tls_context.load_cert_chain(context.certificate, context.key)

@@ -90,8 +90,8 @@ class ReportAvailable:
 
 GuardEvent: TypeAlias = Permitted | Revoked | LeaseChanged | OverrideStarted | OverrideEnded | ReportAvailable
 EVENT_TYPES: Mapping[str, type[GuardEvent]] = {
-    "permitted": Permitted, "revoked": Revoked, "lease": LeaseChanged, "oath": OverrideStarted, "oath-ended": OverrideEnded,
-    "note": ReportAvailable,
+    "permitted": Permitted, "revoked": Revoked, "lease": LeaseChanged, "oath": OverrideStarted,
+    "oath-ended": OverrideEnded, "note": ReportAvailable,
 }  # fmt: skip
 """The event classes by their wire names. The field names of each class are the JSON keys of the event."""
 

@@ -68,7 +68,8 @@ class GuardDependencies:
     arbiter: ArbiterWorker | None = None
     """The worker for the arbiter disk (``arbiter`` policy only)."""
     reset_machine: Callable[[], None] | None = None
-    """Starts a reset of this machine and returns immediately, or None if disabled (:mod:`hasys.guard.emergency_reset`)."""
+    """Starts a reset of this machine and returns immediately, or None if disabled (:mod:`hasys.guard.emergency_reset`).
+    """
     save_filtered: Callable[[frozenset[Address]], None] = lambda addresses: None
     """Saves the addresses that the first guard after a reboot must filter before the network comes up."""
     save_lease_end: Callable[[float], None] = lambda until: None

@@ -191,5 +191,6 @@ def entry_from_json(raw: Mapping[str, Any], where: str) -> PlanEntry:
             return RelayEntry(parsed.interface, parsed.address, resource, raw.get("multicast") is True)
         case other:
             raise BadMessage(
-                f"{where}.kind: {json_fields.safe_repr(other)} is unknown: use address, cgroup, mount, fuse, shared or relay"
+                f"{where}.kind: {json_fields.safe_repr(other)} is unknown: use address, cgroup, mount, fuse, "
+                "shared or relay"
             )

@@ -334,8 +334,9 @@ _REQUEST_TYPES: Mapping[str, type[Request]] = {
     )
 }  # fmt: skip
 _FIELD_PARSERS: Mapping[str, Callable[[Mapping[str, Any], str], Any]] = {
-    "group": json_fields.get_name, "epoch": json_fields.get_number, "serial": json_fields.get_number, "cause": json_fields.get_text, "pid": json_fields.get_number,
-    "cgroup": _get_cgroup, "networks": _get_faults, "addresses": _get_addresses, "stores": _get_stores, "level": json_fields.get_number,
-    "groups": _get_standbys, "ready": _get_flag, "alone": _get_flag,
+    "group": json_fields.get_name, "epoch": json_fields.get_number, "serial": json_fields.get_number,
+    "cause": json_fields.get_text, "pid": json_fields.get_number,
+    "cgroup": _get_cgroup, "networks": _get_faults, "addresses": _get_addresses, "stores": _get_stores,
+    "level": json_fields.get_number, "groups": _get_standbys, "ready": _get_flag, "alone": _get_flag,
 }  # fmt: skip
 """The parser for each request field. A field with a default may be missing, because an older agent omits it."""

@@ -1,8 +1,8 @@
 """The reports that the guard has for the store, which survive a power failure until the agent has delivered them.
 
-The list of reports is part of the persistent state (:mod:`hasys.guard.state_file`), so a report is saved atomically with the
-change that it describes. It is also written to the crash log on disk (:mod:`hasys.guard.crash_log`) for the guard of the
-next boot. The field names of the report classes are JSON keys.
+The list of reports is part of the persistent state (:mod:`hasys.guard.state_file`), so a report is saved atomically
+with the change that it describes. It is also written to the crash log on disk (:mod:`hasys.guard.crash_log`) for the
+guard of the next boot. The field names of the report classes are JSON keys.
 """
 
 from __future__ import annotations

@@ -79,7 +79,8 @@ class StoredOverride(QuorumOverride):
     leaving: bool = False
     """Whether the operator has ended the override, so that the group is stopping gracefully."""
     by_policy: bool = False
-    """Whether the two-node policy started the override instead of an operator (:mod:`hasys.guard.two_node_takeover`)."""
+    """Whether the two-node policy started the override instead of an operator (:mod:`hasys.guard.two_node_takeover`).
+    """
     since: float = 0.0
     """The wall-clock time at which the override started, for display."""
     reason: str = ""

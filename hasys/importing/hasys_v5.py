@@ -131,7 +131,8 @@ def _translate_condition(result: ImportResult, settings: dict[str, Assignment]) 
         return {}
     interval = period or DEFAULT_GATE_INTERVAL
     result.note(
-        f"{condition.value}: asked every {interval} on each node that does not run the group, not at the failover; it must"
+        f"{condition.value}: asked every {interval} on each node that does not run the group, not at the failover; "
+        "it must"
         " tell there, with exit status 0, that the group may come"
     )
     return {"script": {"command": condition.value.split()}, "on": "Standby", "interval": interval, "failures": 1}
@@ -157,7 +158,8 @@ def _report_members(result: ImportResult, settings: dict[str, Assignment], optio
     cluster = options.cluster or (to_label(group.value, "") if group is not None else "") or "NAME"
     rename_hint = f" ({server.value} is {first} here)" if server is not None and server.value != first else ""
     result.skip(
-        f"line {', '.join(str(assignment.line) for assignment in assignments)}: {', '.join(assignment.name for assignment in assignments)}",
+        f"line {', '.join(str(assignment.line) for assignment in assignments)}: "
+        f"{', '.join(assignment.name for assignment in assignments)}",
         f"they make the cluster{rename_hint}: hasys init --cluster {cluster} --node {first}={','.join(own)}"
         f" --node {second}={','.join(peer)} --witness w=ADDRESS --out {cluster}",
     )

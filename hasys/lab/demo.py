@@ -180,7 +180,8 @@ class _WebDemo:
     def _report_outage(self, event: str, since: float) -> None:
         address, service = self._address_probe.outage(since), self._service_probe.outage(since)
         self._screen.say(
-            f"{event}; the client missed the address for {_format_outage(address)}, {self.served} for {_format_outage(service)}"
+            f"{event}; the client missed the address for {_format_outage(address)}, "
+            f"{self.served} for {_format_outage(service)}"
         )
 
     def _pause(self) -> None:

@@ -62,8 +62,8 @@ class Playground:
         renumber_fds = f'exec "$@" 3<&{page_fd} 4<&{control_fd} {page_fd}<&- {control_fd}<&-'
         environment = ("LISTEN_FDS=2", "LISTEN_FDNAMES=page:demo", f"HASYS_DEMO={token}")
         self._manager = lab.client.spawn(
-            "env", *environment, "bash", "-c", renumber_fds, "bash", *hasys_command(), "manager", "run", "--data", str(data_dir),
-            pass_fds=(page_fd, control_fd), output=subprocess.DEVNULL,
+            "env", *environment, "bash", "-c", renumber_fds, "bash", *hasys_command(), "manager", "run", "--data",
+            str(data_dir), pass_fds=(page_fd, control_fd), output=subprocess.DEVNULL,
         )  # fmt: skip
         for descriptor in (page_fd, control_fd):
             os.close(descriptor)

@@ -3,8 +3,8 @@
 The Active has a lock for each of its groups. It acquires the lock while a grant names the group, and the lock lets it
 continue without grants. The peer takes a lock over when the Active's block stops changing.
 
-The disk protocol is in :mod:`hasys.lease.disk_lock`, the rights that a lock confers are in :mod:`hasys.lease.rights`, and
-the design is in docs/decisions/0012. This module does no I/O: the caller passes the time, and reads and writes the
+The disk protocol is in :mod:`hasys.lease.disk_lock`, the rights that a lock confers are in :mod:`hasys.lease.rights`,
+and the design is in docs/decisions/0012. This module does no I/O: the caller passes the time, and reads and writes the
 disk.
 """
 

@@ -84,7 +84,7 @@ class RightRule:
 
 
 _GRANT_SOURCE = "a leader's grant names the group"
-_TOKEN_SOURCE = "the first effect under a grant; kept on the disk until a leader takes it back"
+_OWNERSHIP_SOURCE = "the first effect under a grant; kept on the disk until a leader takes it back"
 _OVERRIDE_SOURCE = "an operator swears that no majority exists elsewhere"
 
 
@@ -100,7 +100,7 @@ def _policy_rules(freed_by: FreedBy, **others: RightRule) -> Mapping[Right, Righ
 
 
 _TOKEN_RULE = RightRule(
-    _TOKEN_SOURCE, ExtendedBy.GRANTS | ExtendedBy.SELF, OnExpiry.BLOCK, OnProbe.REVOKE, FreedBy.REPORT
+    _OWNERSHIP_SOURCE, ExtendedBy.GRANTS | ExtendedBy.SELF, OnExpiry.BLOCK, OnProbe.REVOKE, FreedBy.REPORT
 )
 RULES_BY_POLICY: Mapping[str, Mapping[Right, RightRule]] = {
     MAJORITY: _policy_rules(FreedBy.EXPIRY),
@@ -115,7 +115,9 @@ RULES_BY_POLICY: Mapping[str, Mapping[Right, RightRule]] = {
     ),
     ARBITER: _policy_rules(
         FreedBy.FRESH_REPORT,
-        TOKEN=RightRule(_TOKEN_SOURCE, ExtendedBy.GRANTS | ExtendedBy.LOCK, OnExpiry.FENCE, OnProbe.REVOKE, FreedBy.FRESH_REPORT),
+        TOKEN=RightRule(
+            _OWNERSHIP_SOURCE, ExtendedBy.GRANTS | ExtendedBy.LOCK, OnExpiry.FENCE, OnProbe.REVOKE, FreedBy.FRESH_REPORT
+        ),
         TAKEOVER=RightRule(
             "this node, when it won the lock of the other, which stands still",
             ExtendedBy.LOCK, OnExpiry.FENCE, OnProbe.IGNORE, FreedBy.FRESH_REPORT,

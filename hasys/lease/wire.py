@@ -413,7 +413,8 @@ class _BodyDecoder(JsonDecoder):
                 self.flag(armed), self.text(watchdog), self.seconds(lag), self.flag(agent), self.text(version),
                 self.text(message), self.interface_faults(networks), self.flag(disk_failed),
             ),
-            self.rows(overrides, self.number, self.flag), None if retained is None else self.rows(retained, self.number),
+            self.rows(overrides, self.number, self.flag),
+            None if retained is None else self.rows(retained, self.number),
             self.text(policy), self.rows(lingering, self.number, self.flag), self.flag(cannot_self_fence),
             self.rows(instances, self.buckets, self.buckets, self.flag), self.number(share_seq),
         )  # fmt: skip

@@ -122,8 +122,8 @@ class AcknowledgementStore:
             if current == stored:
                 continue
             await self._database.transact(
-                lambda connection, key=cluster.id, current=current: _replace_rows(connection, key, current)
-            )  # type: ignore[misc]
+                lambda connection, key=cluster.id, current=current: _replace_rows(connection, key, current)  # type: ignore[misc]
+            )
             self._stored[cluster.id] = current
 
 

@@ -106,7 +106,10 @@ class Manager:
         can_operate = partial(_can_operate, clusters)
         self.methods = build_method_table(
             service_methods(Door(accounts, sessions, sign_on, guest), AccessLevel.ANONYMOUS),
-            service_methods(Notifiers(NotifierRegistry(settings.data_dir), coordinator, self._notifications, clusters), AccessLevel.ANONYMOUS),
+            service_methods(
+                Notifiers(NotifierRegistry(settings.data_dir), coordinator, self._notifications, clusters),
+                AccessLevel.ANONYMOUS,
+            ),
             service_methods(Own(accounts, sessions), AccessLevel.USER),
             service_methods(People(accounts, sessions, clusters, sign_on), AccessLevel.ADMINISTRATOR),
             service_methods(services.Clusters(clusters, accounts), AccessLevel.ADMINISTRATOR, list=AccessLevel.USER),
@@ -120,9 +123,12 @@ class Manager:
                 AccessLevel.USER, keep=AccessLevel.ADMINISTRATOR,
             ),
             service_methods(Acknowledgements(self._acknowledgements, events, clusters, accounts), AccessLevel.USER),
-            service_methods(Figures(self._metrics, events, clusters, time.time, group_filter, self._outages), AccessLevel.USER),
             service_methods(
-                Notifications(self._dispatcher, clusters, accounts, group_filter, can_operate), AccessLevel.ADMINISTRATOR,
+                Figures(self._metrics, events, clusters, time.time, group_filter, self._outages), AccessLevel.USER
+            ),
+            service_methods(
+                Notifications(self._dispatcher, clusters, accounts, group_filter, can_operate),
+                AccessLevel.ADMINISTRATOR,
                 silences=AccessLevel.USER, silence=AccessLevel.USER, end_silence=AccessLevel.USER,
             ),
             service_methods(self._demo, AccessLevel.USER) if self._demo is not None else (),

@@ -197,7 +197,8 @@ class _ModuleParser:
             if (kind == "choice") != bool(choices):
                 self.errors.append(f"{location}: a choice, and nothing else, has 'of' with its answers")
             parameter = Parameter(
-                name, kind, self.parse_localized(fields, "title"), self.parse_localized(fields, "help"), scalar_to_text(fields.get("default", "")), choices,
+                name, kind, self.parse_localized(fields, "title"), self.parse_localized(fields, "help"),
+                scalar_to_text(fields.get("default", "")), choices,
                 tuple(map(str, self.expect_list(fields.get("find", []), f"{location}: find"))),
                 self.parse_condition(fields, location), fields.get("optional") is True,
             )  # fmt: skip

@@ -1,7 +1,7 @@
 """List this host's interfaces, disks, services and users, so that a remote user can choose among them.
 
-The inventory changes nothing. It runs in a separate process (``hasys.node.diagnostics_helper``), so that a hung disk blocks nothing
-else.
+The inventory changes nothing. It runs in a separate process (``hasys.node.diagnostics_helper``), so that a hung disk
+blocks nothing else.
 """
 
 from __future__ import annotations
@@ -104,9 +104,11 @@ def list_disks(run: RunCommand) -> Iterator[api.DiskFacts]:
         if size := int(device["size"] or 0):
             parent = device["pkname"]
             yield api.DiskFacts(
-                path=device["path"], stable=stable_name(device["path"], device["maj:min"]), kind=device["type"], size=size,
+                path=device["path"], stable=stable_name(device["path"], device["maj:min"]), kind=device["type"],
+                size=size,
                 model=(device["model"] or "").strip(), file_system=device["fstype"] or "", label=device["label"] or "",
-                uuid=device["uuid"] or "", mounted=device["mountpoint"] or "", parent=f"/dev/{parent}" if parent else "",
+                uuid=device["uuid"] or "", mounted=device["mountpoint"] or "",
+                parent=f"/dev/{parent}" if parent else "",
             )  # fmt: skip
 
 

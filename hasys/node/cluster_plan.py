@@ -227,7 +227,8 @@ def _check_voters(members: Sequence[Member]) -> None:
     remote_votes = Counter(m.site for m in members if m.is_voter and m.site)
     if majority_sites := [site for site, count in remote_votes.items() if 2 * count > len(voters)]:
         raise ConfigRefused(
-            f"most votes would stand at site {majority_sites[0]}: name the sites of the others, or make its members observers"
+            f"most votes would stand at site {majority_sites[0]}: name the sites of the others, "
+            "or make its members observers"
         )
     if not any(m.runs_groups for m in members):
         raise ConfigRefused("no node: give at least one --node NAME=ADDR")

@@ -1,7 +1,7 @@
 """A helper process that the store starts to collect a node's inventory, monitor results and logs.
 
-It runs as ``python -m hasys.node.diagnostics_helper``. Because it is a separate process, a disk or program that hangs cannot delay the
-store's heartbeats.
+It runs as ``python -m hasys.node.diagnostics_helper``. Because it is a separate process, a disk or program that hangs
+cannot delay the store's heartbeats.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ The server is a separate process on the machine on which ``hasys init`` ran. It 
 joined, or after an hour. It does not hold the CA key.
 
 A connection has these steps: greeting and nonces, the client's proof, the server's proof, the files, and the client's
-confirmation that the files are on its disk. Only then does the server delete its own copy. :mod:`hasys.api.join.protocol`
-explains why a man in the middle learns nothing.
+confirmation that the files are on its disk. Only then does the server delete its own copy.
+:mod:`hasys.api.join.protocol` explains why a man in the middle learns nothing.
 """
 
 from __future__ import annotations
@@ -174,8 +174,8 @@ class JoinServer:
         if member.endswith(MANAGER_SUFFIX):
             settings = read_yaml(read_text(self._cluster_dir / member / "client" / "client.yaml"))
             return {
-                "cluster": settings["cluster"], "member": member.removesuffix(MANAGER_SUFFIX), "addresses": [], "ports": [],
-                "time": time.time(), "manager": True,
+                "cluster": settings["cluster"], "member": member.removesuffix(MANAGER_SUFFIX), "addresses": [],
+                "ports": [], "time": time.time(), "manager": True,
             }  # fmt: skip
         config = load(self._cluster_dir / member)
         ports = [config.me.api_port, config.me.raft_port]

@@ -244,7 +244,9 @@ class Supervisor:
             self._begin_shutdown()
 
     def _forward_notifications(self, now: float) -> None:
-        """Forward the children's readiness and keep-alives to the service manager. See :mod:`hasys.node.notify_listener`."""
+        """Forward the children's readiness and keep-alives to the service manager. See
+        :mod:`hasys.node.notify_listener`.
+        """
         for child in self._children:
             child.listener.receive(now, is_running=child.is_running)
         if not self._ready and self._children and all(child.listener.ready for child in self._children):
@@ -289,7 +291,8 @@ class Supervisor:
                 delay = child.on_exit(now)
                 restart_note = f"; again in {delay:g} s" if delay else ""
                 self._log(
-                    f"{child.role.name}: pid {pid} ended{_describe_exit(exit_codes.get(pid))}{restart_note * self._should_restart}"
+                    f"{child.role.name}: pid {pid} "
+                    f"ended{_describe_exit(exit_codes.get(pid))}{restart_note * self._should_restart}"
                 )
 
     # Stopping

@@ -69,7 +69,10 @@ def extend_shutdown_timeout(seconds: float) -> None:
     """
     if seconds <= DEFAULT_HAND_OVER_SECONDS or not is_running():
         return
-    text = f"# Made by hasys: its groups need longer to stop.\n[Unit]\nJobTimeoutSec={seconds + SHUTDOWN_MARGIN_SECONDS:g}s\n"
+    text = (
+        f"# Made by hasys: its groups need longer to stop.\n"
+        f"[Unit]\nJobTimeoutSec={seconds + SHUTDOWN_MARGIN_SECONDS:g}s\n"
+    )
     try:
         for name in SHUTDOWN_TARGETS:
             drop_in_dir = RUNTIME_DIR / f"{name}.target.d"

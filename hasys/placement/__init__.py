@@ -16,7 +16,7 @@ The entry point is :func:`hasys.placement.decide.decide`. The modules, in a good
 - :mod:`hasys.placement.start_order`: the start order of resources.
 - :mod:`hasys.placement.decision` and :mod:`hasys.placement.decision_builder`: the result, a set of changed records.
 
-The input is the cluster view of :mod:`hasys.model.cluster_view`, and the records are defined in ``hasys/model/records.py``.
-``hasys/store/leader/controllers.py`` builds the view and writes the records. Every rule has a scenario in
-``tests/scenarios/data``.
+The input is the cluster view of :mod:`hasys.model.cluster_view`, and the records are defined in
+``hasys/model/records.py``. ``hasys/store/leader/controllers.py`` builds the view and writes the records. Every rule has
+a scenario in ``tests/scenarios/data``.
 """

@@ -57,7 +57,8 @@ def prepare(builder: DecisionBuilder, op: Operation) -> str:
     if builder.check_deadline(builder.wait_start(op.since) + SYNC_TIMEOUT_SECONDS):
         clear(builder, op.group)
         return (
-            f"the replica on {op.node} did not get in sync within {format_seconds(SYNC_TIMEOUT_SECONDS)}, so {op.group} was not stopped: "
+            f"the replica on {op.node} did not get in sync within {format_seconds(SYNC_TIMEOUT_SECONDS)}, "
+            f"so {op.group} was not stopped: "
             "check the replication link and try again"
         )
     record = with_destination(group.record, op.node, builder.view.wall_time)

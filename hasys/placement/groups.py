@@ -1,8 +1,8 @@
 """The reconcile pass for one group.
 
 The pass continues any move in progress, applies the role table (see :mod:`hasys.placement.policy` and
-:mod:`hasys.placement.outcomes`), waits for other nodes that may hold the group (see :mod:`hasys.placement.previous_holders`),
-and records the resulting phase.
+:mod:`hasys.placement.outcomes`), waits for other nodes that may hold the group (see
+:mod:`hasys.placement.previous_holders`), and records the resulting phase.
 """
 
 from __future__ import annotations
@@ -94,7 +94,10 @@ def _explain_remote_takeover(builder: DecisionBuilder, name: str) -> str:
         < 2
     ):
         return ""
-    return f"{', '.join(view.awaited_members)} may have taken over and does not answer; if that is not so: hasys site confirm"
+    return (
+        f"{', '.join(view.awaited_members)} may have taken over and does not answer; if that is not so: "
+        "hasys site confirm"
+    )
 
 
 def _drain_instance(builder: DecisionBuilder, name: str) -> bool:

@@ -163,7 +163,10 @@ def _switchover(builder: DecisionBuilder, op: Operation) -> str:
             return f"{op.node} cannot take {op.group}: {reason}"
     target = op.node or node_selection.select_node(group, builder.view, without=[assignment.node])
     if not target:
-        return f"no other node can take {op.group}: {node_selection.describe_obstacles(group, builder.view, without=[assignment.node])}"
+        return (
+            f"no other node can take {op.group}: "
+            f"{node_selection.describe_obstacles(group, builder.view, without=[assignment.node])}"
+        )
     if assignment.node and (problem := node_selection.find_preflight_problem(target, group, builder.view)):
         return f"{target} could not run {op.group}: {problem}"
     is_lost = assignment.node in builder.nodes and builder.condition(assignment.node).is_lost

@@ -32,8 +32,8 @@ RETRY_SECONDS = 3600.0
 class DrillScheduler:
     """Runs the scheduled drills of the groups for which this node is the preferred Standby.
 
-    For ``drill`` and ``report``, see :class:`hasys.reconciler.remote_commands.CommandExecutor`. For ``record_event``, see
-    :class:`hasys.reconciler.reporter.Reporter`.
+    For ``drill`` and ``report``, see :class:`hasys.reconciler.remote_commands.CommandExecutor`. For ``record_event``,
+    see :class:`hasys.reconciler.reporter.Reporter`.
     """
 
     def __init__(

@@ -1,8 +1,8 @@
 """Reconcile one group on this node.
 
 The reconciler is level-triggered (see :mod:`hasys.reconciler`). A pass is quick because it never waits for a resource.
-Resource runners (hasys/reconciler/resource_runner.py) do the slow work in their own tasks and wake the group when something
-changes.
+Resource runners (hasys/reconciler/resource_runner.py) do the slow work in their own tasks and wake the group when
+something changes.
 """
 
 from __future__ import annotations

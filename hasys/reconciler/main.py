@@ -129,7 +129,8 @@ class Agent:
         self.guard = GuardConnection(connect, os.getpid(), str(agent_cgroup.path), self._on_guard_change)
         cache_accessors = self.cache.groups, self.cache.resources
         agent_state = AgentState(
-            *cache_accessors, self.addresses, lambda: self.guard.is_connected, (config.me.addresses[0], config.me.api_port),
+            *cache_accessors, self.addresses, lambda: self.guard.is_connected,
+            (config.me.addresses[0], config.me.api_port),
             lambda group, name: self._databases.status_of(group, name) or self._directories.status_of(group, name),
         )  # fmt: skip
         monitor_dependencies = MonitorDependencies(

@@ -1,8 +1,8 @@
 """Check periodically whether this node could run the groups for which it is a Standby.
 
-The results reach the leader with this node's live metrics (see :mod:`hasys.reconciler.monitor_manager`), and a group that
-fails the check is shown as not redundant. The result is only a hint. No group moves because of it, and if this node is
-the only one left, the group is assigned to it anyway.
+The results reach the leader with this node's live metrics (see :mod:`hasys.reconciler.monitor_manager`), and a group
+that fails the check is shown as not redundant. The result is only a hint. No group moves because of it, and if this
+node is the only one left, the group is assigned to it anyway.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Check in advance whether this machine could run a group that is currently elsewhere.
 
 Only certain failures are reported. Anything that an earlier step might provide is ignored: a program on a group's disk,
-or whatever a preceding command or service creates. Interfaces are covered by :mod:`hasys.monitors.network_monitor`, and data
-replicas by the store's replica record.
+or whatever a preceding command or service creates. Interfaces are covered by :mod:`hasys.monitors.network_monitor`, and
+data replicas by the store's replica record.
 """
 
 from __future__ import annotations

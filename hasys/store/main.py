@@ -95,7 +95,8 @@ class Store:
         self.controllers.set_authorizer(self.api.denial_reason)
         self.leadership = ReachabilityMonitor(
             config.name, self.engine, reachability, lambda: self.directory.members, may_transfer=not config.policy,
-            get_serving=lambda: {group.node for group in self.assigned().groups.values()}, get_primary_site=lambda: self.machine.primary_site,
+            get_serving=lambda: {group.node for group in self.assigned().groups.values()},
+            get_primary_site=lambda: self.machine.primary_site,
         )  # fmt: skip
         self.engine.get_path_faults = lambda: self.leadership.faults
         self.status.get_lost_paths = lambda node: self.leadership.lost_paths.from_node(node)

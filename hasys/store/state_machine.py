@@ -47,7 +47,7 @@ ChangeListener = Callable[[int, Sequence[ObjectChange]], None]
 
 
 class ClusterStateMachine:
-    """Implements ``hasys.store.interfaces.StateMachine``, and serves the reads of the API server and the controllers."""
+    """Implements ``hasys.store.interfaces.StateMachine``, and serves reads for the API server and the controllers."""
 
     def __init__(self) -> None:
         self._index = 0

@@ -42,8 +42,8 @@ class _MovePlan:
 
 @click.command("move")
 @click.argument("site")
-@click.option("--stop-time", type=DurationParam(), default=format_seconds(STOP_TIMEOUT_SECONDS), show_default=True, metavar="DURATION",
-              help="For the groups to stop; else they start again where they were.")  # fmt: skip
+@click.option("--stop-time", type=DurationParam(), default=format_seconds(STOP_TIMEOUT_SECONDS), show_default=True,
+              metavar="DURATION", help="For the groups to stop; else they start again where they were.")  # fmt: skip
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @timeout_option("5m", "until all runs there")
 @context_option

@@ -359,7 +359,8 @@ class Client(ServerPool):
         merger = StatusMerger() if changes_only and not differences else None
         responses = self.follow(
             "/hasys.v1.Status/Watch", lambda: request, api_pb2.StatusResponse, relist=lambda: None,
-            best=lambda response: response.cluster.quorum or not response.HasField("cluster"), quiet=STATUS_IDLE_SECONDS,
+            best=lambda response: response.cluster.quorum or not response.HasField("cluster"),
+            quiet=STATUS_IDLE_SECONDS,
         )  # fmt: skip
         async with aclosing(responses):
             async for response in responses:

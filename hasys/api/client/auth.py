@@ -67,8 +67,8 @@ class Caller:
     certificate: str = ""
     """The fingerprint of the certificate, if the caller is a manager."""
     authorized: bool = False
-    """Whether the authorizer (:mod:`hasys.api.server.authorization`) has checked the caller's permissions and allowed this
-    call.
+    """Whether the authorizer (:mod:`hasys.api.server.authorization`) has checked the caller's permissions and allowed
+    this call.
     """
 
     @property

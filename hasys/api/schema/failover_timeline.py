@@ -1,9 +1,9 @@
 """Reconstruct the timeline of a failover or move from the recorded events.
 
 Each node measures with its own monotonic clock and reports how long ago something happened. The leader converts that
-age to its own clock on receipt (hasys/api/server/agent_reports.py). All marks that one leader recorded therefore use one
-clock, and each is late by at most the transit time of a report. ``clocks`` has several entries if leadership changed
-during the timeline; the differences between those leaders' wall clocks then affect the intervals.
+age to its own clock on receipt (hasys/api/server/agent_reports.py). All marks that one leader recorded therefore use
+one clock, and each is late by at most the transit time of a report. ``clocks`` has several entries if leadership
+changed during the timeline; the differences between those leaders' wall clocks then affect the intervals.
 """
 
 from __future__ import annotations
@@ -144,8 +144,8 @@ def build_timeline(begin: pb.Event, events: Sequence[pb.Event]) -> Timeline:
     marks.sort(key=lambda mark: (mark.begin, mark.end))
     clocks = dict.fromkeys(event.clock for event in (begin, *related))
     return Timeline(
-        _group_name(begin), begin.epoch, START_REASONS[begin.reason], old_node, begin.node, begin.cause, begin.actor, start_ns, offset,
-        tuple(marks), tuple(clocks),
+        _group_name(begin), begin.epoch, START_REASONS[begin.reason], old_node, begin.node, begin.cause, begin.actor,
+        start_ns, offset, tuple(marks), tuple(clocks),
     )  # fmt: skip
 
 

@@ -41,5 +41,8 @@ def check_not_needed(ref: Ref, view: StateReader) -> list[Fault]:
         for obj in view.list("Group")
         if ref.name in obj.group.spec.needs and not obj.group.metadata.HasField("deleting")
     ]
-    message = f"{', '.join(sorted(dependents))} cannot start without it: take it out of spec.needs there, or delete that first"
+    message = (
+        f"{', '.join(sorted(dependents))} cannot start without it: take it out of spec.needs there, "
+        "or delete that first"
+    )
     return [Fault(ref, "", message)] if dependents else []

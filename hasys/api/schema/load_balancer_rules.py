@@ -58,7 +58,8 @@ def check_in_group(
         if server.address in node_by_address:
             yield (
                 f"spec.servers[{index}].address",
-                f"{server.address} is node {node_by_address[server.address]!r} of the group, which drops what is not for it: "
+                f"{server.address} is node {node_by_address[server.address]!r} of the group, "
+                "which drops what is not for it: "
                 "name machines outside of the group",
             )
     addresses = [member.spec.address for member in members.values() if isinstance(member, pb.VirtualIP)]

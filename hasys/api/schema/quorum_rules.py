@@ -44,5 +44,8 @@ def check_etcd(objects: Iterable[pb.Object]) -> Iterator[Fault]:
     """
     for obj in objects:
         if obj.HasField("cluster") and requested_timing(obj.cluster.spec).ttl <= ETCD_ELECTION_SECONDS:
-            message = f"an election of etcd outlasts such a lease: take profile wan, or a ttl above {ETCD_ELECTION_SECONDS:g}s"
+            message = (
+                f"an election of etcd outlasts such a lease: take profile wan, "
+                f"or a ttl above {ETCD_ELECTION_SECONDS:g}s"
+            )
             yield Fault(ref_of(obj), "spec.timing.ttl", message)

@@ -29,7 +29,7 @@ MAX_VALUE_CHARS, MAX_DIFF_CHARS = 80, 800
 """The length limits of one value and of a whole diff."""
 _Change = tuple[Ref, pb.Object | None, pb.Object | None]
 """An object's reference, its old value and its new value."""
-_SECRET_PATH = ".env."
+_ENVIRONMENT_PATH = ".env."
 """Values below this path are not shown, because they can contain passwords and events can be sent by mail."""
 _ABSENT = object()
 """A sentinel for a field without a value."""
@@ -113,7 +113,9 @@ def describe_diff(before: dict[str, Any], after: dict[str, Any]) -> str:
     parts = []
     for field, old, new in _diff(before, after, ""):
         parts.append(
-            f"{field} changed" if _SECRET_PATH in field else f"{field}: {_format_value(old)} -> {_format_value(new)}"
+            f"{field} changed"
+            if _ENVIRONMENT_PATH in field
+            else f"{field}: {_format_value(old)} -> {_format_value(new)}"
         )
     text = "; ".join(parts)
     return text if len(text) <= MAX_DIFF_CHARS else f"{text[:MAX_DIFF_CHARS]}..."

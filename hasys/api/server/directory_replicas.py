@@ -1,7 +1,7 @@
 """Turn the primary's request to change the in-sync set of a group's directories into a mutation.
 
-As in :mod:`hasys.api.server.database_replicas`, the record is stored in the Group object next to the assignment, and is written
-only if the object is unchanged since it was read.
+As in :mod:`hasys.api.server.database_replicas`, the record is stored in the Group object next to the assignment, and is
+written only if the object is unchanged since it was read.
 """
 
 from __future__ import annotations

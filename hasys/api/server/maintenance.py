@@ -35,8 +35,8 @@ class MaintenanceService:
     """The handlers of the Maintenance service. They run only on the leader."""
 
     def __init__(
-        self, config: NodeConfig, machine: ClusterStateMachine, engine: ReconfigurableEngine, directory: MemberDirectory, writer: CommandWriter,
-        view: Callable[[], ClusterView | None] = lambda: None,
+        self, config: NodeConfig, machine: ClusterStateMachine, engine: ReconfigurableEngine,
+        directory: MemberDirectory, writer: CommandWriter, view: Callable[[], ClusterView | None] = lambda: None,
     ) -> None:  # fmt: skip
         self._config = config
         self._machine = machine

@@ -132,7 +132,9 @@ class NodesService:
 
     @contextlib.asynccontextmanager
     async def _run_helper(self, *args: str, with_stdin: bool = False) -> AsyncIterator[asyncio.subprocess.Process]:
-        """Run ``hasys.node.diagnostics_helper`` for the duration of the context. With ``with_stdin``, its input is a pipe."""
+        """Run ``hasys.node.diagnostics_helper`` for the duration of the context. With ``with_stdin``, its input is a
+        pipe.
+        """
         devnull, pipe = asyncio.subprocess.DEVNULL, asyncio.subprocess.PIPE
         child = await asyncio.create_subprocess_exec(
             *HELPER_COMMAND, *args, stdin=pipe if with_stdin else devnull, stdout=pipe, stderr=devnull

@@ -246,7 +246,8 @@ class ResourcesService:
         before = unwrap(old)
         if expected_version and expected_version != before.metadata.resource_version:
             raise Conflict(
-                f"{ref}: changed since version {expected_version} (now {before.metadata.resource_version}): read it again,"
+                f"{ref}: changed since version {expected_version} (now {before.metadata.resource_version}): "
+                "read it again,"
                 " or take resourceVersion out"
             )
         if before.metadata.HasField("deleting"):

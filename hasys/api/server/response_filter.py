@@ -152,7 +152,8 @@ def _filter_operations(
 def _filter_status(response_filter: ResponseFilter, response: api.StatusResponse) -> api.StatusResponse:
     filtered = api.StatusResponse(
         cluster=response.cluster, resource_version=response.resource_version, changes=response.changes,
-        gone_nodes=response.gone_nodes, gone_groups=[name for name in response.gone_groups if response_filter.permissions.can_view(name)],
+        gone_nodes=response.gone_nodes,
+        gone_groups=[name for name in response.gone_groups if response_filter.permissions.can_view(name)],
     )  # fmt: skip
     if response_filter.permissions.global_role >= Role.VIEWER:
         filtered.cluster.role = str(response_filter.permissions.global_role)

@@ -74,7 +74,8 @@ def status(name: str, output: str) -> None:
     directories = run_with_client(fetch_directories)
     if output == "json":
         print_json([
-            {"group": group, "name": resource_view.name, "copies": [replica_json(replica) for replica in resource_view.copies]}
+            {"group": group, "name": resource_view.name,
+             "copies": [replica_json(replica) for replica in resource_view.copies]}
             for group, resource_view in directories
         ])  # fmt: skip
     elif directories:

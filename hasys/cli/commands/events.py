@@ -305,6 +305,6 @@ def _history_row(time: str, row: dict[str, Any]) -> list[str | Text]:
     message = f"{row['reason']}: {row['message']}".strip(": ") if row["reason"] else row["message"]
     plain_cells = [str(row[key] or "-") for key in ("node", "epoch", "duration", "actor")]
     return [
-        Text(time), Text(row["group"] or "-"), Text(translate(row["what"])), styled_state(row["state"] or "-"), *map(Text, plain_cells),
-        Text(translate(message)),
+        Text(time), Text(row["group"] or "-"), Text(translate(row["what"])), styled_state(row["state"] or "-"),
+        *map(Text, plain_cells), Text(translate(message)),
     ]  # fmt: skip

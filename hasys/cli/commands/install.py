@@ -285,7 +285,10 @@ def _render_node_unit(config: NodeConfig, roles: Sequence[str]) -> str:
     wants = " ".join(_role_unit_name(config, role) for role in roles)
     stop_command = hasys_command(config, "node", "hand-over")
     common_stop_timeout = config.common_stop.timeout if config.common_stop else 0.0
-    hand_over = f"ExecStop={_quote_for_unit(stop_command)}\nTimeoutStopSec={HAND_OVER_TIMEOUT_SECONDS + common_stop_timeout:g}s\n"
+    hand_over = (
+        f"ExecStop={_quote_for_unit(stop_command)}\n"
+        f"TimeoutStopSec={HAND_OVER_TIMEOUT_SECONDS + common_stop_timeout:g}s\n"
+    )
     description = "node: stopping it hands its groups over first" if config.me.runs_groups else "witness"
     return f"""\
 [Unit]

@@ -100,13 +100,15 @@ class JoinAttempt:
             raise Refused("this token lets a web manager in: paste it there, or type 'hasys manager join TOKEN'")
         if not filter_local_addresses(introduction.addresses):
             raise Refused(
-                f"this machine has no address of {introduction.member} ({', '.join(introduction.addresses)}): type the line on"
+                f"this machine has no address of {introduction.member} ({', '.join(introduction.addresses)}): "
+                "type the line on"
                 f" {introduction.member}, or give this machine its address first"
             )
         skew = time.time() - introduction.time
         if abs(skew) > MAX_CLOCK_SKEW_SECONDS:
             raise Refused(
-                f"the clocks differ by {_format_skew(skew)}: here it is {_format_utc(time.time())}, at {self._token.address}"
+                f"the clocks differ by {_format_skew(skew)}: here it is {_format_utc(time.time())}, "
+                f"at {self._token.address}"
                 f" {_format_utc(introduction.time)}: set the wrong one (timedatectl), certificates depend on it"
             )
         if abs(skew) > WARN_CLOCK_SKEW_SECONDS:

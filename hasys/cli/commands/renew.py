@@ -367,7 +367,8 @@ class RestartPreconditions:
         if (load_time := self._measure_start()) > _MAX_START_FRACTION * ttl:
             return (
                 f"it needs {load_time:.2f} s to start, too long for the lease of {ttl:g} s (apply a Cluster with "
-                f"'timing: {{ttl: {math.ceil(2 * load_time / _MAX_START_FRACTION)}s}}', or run 'systemctl restart {unit}', which "
+                f"'timing: {{ttl: {math.ceil(2 * load_time / _MAX_START_FRACTION)}s}}', "
+                f"or run 'systemctl restart {unit}', which "
                 "moves the groups first)"
             )
         return ""

@@ -87,7 +87,8 @@ def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) 
     unreachable_seconds = seconds(status.cluster.silent)
     if unreachable_seconds < CHECK_VALID_SECONDS and not others_are_off:
         raise Refused(
-            f"the others were heard {format_seconds(round(unreachable_seconds))} ago: after {format_seconds(CHECK_VALID_SECONDS)} of silence this site may take"
+            f"the others were heard {format_seconds(round(unreachable_seconds))} ago: "
+            f"after {format_seconds(CHECK_VALID_SECONDS)} of silence this site may take"
             " over; if you know that they are off: --others-are-off"
         )
     group_forecasts = forecast_takeover(state, config)

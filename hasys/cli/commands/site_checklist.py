@@ -127,7 +127,8 @@ def _service_lines(
         ]
         group_names = [name.spec.name for name in dns_names if name.metadata.group == group.name]
         yield from _truncate(
-            f"        [ ] {group.name}   {'  '.join([*group_names, *(address.partition('/')[0] for address in group_addresses)])}"
+            f"        [ ] {group.name}   "
+            f"{'  '.join([*group_names, *(address.partition('/')[0] for address in group_addresses)])}"
         )
     if len(recoverable) > _MAX_SERVICES:
         yield f"        [ ] {translate(f'and {len(recoverable) - _MAX_SERVICES} more')}"

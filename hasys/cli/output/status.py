@@ -213,8 +213,8 @@ def event_row(event: pb.Event, time_formatter: TimeFormatter = format_time) -> l
     subject = f"{regarding.kind}/{regarding.name}" if regarding.kind else "-"
     elapsed = f" ({format_elapsed(event.duration)})" if nanoseconds(event.duration) else ""
     return [
-        Text(time_formatter(event.time)), styled_state(event.type), Text(translate(event.reason)), Text(subject), Text(event.node or "-"),
-        Text(translate(event.message) + elapsed),
+        Text(time_formatter(event.time)), styled_state(event.type), Text(translate(event.reason)), Text(subject),
+        Text(event.node or "-"), Text(translate(event.message) + elapsed),
     ]  # fmt: skip
 
 
@@ -246,7 +246,8 @@ def _cluster_summary(cluster: api.ClusterView) -> SummaryLine:
             )
         ]
     if cluster.heir:
-        items += [_translated_text(f"all is to go on at another site, with {cluster.heir}; if that is lost: hasys site recover",
+        items += [_translated_text(f"all is to go on at another site, with {cluster.heir}; "
+                                   "if that is lost: hasys site recover",
                         style="bold red")]  # fmt: skip
     items += [_translated_text(f"{cluster.voters} voters"), _translated_text(f"profile {cluster.profile}")]
     if cluster.policy:
@@ -292,8 +293,9 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
     active = f"{len(serving)} of {len(group.seats)}" if group.seats else group.active
     mode = styled_state("paused" if group.paused else group.failover_mode)
     yield [
-        Text(group.name, style="bold"), styled_state(group.phase), Text(translate(active) or "-"), Text(standby or "-"), mode,
-        Text(_format_failover_bound(group) or "-"), Text(_group_notes(group, time_formatter), "" if group.redundant else "yellow"),
+        Text(group.name, style="bold"), styled_state(group.phase), Text(translate(active) or "-"),
+        Text(standby or "-"), mode, Text(_format_failover_bound(group) or "-"),
+        Text(_group_notes(group, time_formatter), "" if group.redundant else "yellow"),
     ]  # fmt: skip
     if group.seats:
         yield from _instance_rows(group.seats)
@@ -302,8 +304,8 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
     for i, resource in enumerate(group.resources):
         branch = "└" if i == last else "├"
         yield [
-            Text(f" {branch} {resource.kind}/{resource.name}"), styled_state(resource.state), Text(resource.node or "-"),
-            Text(""), Text(""), Text(""), _translated_text(resource.message),
+            Text(f" {branch} {resource.kind}/{resource.name}"), styled_state(resource.state),
+            Text(resource.node or "-"), Text(""), Text(""), Text(""), _translated_text(resource.message),
         ]  # fmt: skip
     for i, monitor in enumerate(group.monitors, start=len(group.resources)):
         branch = "└" if i == last else "├"
@@ -322,7 +324,8 @@ def _instance_rows(instances: Sequence[api.SeatView]) -> Iterable[list[str | Tex
             translate(f"{m.name} {m.state}: {m.message}") for m in instance.monitors if m.state not in ("Ok", "Waiting")
         ]
         yield [
-            Text(f" {branch} {instance.node}"), styled_state(instance.phase), Text(translate(f"clients: {instance.percent} %")),
+            Text(f" {branch} {instance.node}"), styled_state(instance.phase),
+            Text(translate(f"clients: {instance.percent} %")),
             Text(""), Text(""), Text(""), Text("; ".join(filter(None, parts))),
         ]  # fmt: skip
 
@@ -332,7 +335,8 @@ def _group_notes(group: api.GroupView, time_formatter: TimeFormatter) -> str:
     stopped_note = f"since {time_formatter(group.since)}: hasys start {group.name}" if group.stopped else ""
     resume_note = f"on again at {time_formatter(group.paused_until)}" if group.HasField("paused_until") else ""
     planned = [
-        f"{operation.type.lower()}{operation.node and f' to {operation.node}'} at {time_formatter(operation.at)}: {operation.operation}"
+        f"{operation.type.lower()}{operation.node and f' to {operation.node}'} at {time_formatter(operation.at)}: "
+        f"{operation.operation}"
         for operation in group.planned
     ]
     drill = [

@@ -32,7 +32,10 @@ def timeline_title(timeline: Timeline, time_formatter: Callable[[Timestamp], str
     clock_note = (
         f"; the leader changed in between: clocks of {_format_clocks(timeline)}" if len(timeline.clocks) > 1 else ""
     )
-    return f"{timeline.group}: {timeline.kind} {route}, epoch {timeline.epoch}, {time_formatter(_start_time(timeline))}: {outcome}{clock_note}"
+    return (
+        f"{timeline.group}: {timeline.kind} {route}, epoch {timeline.epoch}, {time_formatter(_start_time(timeline))}: "
+        f"{outcome}{clock_note}"
+    )
 
 
 def timeline_rows(timeline: Timeline) -> Iterator[list[str | Text]]:
@@ -127,7 +130,8 @@ def render_svg(timelines: Sequence[Timeline]) -> str:
     return (
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {IMAGE_WIDTH} {top}" '
         f'width="{IMAGE_WIDTH}" height="{top}" role="img">\n'
-        f"<title>{_escape_xml('; '.join(map(timeline_title, timelines)) or 'no timeline')}</title>\n<style>\n{_STYLE}\n</style>\n"
+        f"<title>{_escape_xml('; '.join(map(timeline_title, timelines)) or 'no timeline')}</title>\n"
+        f"<style>\n{_STYLE}\n</style>\n"
         f'<rect class="paper" width="{IMAGE_WIDTH}" height="{top}"/>\n' + "\n".join(parts) + "\n</svg>\n"
     )
 
@@ -165,8 +169,9 @@ def _svg_bar(mark: TimelineMark, y: int, scale: float) -> str:
         _svg_text(80, y + 15, "ink", mark.label, 54),
         f'<rect class="{css_class}" x="{x:.1f}" y="{y + 4}" width="{width:.1f}" height="{ROW_HEIGHT - 8}" rx="2">'
         f"<title>{_escape_xml(f'{mark.label}: {timing}')}</title></rect>",
-        _svg_text(label_x, y + 15, "faint", _format_seconds(mark.duration) if mark.duration else _format_seconds(mark.begin))
-        if label_x < IMAGE_WIDTH - RIGHT_MARGIN else _svg_text(x - 5, y + 15, "faint", _format_seconds(mark.begin), anchor="end"),
+        _svg_text(label_x, y + 15, "faint", _format_seconds(mark.duration or mark.begin))
+        if label_x < IMAGE_WIDTH - RIGHT_MARGIN
+        else _svg_text(x - 5, y + 15, "faint", _format_seconds(mark.begin), anchor="end"),
     ))  # fmt: skip
 
 

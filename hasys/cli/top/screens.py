@@ -19,10 +19,10 @@ from hasys.v1 import objects_pb2 as pb
 class DetailScreen(Screen[None]):
     """Shows continuously updated details of one row. Escape returns to the tables."""
 
-    BINDINGS = [
+    BINDINGS = [  # noqa: RUF012
         Binding("escape,enter", "app.pop_screen", translate("Back")),
         Binding("q", "app.quit", translate("Quit")),
-    ]  # noqa: RUF012
+    ]
 
     def __init__(self, get_heading: Callable[[], str], get_text: Callable[[], str]) -> None:
         super().__init__()

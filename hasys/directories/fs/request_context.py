@@ -22,7 +22,9 @@ ChangeResult: TypeAlias = "tuple[Sequence[Change], bytes]"
 
 
 class NullReplicator:
-    """A :class:`hasys.directories.protocol.interfaces.Replicator` without other replicas, for excluded directories and for tests."""
+    """A :class:`hasys.directories.protocol.interfaces.Replicator` without other replicas, for excluded directories and
+    for tests.
+    """
 
     def __init__(self, disk: DiskStore) -> None:
         self._disk = disk

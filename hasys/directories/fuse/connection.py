@@ -39,7 +39,9 @@ class FuseConnection:
         self._buffers: list[bytearray] = []
 
     def ready(self, _events: int) -> None:
-        """Process the pending requests. This is the callback for :meth:`hasys.directories.fuse.event_loop.EventLoop.watch`."""
+        """Process the pending requests. This is the callback for
+        :meth:`hasys.directories.fuse.event_loop.EventLoop.watch`.
+        """
         for _ in range(_REQUESTS_PER_ITERATION):
             if not self._process_next():
                 return

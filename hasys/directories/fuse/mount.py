@@ -27,7 +27,9 @@ def mount(path: str, covered_fd: int, name: str) -> int:
     device = open_device()
     restrictions = os.fstatvfs(covered_fd).f_flag
     flags = sum(flag for statvfs_flag, flag in _INHERITED_FLAGS.items() if restrictions & statvfs_flag)
-    options = f"fd={device},rootmode=40000,user_id=0,group_id=0,allow_other,default_permissions,max_read={MAX_IO_BYTES}".encode()
+    options = (
+        f"fd={device},rootmode=40000,user_id=0,group_id=0,allow_other,default_permissions,max_read={MAX_IO_BYTES}"
+    ).encode()
     try:
         _call_libc("mount", name.encode(), os.fsencode(path), _FS_TYPE.encode(), ctypes.c_ulong(flags), options)
     except OSError:

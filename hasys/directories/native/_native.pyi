@@ -45,7 +45,9 @@ class Pipe:
     def ready(self, events: int) -> None: ...
 
 class Requests:
-    """The FUSE request handler of one mount. It replaces :meth:`hasys.directories.fuse.connection.FuseConnection.ready`."""
+    """The FUSE request handler of one mount. It replaces
+    :meth:`hasys.directories.fuse.connection.FuseConnection.ready`.
+    """
 
     def __new__(
         cls,

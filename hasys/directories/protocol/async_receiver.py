@@ -34,8 +34,8 @@ class AsyncReceiver:
     ) -> None:
         """Create an idle receiver.
 
-        For ``on_backup``, see :attr:`hasys.directories.protocol.receiver.Receiver.on_backup`. ``on_failed`` is called with the
-        reason when the replica has failed.
+        For ``on_backup``, see :attr:`hasys.directories.protocol.receiver.Receiver.on_backup`. ``on_failed`` is called
+        with the reason when the replica has failed.
         """
         self.spooling = False
         self.apply_error = ""

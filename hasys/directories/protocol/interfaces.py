@@ -1,7 +1,7 @@
 """The interfaces between the replication protocol, a replica's storage and the FUSE file system.
 
-:mod:`hasys.directories.storage.object_store` implements the storage, and the simulations use a model of it. All calls come from one
-thread, and all callbacks run in that thread.
+:mod:`hasys.directories.storage.object_store` implements the storage, and the simulations use a model of it. All calls
+come from one thread, and all callbacks run in that thread.
 """
 
 from __future__ import annotations
@@ -128,7 +128,8 @@ class ObjectStore(Protocol):
         """Return the entries with these names, or all entries of the directory.
 
         An object without an ID gets one. It adopts the ID that ``adoptable`` has for its name if the ``ATTRIBUTES``
-        digest there matches its own. Otherwise it gets a new ID from :func:`hasys.directories.protocol.object_ids.preexisting_id`.
+        digest there matches its own. Otherwise it gets a new ID from
+        :func:`hasys.directories.protocol.object_ids.preexisting_id`.
         """
 
     def foreign_names(self, directory: ObjectId, names: Iterable[bytes]) -> Collection[bytes]:

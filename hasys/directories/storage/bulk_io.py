@@ -1,8 +1,8 @@
 """Process many small files with few system calls each.
 
-These are bulk versions of operations that :class:`hasys.directories.storage.object_store.DiskStore` performs by ID. No state is kept
-for a file afterwards. The next sync of the whole file system confirms the write-back, because Linux also reports errors
-for files that were closed long ago.
+These are bulk versions of operations that :class:`hasys.directories.storage.object_store.DiskStore` performs by ID. No
+state is kept for a file afterwards. The next sync of the whole file system confirms the write-back, because Linux also
+reports errors for files that were closed long ago.
 """
 
 from __future__ import annotations
@@ -257,8 +257,8 @@ def _digest(stat: os.stat_result, fd: int, size: int) -> bytes:
 
 
 def _special_digest(directory: int, name: bytes, stat: os.stat_result) -> bytes:
-    """Return the digest of a symbolic link or a special file, as :func:`hasys.directories.protocol.object_diff.digest` computes
-    it.
+    """Return the digest of a symbolic link or a special file, as :func:`hasys.directories.protocol.object_diff.digest`
+    computes it.
     """
     fd = fs_syscalls.open_beneath(directory, name, os.O_PATH)
     try:

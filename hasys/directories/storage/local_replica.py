@@ -174,7 +174,8 @@ class OpenReplica:
         elif self.metadata_file.metadata.identity != settings.identity:
             other_identity = self.metadata_file.metadata.identity
             raise Refused(
-                f"{self._metadata_path} has a copy of {other_identity}: if that is gone, move {self._metadata_path}/{METADATA_DIR} out of it;"
+                f"{self._metadata_path} has a copy of {other_identity}: if that is gone, "
+                f"move {self._metadata_path}/{METADATA_DIR} out of it;"
                 " files that were set aside are in there"
             )
         self.log = IntentLogFile(self._metadata_fd, metadata_writer)

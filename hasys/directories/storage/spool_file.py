@@ -18,7 +18,9 @@ _CHUNK_BYTES = 1 << 20
 
 
 class SpoolFile:
-    """Implements :class:`hasys.directories.protocol.environment.Spool`. The file has a temporary name until it is sealed."""
+    """Implements :class:`hasys.directories.protocol.environment.Spool`. The file has a temporary name until it is
+    sealed.
+    """
 
     def __init__(self, dir_fd: int, name: str, writer: MetadataWriter, share: float, max_bytes: int) -> None:
         """Open the spool in the replica's ``.hasys`` directory, ``dir_fd``. Raises ``OSError``.

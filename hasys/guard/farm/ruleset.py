@@ -159,7 +159,10 @@ def port_relay_commands(
     for address in addresses:
         if _family(address) == "ip6":
             yield f"add rule {chain} {_neighbor_discovery_match(address)} return"
-        yield f"add rule {chain} {_duplicate_rule(bridge, own_mac, address)} ether saddr set {_RELAYED_MAC} ether daddr set {own_mac}"
+        yield (
+            f"add rule {chain} {_duplicate_rule(bridge, own_mac, address)} ether saddr set {_RELAYED_MAC} ether daddr "
+            f"set {own_mac}"
+        )
 
 
 def arp_filter_commands(table: str, shared: Mapping[str, Collection[FarmEntry]]) -> Iterator[str]:

@@ -53,7 +53,8 @@ def find_failover_units(settings: SettingTracker) -> list[FailoverUnit]:
 
 
 def _is_unassigned(
-    settings: SettingTracker, entry: ConfigEntry, name: str, unassigned: Mapping[str, ConfigEntry], instances: Mapping[str, ConfigEntry]
+    settings: SettingTracker, entry: ConfigEntry, name: str, unassigned: Mapping[str, ConfigEntry],
+    instances: Mapping[str, ConfigEntry]
 ) -> bool:  # fmt: skip
     settings.mark_used(entry)
     if name in unassigned:

@@ -3,8 +3,8 @@
 If the disk was enlarged while another machine used it, this machine does not know. The file system would then appear
 larger than the disk, which fsck(8) treats as corruption.
 
-This is a program because a hung disk blocks it: ``python -m hasys.linux.disks.rescan DEVICE``. It prints the size in bytes, and
-exits with status 0 if the size has changed.
+This is a program because a hung disk blocks it: ``python -m hasys.linux.disks.rescan DEVICE``. It prints the size in
+bytes, and exits with status 0 if the size has changed.
 """
 
 from __future__ import annotations

@@ -55,8 +55,8 @@ def _table_rows(
         time = datetime.fromtimestamp(event.time.ToMilliseconds() / 1000, zone).replace(tzinfo=None)
         severity = _KOREAN_SEVERITIES.get(event.type, event.type) if language == "ko" else event.type
         yield time, (
-            severity, cluster_name(stored.cluster), event_group(event), event.node, event.reason, translate(event.message),
-            translate(event.cause), event.actor,
+            severity, cluster_name(stored.cluster), event_group(event), event.node, event.reason,
+            translate(event.message), translate(event.cause), event.actor,
         )  # fmt: skip
 
 
@@ -97,7 +97,8 @@ def _to_xlsx(headers: Sequence[str], rows: Iterator[tuple[datetime, Sequence[str
 def _to_json_object(stored: StoredEvent, cluster_name: Callable[[str], str]) -> dict[str, object]:
     event = stored.event
     return {
-        "time": format_time(event.time), "type": event.type, "reason": event.reason, "cluster": cluster_name(stored.cluster),
+        "time": format_time(event.time), "type": event.type, "reason": event.reason,
+        "cluster": cluster_name(stored.cluster),
         "group": event_group(event), "node": event.node, "message": event.message, "cause": event.cause,
         "actor": event.actor, "epoch": event.epoch, "number": event.metadata.name,
         "regarding": {"kind": event.regarding.kind, "name": event.regarding.name},

@@ -16,8 +16,8 @@ from hasys.manager.history.search_terms import event_group
 from hasys.v1 import objects_pb2 as pb
 
 TIMELINE_REASONS = (
-    *START_REASONS, *END_REASONS, "ResourceFailed", "MonitorFailed", "ResourceStopped", "StopFailed", "Fenced", "StopOverdue",
-    "GroupGranted", "GroupPermitted", "ResourceStarted", "ResourceAdopted", "FirstAnswer",
+    *START_REASONS, *END_REASONS, "ResourceFailed", "MonitorFailed", "ResourceStopped", "StopFailed", "Fenced",
+    "StopOverdue", "GroupGranted", "GroupPermitted", "ResourceStarted", "ResourceAdopted", "FirstAnswer",
 )  # fmt: skip
 """The reasons of the events that make up a timeline."""
 _LIFECYCLE_REASONS = frozenset(

@@ -14,12 +14,14 @@ from hasys.manager.v1 import manager_pb2 as pb
 def move_message(record: MoveRecord) -> pb.Move:
     timeline = record.timeline
     message = pb.Move(
-        cluster=record.cluster, group=timeline.group, epoch=timeline.epoch, begin=timestamp_from_micros(timeline.start_ns // 1000), kind=timeline.kind,
-        source=timeline.previous, target=timeline.node, cause=timeline.cause, actor=timeline.actor, ended=end_reason(timeline),
+        cluster=record.cluster, group=timeline.group, epoch=timeline.epoch,
+        begin=timestamp_from_micros(timeline.start_ns // 1000), kind=timeline.kind,
+        source=timeline.previous, target=timeline.node, cause=timeline.cause, actor=timeline.actor,
+        ended=end_reason(timeline),
         marks=[
             pb.Mark(
-                begin=duration_from_micros(round(mark.begin * 1e6)), end=duration_from_micros(round(mark.end * 1e6)), node=mark.node, what=mark.label,
-                reason=mark.reason,
+                begin=duration_from_micros(round(mark.begin * 1e6)), end=duration_from_micros(round(mark.end * 1e6)),
+                node=mark.node, what=mark.label, reason=mark.reason,
             )
             for mark in timeline.marks
         ],
@@ -32,7 +34,8 @@ def move_message(record: MoveRecord) -> pb.Move:
 
 def availability_message(cluster: str, group: str, record: AvailabilityRecord) -> pb.GroupAvailability:
     return pb.GroupAvailability(
-        cluster=cluster, group=group, known=duration_from_micros(record.known_time), down=duration_from_micros(record.downtime),
+        cluster=cluster, group=group, known=duration_from_micros(record.known_time),
+        down=duration_from_micros(record.downtime),
         planned=duration_from_micros(record.planned_downtime), unobserved=duration_from_micros(record.unobserved_time),
         interruptions=map(interruption_message, record.interruptions),
     )  # fmt: skip

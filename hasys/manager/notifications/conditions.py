@@ -202,6 +202,7 @@ def _format_names(names: list[str]) -> str:
 def _condition_event(cluster: WatchedCluster, subject: str, condition: Condition) -> objects.Event:
     regarding = objects.Key(kind="Group", name=subject) if subject else objects.Key(kind="Cluster", name=cluster.id)
     return objects.Event(
-        type=str(observed_events.SEVERITIES[condition.reason]), reason=condition.reason, regarding=regarding, node=condition.node,
+        type=str(observed_events.SEVERITIES[condition.reason]), reason=condition.reason, regarding=regarding,
+        node=condition.node,
         cause=condition.cause, message=f"{condition.text}: {condition.cause}" if condition.cause else condition.text,
     )  # fmt: skip

@@ -213,10 +213,11 @@ class NotificationState:
         contact = self.contacts.get(entry.contact)
         subject = MessageFormatter(contact).headline(entry.incident) if contact else ""
         body = pb.Delivery(
-            id=entry.id, contact=contact.name if contact else "", created=timestamp_from_seconds(entry.created), state=state,
-            subject=subject, grade=entry.incident.grade, attempts=entry.attempts, answer=entry.detail,
+            id=entry.id, contact=contact.name if contact else "", created=timestamp_from_seconds(entry.created),
+            state=state, subject=subject, grade=entry.incident.grade, attempts=entry.attempts, answer=entry.detail,
             cluster=entry.incident.cluster, group=entry.incident.group, finished=sorted(entry.finished_recipients),
-            next=timestamp_from_seconds(entry.next_attempt) if entry.next_attempt else None, ended=timestamp_from_seconds(ended) if ended is not None else None,
+            next=timestamp_from_seconds(entry.next_attempt) if entry.next_attempt else None,
+            ended=timestamp_from_seconds(ended) if ended is not None else None,
         )  # fmt: skip
         self._writer.put(
             DELIVERIES, id=entry.id, contact=entry.contact, state=state, body=body.SerializeToString(),

@@ -65,7 +65,9 @@ class Coordinator:
         return pb.SenderState(
             name=self.name, working=self._monotonic() - self._dispatcher.last_pass < SENDER_TIMEOUT_SECONDS,
             undecided=outages.is_undecided, has_majority=not outages.is_lost, pending=sorted(pending),
-            failing=sorted({item.contact for item in store.outbox.entries.values() if item.attempts and not item.finished_recipients}),
+            failing=sorted({
+                item.contact for item in store.outbox.entries.values() if item.attempts and not item.finished_recipients
+            }),
             delivered=self._delivered, settings=self._settings_digest(),
         )  # fmt: skip
 

@@ -20,7 +20,7 @@ from hasys.config import DNS_LABEL
 from hasys.model.errors import Refused
 
 _Message = TypeVar("_Message", bound=Message)
-_TOKEN_PREFIX = "hasys-notifier."
+_INVITATION_PREFIX = "hasys-notifier."
 PEER_PORT = 7444
 """The TCP port on which notifiers query each other."""
 MAX_RESPONSE_BYTES = 4 << 20
@@ -41,13 +41,13 @@ class Invitation:
     port: int = PEER_PORT
 
     def token(self) -> str:
-        return _TOKEN_PREFIX + base64.urlsafe_b64encode(json.dumps(asdict(self)).encode()).decode()
+        return _INVITATION_PREFIX + base64.urlsafe_b64encode(json.dumps(asdict(self)).encode()).decode()
 
 
 def parse_token(token: str) -> Invitation:
     """Decode a notifier token. Raises ``Refused`` if the token is incomplete or invalid."""
     try:
-        invitation = Invitation(**json.loads(base64.urlsafe_b64decode(token.strip().removeprefix(_TOKEN_PREFIX))))
+        invitation = Invitation(**json.loads(base64.urlsafe_b64decode(token.strip().removeprefix(_INVITATION_PREFIX))))
         Fernet(invitation.key)
         # the cluster ID names a directory
         if DNS_LABEL.fullmatch(invitation.name) and DNS_LABEL.fullmatch(invitation.cluster):

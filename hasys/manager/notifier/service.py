@@ -75,7 +75,8 @@ class Notifiers:
             if item.id in contact_ids and not (item.off or item.HasField("heartbeat"))
         ]
         settings = pb.NotifierSettings(
-            contacts=contacts, rules=rules, peers={item.name: item.port for item in peers}, peer_key=derive_peer_key(peers),
+            contacts=contacts, rules=rules, peers={item.name: item.port for item in peers},
+            peer_key=derive_peer_key(peers),
             silences=[item for item in self._store.silences.values() if item.cluster in ("", cluster)],
         )  # fmt: skip
         for contact in settings.contacts:

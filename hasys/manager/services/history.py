@@ -79,7 +79,8 @@ class Past:
         move_names = assign_moves(results[:limit])
         for stored in results[:limit]:
             response.events.add(
-                cluster=stored.cluster, event=stored.event, gap=stored.gap_start is not None, move=move_names.get(stored.id, ""),
+                cluster=stored.cluster, event=stored.event, gap=stored.gap_start is not None,
+                move=move_names.get(stored.id, ""),
                 advice=advice_for(stored.event), acknowledged=self._get_acknowledgement(stored.id),
             )  # fmt: skip
         if request.counts:
@@ -101,7 +102,8 @@ class Past:
         counts = await self._events.histogram(search, TimeSpan(begin, end), width)
         return [
             pb.Bar(
-                begin=timestamp_from_micros(start), end=timestamp_from_micros(min(start + width, end)), normal=counts[Severity.NORMAL].get(index, 0),
+                begin=timestamp_from_micros(start), end=timestamp_from_micros(min(start + width, end)),
+                normal=counts[Severity.NORMAL].get(index, 0),
                 warning=counts[Severity.WARNING].get(index, 0), critical=counts[Severity.CRITICAL].get(index, 0),
             )
             for index, start in enumerate(range(begin, end, width))

@@ -135,7 +135,8 @@ class Own:
         return pb.ListSessionsResponse(
             sessions=[
                 pb.Session(
-                    id=session.id, created=timestamp_from_seconds(session.created), seen=timestamp_from_seconds(session.last_used), address=session.address, browser=session.user_agent,
+                    id=session.id, created=timestamp_from_seconds(session.created),
+                    seen=timestamp_from_seconds(session.last_used), address=session.address, browser=session.user_agent,
                     current=session.digest == current,
                 )
                 for session in self._sessions.list_for_user(requester.name)

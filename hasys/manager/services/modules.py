@@ -20,7 +20,8 @@ def module_message(module: Module) -> pb.Module:
     message = pb.Module(name=module.name, title=module.title, about=module.about)
     for parameter in module.parameters:
         message.questions.add(
-            name=parameter.name, type=parameter.type, title=parameter.title, help=parameter.help, default=parameter.default, of=parameter.choices, when=parameter.when,
+            name=parameter.name, type=parameter.type, title=parameter.title, help=parameter.help,
+            default=parameter.default, of=parameter.choices, when=parameter.when,
             optional=parameter.optional, found=_is_detected(parameter),
         )  # fmt: skip
     return message

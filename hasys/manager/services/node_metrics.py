@@ -65,7 +65,8 @@ class Figures:
             )
         series = await self._metrics.series(cluster.id, nodes, begin, end)
         return pb.CourseResponse(
-            step=duration_from_micros(series.step * _MICROS_PER_SECOND), moves=map(move_message, moves), interruptions=map(interruption_message, interruptions),
+            step=duration_from_micros(series.step * _MICROS_PER_SECOND), moves=map(move_message, moves),
+            interruptions=map(interruption_message, interruptions),
             nodes=[
                 pb.NodeCourse(
                     node=node, cpu=values[0], memory=values[1], received=values[2], sent=values[3], read=values[4],

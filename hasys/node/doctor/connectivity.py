@@ -1,7 +1,7 @@
 """The check of ``hasys doctor`` that this node reaches the other members by TCP, by UDP and with full-size packets.
 
-It sends the same probes as the guard (see :mod:`hasys.lease.connectivity_probe`), which change nothing. A witness has no guard, so
-problems on the path to it are taken from the cluster's status.
+It sends the same probes as the guard (see :mod:`hasys.lease.connectivity_probe`), which change nothing. A witness has
+no guard, so problems on the path to it are taken from the cluster's status.
 """
 
 from __future__ import annotations

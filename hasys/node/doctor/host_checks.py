@@ -319,7 +319,10 @@ def check_fsync_latency(directory: Path, limit: float) -> Finding:
             file.flush()
             os.fsync(file.fileno())
             latencies.append(time.monotonic() - started)
-    detail = f"median {format_seconds(round(statistics.median(latencies), 5))}, worst {format_seconds(round(max(latencies), 5))} at {directory}"
+    detail = (
+        f"median {format_seconds(round(statistics.median(latencies), 5))}, "
+        f"worst {format_seconds(round(max(latencies), 5))} at {directory}"
+    )
     if max(latencies) <= limit:
         return Finding(GOOD, "durable writes", detail)
     fix = f"slower than {format_seconds(limit)}, which the timings count with: use a faster disk, or the profile 'wan'"

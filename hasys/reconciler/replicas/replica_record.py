@@ -47,7 +47,9 @@ class ReplicaRecordClient:
         return [node.name for node in group.spec.nodes if node.name != self._node] if group is not None else []
 
     async def change(self, change: Change, epoch: int) -> ReplicaRecord:
-        """Request a change to the record under ``epoch``. See :class:`hasys.resources.postgresql.interfaces.ReplicaRecordStore`."""
+        """Request a change to the record under ``epoch``. See
+        :class:`hasys.resources.postgresql.interfaces.ReplicaRecordStore`.
+        """
         kind = type(change).__name__
         body = getattr(api_pb2.ChangeCopiesRequest, kind)(**asdict(change))
         request = api_pb2.ChangeCopiesRequest(

@@ -177,8 +177,8 @@ class ConfigFileDriver(Driver):
         instance = self.context.instance
         await self._save(
             api_pb2.SaveFileRequest(
-                node=instance.node, group=instance.group, name=instance.name, epoch=instance.epoch, generation=self._generation,
-                content=text, encoding=encoding,
+                node=instance.node, group=instance.group, name=instance.name, epoch=instance.epoch,
+                generation=self._generation, content=text, encoding=encoding,
             )
         )  # fmt: skip
         await to_thread.run_sync(self._file.mark_as_written, content)

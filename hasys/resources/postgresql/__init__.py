@@ -9,8 +9,8 @@ Read the modules in this order:
 - :mod:`hasys.resources.postgresql.standby`: how a standby streams, and when it is rewound or cloned.
 - :mod:`hasys.resources.postgresql.decisions`: the rules behind these steps, as pure functions.
 
-Before a rewind or a clone, :mod:`hasys.resources.postgresql.preservation` quarantines the data that the primary lacks, and
-:mod:`hasys.resources.postgresql.archive` archives the WAL that a former primary still owes to the archive.
+Before a rewind or a clone, :mod:`hasys.resources.postgresql.preservation` quarantines the data that the primary lacks,
+and :mod:`hasys.resources.postgresql.archive` archives the WAL that a former primary still owes to the archive.
 
 The PostgreSQL client library is imported when the first replica runs.
 """

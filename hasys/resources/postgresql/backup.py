@@ -1,7 +1,7 @@
 """Put a running standby into backup mode so that its files can be copied.
 
-See "Making a Base Backup Using the Low Level API" in the PostgreSQL manual. :mod:`hasys.resources.postgresql.drill_clone` starts a
-server on the copied files.
+See "Making a Base Backup Using the Low Level API" in the PostgreSQL manual.
+:mod:`hasys.resources.postgresql.drill_clone` starts a server on the copied files.
 """
 
 from __future__ import annotations

@@ -44,7 +44,8 @@ def _check_free_space(cluster: PostgresCluster, tablespaces: Iterable[str], requ
     available = shutil.disk_usage(existing[0]).free + sum(map(_allocated_bytes, existing))
     if available < required_bytes + CLONE_HEADROOM_BYTES:
         raise PermanentError(
-            f"a copy needs {required_bytes >> 20} MB, and {existing[0]} has room for {available >> 20} MB: nothing was removed"
+            f"a copy needs {required_bytes >> 20} MB, and {existing[0]} has room for {available >> 20} MB: "
+            "nothing was removed"
         )
 
 

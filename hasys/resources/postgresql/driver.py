@@ -1,7 +1,8 @@
 """Driver for PostgreSQL resources, which make the local replica the primary while this node holds the group.
 
 Two safeguards apply. The grant decides which node may serve at all, and a fence kills the server. The store records
-which replicas have every acknowledged commit (hasys/model/database_replicas.py), and the group moves only to one of those.
+which replicas have every acknowledged commit (hasys/model/database_replicas.py), and the group moves only to one of
+those.
 """
 
 from __future__ import annotations

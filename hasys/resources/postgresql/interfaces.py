@@ -79,8 +79,8 @@ class ReplicaState(StrEnum):
 class ReplicaStatus:
     """The status of a replica.
 
-    The ``on_change`` callback of :class:`hasys.resources.postgresql.replica.PostgresReplica` is called when one of the first four fields
-    changes. The other fields are metrics that are updated every second and must be polled.
+    The ``on_change`` callback of :class:`hasys.resources.postgresql.replica.PostgresReplica` is called when one of the
+    first four fields changes. The other fields are metrics that are updated every second and must be polled.
     """
 
     state: ReplicaState = ReplicaState.STOPPED

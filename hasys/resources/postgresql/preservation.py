@@ -119,8 +119,8 @@ def _judge_origin(
 
 
 def _judge_wal(
-    cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, record: ReplicaRecord, upstream: Upstream, primary: str,
-    *, is_new: bool, rewrites: bool,
+    cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, record: ReplicaRecord, upstream: Upstream,
+    primary: str, *, is_new: bool, rewrites: bool,
 ) -> Verdict:  # fmt: skip
     local = divergence.local_history(cluster, control, marker, upstream)
     if local is None:

@@ -55,7 +55,8 @@ def _disable_advice(unit: str, status: UnitStatus, generator_link: Path | None) 
         file = f"/etc/postgresql/{cluster[1]}/{cluster[2]}/start.conf"
         return f"write 'manual' into {file} instead of 'auto', then systemctl daemon-reload"
     return (
-        f"a generator of systemd enables it ({generator_link}), which 'systemctl disable' does not change: switch it off in "
+        f"a generator of systemd enables it ({generator_link}), which 'systemctl disable' does not change: "
+        "switch it off in "
         "what that generator reads, then systemctl daemon-reload"
     )
 

@@ -1,8 +1,9 @@
 """Track and change the IP addresses and network interfaces of this machine.
 
-The kernel is the source of truth. A full dump is taken whenever :mod:`hasys.resources.virtual_ip.netlink_listener` reports a possible change.
-Dumps and writes run in a worker thread, one at a time and with a timeout, so the event loop never waits for the
-kernel's rtnl lock. Queued writes are sent as one batch, so two hundred addresses take about as long as a few.
+The kernel is the source of truth. A full dump is taken whenever :mod:`hasys.resources.virtual_ip.netlink_listener`
+reports a possible change. Dumps and writes run in a worker thread, one at a time and with a timeout, so the event loop
+never waits for the kernel's rtnl lock. Queued writes are sent as one batch, so two hundred addresses take about as long
+as a few.
 """
 
 from __future__ import annotations

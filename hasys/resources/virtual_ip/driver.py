@@ -1,8 +1,8 @@
 """Driver for VirtualIP resources, which keep an address on its interface only while this node holds the group.
 
-The driver does not check connectivity through the interface. :mod:`hasys.monitors.network_monitor` reports that to the leader,
-which moves the group if another node is better. Moreover, a resource that starts after the address may be what gives
-the interface its carrier, such as a virtual machine on a bridge or a tunnel.
+The driver does not check connectivity through the interface. :mod:`hasys.monitors.network_monitor` reports that to the
+leader, which moves the group if another node is better. Moreover, a resource that starts after the address may be what
+gives the interface its carrier, such as a virtual machine on a bridge or a tunnel.
 
 The address may be added before the permit arrives, because the guard's address filter blocks it. Drift, such as a
 manual removal or a duplicate on another interface, is repaired as soon as the kernel reports it, or otherwise after the

@@ -178,7 +178,10 @@ class MountManager:
         if current in ("", disk.current_number, *devices.aliases(disk.current_number)):
             return ""
         mounted = devices.node_path(disk.current_number)
-        return f"{disk.path} is another disk now, {devices.node_path(current)}: {mounted} is mounted, let it lead there again"
+        return (
+            f"{disk.path} is another disk now, {devices.node_path(current)}: {mounted} is mounted, "
+            "let it lead there again"
+        )
 
     async def _run(self, argv: tuple[str, ...], timeout: float | None = None) -> tuple[int | None, str]:
         """Run a command and return its exit status and output.

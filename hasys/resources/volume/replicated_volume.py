@@ -2,9 +2,10 @@
 
 Three safeguards apply:
 
-- The grant decides which node may mount the volume at all, as for a SharedDisk (hasys/resources/volume/shared_disk.py), and a
-  fence unmounts it.
-- The store records which replicas are in sync (hasys/resources/volume/in_sync_replicas.py), and the group moves only to one of those.
+- The grant decides which node may mount the volume at all, as for a SharedDisk (hasys/resources/volume/shared_disk.py),
+  and a fence unmounts it.
+- The store records which replicas are in sync (hasys/resources/volume/in_sync_replicas.py), and the group moves only to
+  one of those.
 - DRBD decides whether the local replica may be used now. It is promoted only with an UpToDate local disk and never by
   force, and DRBD itself refuses while another connected node is Primary.
 

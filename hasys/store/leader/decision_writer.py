@@ -89,8 +89,8 @@ def _fence_operation(request: FenceRequest, spec: pb.FencingSpec, now: Timestamp
     obj.operation.metadata.name = f"fence-{request.node}-{secrets.token_hex(4)}"
     obj.operation.spec.CopyFrom(
         pb.OperationSpec(
-            type=pb.OperationSpec.Fence, node=request.node, by=request.executor, reason=request.cause[:256], actor="controller",
-            fencing=spec,
+            type=pb.OperationSpec.Fence, node=request.node, by=request.executor, reason=request.cause[:256],
+            actor="controller", fencing=spec,
         )
     )  # fmt: skip
     obj.operation.status.CopyFrom(pb.OperationStatus(state="Pending", started=now))

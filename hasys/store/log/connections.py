@@ -149,7 +149,10 @@ def describe_validity_error(error: Exception | None) -> str:
     The error does not show whether the certificate or a clock is wrong.
     """
     if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in _VALIDITY_ERRORS:
-        return f"by this clock its certificate {_VALIDITY_ERRORS[error.verify_code]}: renew it, or set the clock that is wrong"
+        return (
+            f"by this clock its certificate {_VALIDITY_ERRORS[error.verify_code]}: renew it, "
+            "or set the clock that is wrong"
+        )
     if isinstance(error, ssl.SSLError) and error.reason == _EXPIRED_ALERT:
         return "by its clock this certificate has ended: renew it, or set the clock that is wrong"
     return ""

@@ -1,10 +1,10 @@
 """Detect whether another site took over while this site was down, and decide which site yields.
 
-An operator may have started another cluster generation at the other site (:mod:`hasys.store.sites.generations`). A member that
-knows that this has not happened passes the knowledge on: a leader with each heartbeat round, and a voter with its vote.
-A leader that learns it from no one waits for the stores at the other sites, since a store that responds in this
-generation has not started another. With voters at three or more sites, a majority of the sites decides without the
-rest, once there has been time to find any reachable newer generation.
+An operator may have started another cluster generation at the other site (:mod:`hasys.store.sites.generations`). A
+member that knows that this has not happened passes the knowledge on: a leader with each heartbeat round, and a voter
+with its vote. A leader that learns it from no one waits for the stores at the other sites, since a store that responds
+in this generation has not started another. With voters at three or more sites, a majority of the sites decides without
+the rest, once there has been time to find any reachable newer generation.
 """
 
 from __future__ import annotations

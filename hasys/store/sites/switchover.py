@@ -2,8 +2,8 @@
 
 No group may remain on any node, which the state machine checks again when it applies the entry. After the entry, the
 state machine accepts no commands and this site issues no grants. The successor that the entry names starts the next
-generation from its own log (:mod:`hasys.store.sites.generations`), and all other members yield to the successor as soon as they
-connect to it.
+generation from its own log (:mod:`hasys.store.sites.generations`), and all other members yield to the successor as soon
+as they connect to it.
 """
 
 from __future__ import annotations

@@ -237,8 +237,8 @@ def _confirm_signer(expected: str, module_name: str, signer: str) -> bool:
 
 
 def _install(
-    definition: Module, group: str, settings: Sequence[str], site_addresses: Sequence[str], requested_nodes: Sequence[str],
-    out: Path | None, *, yes: bool, timeout: float, is_upgrade: bool,
+    definition: Module, group: str, settings: Sequence[str], site_addresses: Sequence[str],
+    requested_nodes: Sequence[str], out: Path | None, *, yes: bool, timeout: float, is_upgrade: bool,
 ) -> None:  # fmt: skip
     """Collect the parameters, check and prepare the servers, and apply the manifest or write it to ``out``."""
     if out is not None and out.exists():
@@ -291,7 +291,8 @@ def _install(
     if not yes:
         if volume is not None:
             print_message(
-                f"before: {volume.plan.device} is made on both servers, and gets what {volume.directory} has on {nodes[0]}"
+                f"before: {volume.plan.device} is made on both servers, "
+                f"and gets what {volume.directory} has on {nodes[0]}"
             )
         for step in steps if not is_upgrade else ():
             print_message(f"before, on {', '.join(nodes)}: {step}")

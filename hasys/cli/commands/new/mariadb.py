@@ -118,8 +118,8 @@ async def check_volume_nodes(cluster: ClusterClient, name: str, group: str) -> V
 def render_manifest(file: Path, volume: VolumeInfo, directory: Path, addresses: sites.GroupAddresses) -> str:
     """Return the manifest of the resources that are added to the volume's group."""
     text = _MANIFEST.format(
-        file=file, volume=volume.name, group=volume.group, folder=directory, host=addresses.address.ip, address=addresses.address,
-        only=addresses.nodes_clause(volume.nodes),
+        file=file, volume=volume.name, group=volume.group, folder=directory, host=addresses.address.ip,
+        address=addresses.address, only=addresses.nodes_clause(volume.nodes),
     )  # fmt: skip
     return text + addresses.render_site_objects(volume.group, volume.nodes)
 

@@ -149,7 +149,8 @@ def build_plan(request: VolumeRequest, addresses: Mapping[str, str], replies: Ma
     if existing:
         if conflicts := [*find_conflicts(plan, existing[0])]:
             raise Refused(
-                f"{request.name} was begun as another volume: {', '.join(conflicts)}: hasys volume remove {request.name}"
+                f"{request.name} was begun as another volume: {', '.join(conflicts)}: "
+                f"hasys volume remove {request.name}"
             )
         return existing[0]
     sizes = {node: reply["size"] for node, reply in replies.items() if "size" in reply}

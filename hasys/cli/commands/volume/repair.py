@@ -69,7 +69,8 @@ async def resolve(cluster: ClusterClient, volume: VolumeInfo, victim: str, backu
     origin = {"group": volume.group, "name": volume.name, "device": volume.spec.device, "image": image}
     try:
         print_message(
-            f"the image is quarantine entry {(await run_remote_step(cluster, victim, 'quarantine', description, **origin))['id']}"
+            f"the image is quarantine entry "
+            f"{(await run_remote_step(cluster, victim, 'quarantine', description, **origin))['id']}"
         )
     except Refused as error:  # Nodes of earlier releases have no quarantine. The image is still safe.
         print_message(f"the image is not listed in the quarantine: {error}")

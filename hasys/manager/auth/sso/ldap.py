@@ -68,8 +68,8 @@ class LdapAuthenticator:
         is_dn = "=" in template
         bind_name = template.format(name=escape_rdn(name) if is_dn else name)
         connection = Connection(
-            self._server(), bind_name, password, auto_bind=AUTO_BIND_NONE, receive_timeout=_TIMEOUT_SECONDS, read_only=True,
-            raise_exceptions=True, auto_referrals=False,
+            self._server(), bind_name, password, auto_bind=AUTO_BIND_NONE, receive_timeout=_TIMEOUT_SECONDS,
+            read_only=True, raise_exceptions=True, auto_referrals=False,
         )  # fmt: skip
         try:
             if self._settings.server.startswith("ldap:") and not is_loopback(self._settings.server):

@@ -132,7 +132,8 @@ class OidcProvider:
         claims = jwt.decode(token["id_token"], keys, algorithms=_ALGORITHMS).claims
         jwt.JWTClaimsRegistry(
             now=lambda: int(self._clock()), leeway=_CLOCK_LEEWAY_SECONDS,
-            iss={"essential": True, "value": metadata["issuer"]}, aud={"essential": True, "value": self._settings.client},
+            iss={"essential": True, "value": metadata["issuer"]},
+            aud={"essential": True, "value": self._settings.client},
             azp={"value": self._settings.client}, exp={"essential": True}, sub={"essential": True},
             nonce={"essential": True, "value": login.nonce},
         ).validate(claims)  # fmt: skip

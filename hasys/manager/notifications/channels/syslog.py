@@ -64,6 +64,9 @@ def format_records(message: Message) -> Iterator[bytes]:
 
 def _format_record(severity: str, time: float, host: str, reason: str, text: str) -> bytes:
     timestamp = datetime.fromtimestamp(time, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-    header = f"<{_FACILITY_DAEMON | _SYSLOG_SEVERITIES.get(severity, 2)}>1 {timestamp} {host} hasys-manager {os.getpid()} {reason[:32]} - \ufeff"
+    header = (
+        f"<{_FACILITY_DAEMON | _SYSLOG_SEVERITIES.get(severity, 2)}>1 {timestamp} {host} hasys-manager {os.getpid()} "
+        f"{reason[:32]} - \ufeff"
+    )
     record = f"{header}{' '.join(text.split())}".encode("utf-8", "replace")
     return record[:_MAX_RECORD_BYTES].decode("utf-8", "ignore").encode()

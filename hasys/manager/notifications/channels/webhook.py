@@ -15,7 +15,7 @@ from hasys.manager.notifications.channels.http_request import send_request
 from hasys.manager.notifications.message_format import Message
 from hasys.manager.v1 import manager_pb2 as pb
 
-_SECRET_PREFIX = "whsec_"
+_KEY_PREFIX = "whsec_"
 
 
 def send(contact: pb.Contact, message: Message) -> str:
@@ -47,9 +47,9 @@ def sign(key: str, message_id: str, timestamp: str, body: bytes) -> str:
 
 def decode_secret(key: str) -> bytes:
     """Return the signing key. Base64 after ``whsec_`` is decoded as other products do. Other text is used as is."""
-    if key.startswith(_SECRET_PREFIX):
+    if key.startswith(_KEY_PREFIX):
         try:
-            return base64.b64decode(key.removeprefix(_SECRET_PREFIX), validate=True)
+            return base64.b64decode(key.removeprefix(_KEY_PREFIX), validate=True)
         except binascii.Error:
             pass
     return key.encode()
