@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ast
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -12,7 +12,7 @@ import hasys
 ROOT = Path(hasys.__file__).parent
 ERROR_CALLABLES = frozenset({
     "Refused", "ConfigRefused", "NotFound", "Conflict", "Unavailable", "NoMajority", "Unreached", "Unknown", "TimedOut",
-    "UsageError", "BadParameter", "ClickException", "Invalid", "TimingRefused", "fail",
+    "UsageError", "BadParameter", "ClickException", "Invalid", "InvalidTiming", "ResolutionError", "fail",
 })  # fmt: skip
 """The exceptions and functions that end a command with a line on stderr."""
 
@@ -24,9 +24,9 @@ class SourceMessage(NamedTuple):
     text: str
 
 
-def find_messages(*paths: str) -> Iterator[SourceMessage]:
+def find_messages(*paths: str, exclude: Sequence[str] = ()) -> Iterator[SourceMessage]:
     """Yield every multi-word string in the functions under ``paths``, except strings meant for developers."""
-    for file in _source_files(paths):
+    for file in _source_files(paths, exclude):
         tree = ast.parse(file.read_text())
         developer_nodes = {id(part) for node in ast.walk(tree) if _is_for_developers(node) for part in ast.walk(node)}
         functions = [node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
@@ -35,18 +35,24 @@ def find_messages(*paths: str) -> Iterator[SourceMessage]:
                 yield SourceMessage(f"{file.relative_to(ROOT)}:{node.lineno}", text)
 
 
-def find_error_messages(*paths: str) -> Iterator[SourceMessage]:
+def find_error_messages(*paths: str, exclude: Sequence[str] = ()) -> Iterator[SourceMessage]:
     """Yield the messages of the errors that are raised under ``paths``."""
-    for file in _source_files(paths):
+    for file in _source_files(paths, exclude):
         for node in ast.walk(ast.parse(file.read_text())):
             if isinstance(node, ast.Call) and _last_name(node.func) in ERROR_CALLABLES and node.args:
                 for text in _variants(node.args[0]):
                     yield SourceMessage(f"{file.relative_to(ROOT)}:{node.lineno}", text)
 
 
-def _source_files(paths: tuple[str, ...]) -> Iterator[Path]:
+def _source_files(paths: Sequence[str], exclude: Sequence[str]) -> Iterator[Path]:
+    """Yield the Python files under ``paths``. Skip those under ``exclude``, unless ``paths`` names the file itself."""
     for path in paths:
-        yield from sorted((ROOT / path).rglob("*.py")) if (ROOT / path).is_dir() else [ROOT / path]
+        if not (ROOT / path).is_dir():
+            yield ROOT / path
+            continue
+        for file in sorted((ROOT / path).rglob("*.py")):
+            if not any(file.is_relative_to(ROOT / excluded) for excluded in exclude):
+                yield file
 
 
 def _outermost_strings(tree: ast.AST) -> Iterator[ast.expr]:

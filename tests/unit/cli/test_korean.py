@@ -16,8 +16,7 @@ from hasys.cli.language import is_korean_selected
 from hasys.model import events
 from hasys.model.cluster_view import OperationType, ResourceState, Role
 from hasys.model.records import NodeState, Phase
-from hasys.util.i18n import CATALOG_PATH, Catalog
-from hasys.util.i18n import korean_catalog as catalogue_of_hasys
+from hasys.util.i18n import CATALOG_PATH, Catalog, korean_catalog
 from tests.unit.cli import degraded_cluster
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.fake_cluster import FakeCluster
@@ -33,15 +32,31 @@ MAX_UNTRANSLATED_ERRORS = 20
 """The number of new error messages that may await translation. Reasons, states and events must be translated."""
 PLACEHOLDER = re.compile(r"\{(\w+)\}")
 REASON_SOURCES = (
-    "placement", "monitors", "reconciler", "resources", "store/leader/status.py", "store/leader/preconditions.py", "guard/core.py",
-    "guard/two_node_takeover.py",
-    "guard/disks.py", "guard/fence.py", "guard/crash_log.py", "guard/watchdog.py", "node/doctor/host_checks.py", "cli/commands/doctor.py",
+    "placement", "monitors", "reconciler", "resources", "store/leader/status.py", "store/leader/preconditions.py",
+    "guard/core.py", "guard/two_node_takeover.py", "guard/disks.py", "guard/fence.py", "guard/crash_log.py",
+    "guard/watchdog.py", "node/doctor/host_checks.py", "cli/commands/doctor.py", "resources/postgresql/driver.py",
 )  # fmt: skip
 """The source files and directories whose messages explain a state."""
+ERROR_SOURCES = (
+    "cli", "node", "workflows", "api", "store", "guard", "lease", "model", "reconciler", "monitors", "resources",
+    "resources/postgresql/driver.py", "config",
+)  # fmt: skip
+"""The source files and directories whose errors the command line prints."""
+VALIDATION_SOURCES = tuple(
+    f"api/schema/{name}.py"
+    for name in (
+        "validation", "group_dependencies", "rules", "formats", "manifest", "monitor_rules", "load_balancer_rules",
+        "access",
+    )
+)  # fmt: skip
+"""The source files whose messages describe an invalid manifest."""
+UNCHECKED_SOURCES = ("api/join", "node/health", "node/telemetry", "resources/postgresql")
+"""The subpackages of those sources that are not checked for a translation, except for the files named above."""
 IGNORED_FRAGMENTS = (
-    " and {it} more", " and stays so: {why}", " in {stronger}", " on {node}", "{what} and stays: {blocker}: unmount it",
-    "{names} {stay} on {node}, no other node can take {them}: {why}; {move} when one can", "blocked by ", "this node",
-    "{join} has {device}", "the list of processes", "{by} with {agent}: {why}",
+    " and {it} more", " and stays so: {error}", " in {overriding}", " on {node}",
+    "{finding} and stays: {blocker}: unmount it",
+    "{names} {stay} on {node}, no other node can take {them}: {obstacles}; {move} when one can", "blocked by ",
+    "this node", "{join} has {device}", "the list of processes", "{executor} with {agent}: {reason}",
     "last known objects not kept", "a report did not leave", "0+0 records in",
 )  # fmt: skip
 """Fragments that are translated as part of a whole sentence, or that appear in no message."""
@@ -49,7 +64,7 @@ IGNORED_FRAGMENTS = (
 
 @pytest.fixture(scope="module")
 def korean() -> Catalog:
-    return catalogue_of_hasys()
+    return korean_catalog()
 
 
 def _read_translations() -> dict[str, str]:
@@ -85,7 +100,8 @@ def test_every_event_message_is_translated(korean: Catalog) -> None:
 
 
 def test_every_reason_is_translated(korean: Catalog) -> None:
-    assert list(_untranslated(find_messages(*REASON_SOURCES), korean)) == [], FIX_HINT
+    reasons = find_messages(*REASON_SOURCES, exclude=UNCHECKED_SOURCES)
+    assert list(_untranslated(reasons, korean)) == [], FIX_HINT
 
 
 def test_web_manager_errors_are_translated(korean: Catalog) -> None:
@@ -93,12 +109,9 @@ def test_web_manager_errors_are_translated(korean: Catalog) -> None:
 
 
 def test_errors_are_translated(korean: Catalog) -> None:
-    paths = ("cli", "api", "store", "guard", "lease", "model", "reconciler", "monitors", "resources", "config")
-    schema = ("validation", "needs", "rules", "formats", "manifest", "monitors", "balancing", "access")
-    faults = find_messages(*(f"api/schema/{name}.py" for name in schema))
-    assert (
-        len(missing := list(_untranslated([*find_error_messages(*paths), *faults], korean))) <= MAX_UNTRANSLATED_ERRORS
-    ), f"{missing}: {FIX_HINT}"
+    errors = [*find_error_messages(*ERROR_SOURCES, exclude=UNCHECKED_SOURCES), *find_messages(*VALIDATION_SOURCES)]
+    missing = list(_untranslated(errors, korean))
+    assert len(missing) <= MAX_UNTRANSLATED_ERRORS, f"{missing}: {FIX_HINT}"
 
 
 def test_compiled_catalog_matches_its_source() -> None:
@@ -216,4 +229,4 @@ def test_machine_readable_output_stays_english(hasys: Run, korean_cluster: FakeC
 
 def test_catalog_is_packaged() -> None:
     settings = (CATALOG_PATH.parents[2] / "pyproject.toml").read_text()
-    assert f"cli/{CATALOG_PATH.name}" in settings
+    assert f"locale/{CATALOG_PATH.name}" in settings
