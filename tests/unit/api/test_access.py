@@ -562,7 +562,7 @@ async def test_node_events_are_visible_unless_they_name_other_groups(two_groups:
     await admin.report("n1", events=events)
     kim = (await enroll_manager(two_groups, Role.OPERATOR)).on_behalf("kim")
     visible = [obj.event for obj in (await kim.list("Event")).objects if obj.event.regarding.kind == "Node"]
-    assert [one.message for one in visible] == ["n1 is ready"]
+    assert [event.message for event in visible] == ["n1 is ready"]
 
 
 async def test_list_limit_counts_only_visible_objects(two_groups: Cluster) -> None:

@@ -53,7 +53,7 @@ class FakeServer:
         arrived_at = self.loop.now
 
         async def serve():
-            self.started.append((number, self.loop.now - arrived_at, self.loop.turn))
+            self.started.append((number, self.loop.now - arrived_at, self.loop.iteration))
             self.loop.now += self.work_seconds
             await asyncio.sleep(COMMIT_SECONDS)
             if number < 0:

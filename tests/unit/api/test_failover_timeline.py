@@ -10,7 +10,8 @@ START_SECONDS = 1_700_000_000
 
 
 def event(
-    reason: str, at: float, epoch: int = 2, *, node: str = "n2", resource: str = "", elapsed: float = 0.0, cause: str = "",
+    reason: str, at: float, epoch: int = 2, *, node: str = "n2", resource: str = "", elapsed: float = 0.0,
+    cause: str = "",
     clock: str = "n3", actor: str = "controller",
 ) -> pb.Event:  # fmt: skip
     record = pb.Event(reason=reason, epoch=epoch, node=node, cause=cause, clock=clock, actor=actor)

@@ -24,19 +24,19 @@ pytestmark = pytest.mark.anyio
 HELPER_SCRIPT = """
 import os, sys, time
 from hasys.v1 import api_pb2 as api
-words = sys.argv[1:]
-if words[0] == "inventory":
-    found = api.InventoryResponse(node=words[words.index("--") + 1], users=["root"])
-    found.paths.extend(api.PathFacts(path=path) for path in words[3:])
-    sys.stdout.buffer.write(found.SerializeToString())
-elif words[0] == "monitor":
-    given = api.ListResponse.FromString(sys.stdin.buffer.read())
-    kinds = " ".join(one.WhichOneof("kind") for one in given.objects)
-    found = api.TryMonitorResponse(node=words[2], detail=f"{kinds}; port {given.objects[0].monitor.spec.tcp.port}")
-    sys.stdout.buffer.write(found.SerializeToString())
+args = sys.argv[1:]
+if args[0] == "inventory":
+    response = api.InventoryResponse(node=args[args.index("--") + 1], users=["root"])
+    response.paths.extend(api.PathFacts(path=path) for path in args[3:])
+    sys.stdout.buffer.write(response.SerializeToString())
+elif args[0] == "monitor":
+    request = api.ListResponse.FromString(sys.stdin.buffer.read())
+    kinds = " ".join(obj.WhichOneof("kind") for obj in request.objects)
+    response = api.TryMonitorResponse(node=args[2], detail=f"{kinds}; port {request.objects[0].monitor.spec.tcp.port}")
+    sys.stdout.buffer.write(response.SerializeToString())
 else:
     print("first\\nhalf", end="", flush=True)
-    if "--follow" in words:
+    if "--follow" in args:
         print(" done", os.getpid(), flush=True)
         time.sleep(60)
 """

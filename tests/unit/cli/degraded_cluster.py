@@ -47,7 +47,10 @@ def _moved_group() -> api.GroupView:
 
 def _failed_group() -> api.GroupView:
     group = _group("warehouse-management-database", "Failed", NODE_B, 31)
-    group.reason = f"wms-postgresql failed on {NODE_B}: {FAILURE_MESSAGE}; no other node is left to try, it is tried again with back-off"
+    group.reason = (
+        f"wms-postgresql failed on {NODE_B}: {FAILURE_MESSAGE}; "
+        "no other node is left to try, it is tried again with back-off"
+    )
     group.alone = f"{NODE_A}: Lost, no keep-alive"
     group.nodes[NODE_B] = "Failed"
     group.resources.add(kind="SharedDisk", name="wms-disk", node=NODE_B, state="Running")

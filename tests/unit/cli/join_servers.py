@@ -48,7 +48,7 @@ class JoinServerPids(list[int]):
 
 
 @pytest.fixture
-def doors_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[JoinServerPids]:
+def join_server_pids(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[JoinServerPids]:
     """Track the join servers that the test starts and kill them afterwards. Make systemd appear absent."""
     pids = JoinServerPids()
     spawn = join_server_launcher._spawn_join_server
@@ -59,5 +59,5 @@ def doors_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[JoinS
 
 
 @pytest.fixture
-def joinable(hasys: Run, tmp_path: Path, doors_end: JoinServerPids) -> JoinableCluster:
-    return JoinableCluster(hasys, tmp_path / "first", free_port(), doors_end.kill)
+def joinable(hasys: Run, tmp_path: Path, join_server_pids: JoinServerPids) -> JoinableCluster:
+    return JoinableCluster(hasys, tmp_path / "first", free_port(), join_server_pids.kill)

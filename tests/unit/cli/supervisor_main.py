@@ -17,7 +17,9 @@ def main() -> int:
     run_dir = Path(settings["run_dir"])
     child = [sys.executable, str(Path(__file__).with_name("tiny_child.py")), str(run_dir)]
     roles = [
-        RoleSpec(name, [*child, name, *settings["modes"].get(name, [])], 0.3, **settings.get("more", {}).get(name, {}))
+        RoleSpec(
+            name, [*child, name, *settings["modes"].get(name, [])], 0.3, **settings.get("options", {}).get(name, {})
+        )
         for name in settings["roles"]
     ]
     hand_over = [*child, "hand-over", *settings["modes"]["hand-over"]] if "hand-over" in settings["modes"] else []

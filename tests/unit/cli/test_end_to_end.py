@@ -77,7 +77,11 @@ def test_node_certificate_can_read_but_not_apply(hasys: Run, context: Path, tmp_
     settings = json.dumps({
         "cluster": "demo",
         "servers": _servers(context),
-        "tls": {"ca": str(directory / "ca.crt"), "certificate": str(directory / "node.crt"), "key": str(directory / "node.key")},
+        "tls": {
+            "ca": str(directory / "ca.crt"),
+            "certificate": str(directory / "node.crt"),
+            "key": str(directory / "node.key"),
+        },
     })  # fmt: skip
     (tmp_path / "node.yaml").write_text(settings)
     assert hasys("get", "nodes", "--context", tmp_path / "node.yaml").exit_code == 0

@@ -30,7 +30,10 @@ def with_track_script(script: str, *lines: str) -> str:
 
 
 def with_virtual_server(real_server_body: str) -> str:
-    server = f"virtual_server 192.0.2.10 5432 {{\ndelay_loop 4\nlb_kind DR\nreal_server 192.0.2.1 5432 {{\n{real_server_body}\n}}\n}}\n"
+    server = (
+        "virtual_server 192.0.2.10 5432 {\ndelay_loop 4\nlb_kind DR\n"
+        f"real_server 192.0.2.1 5432 {{\n{real_server_body}\n}}\n}}\n"
+    )
     return vrrp_instance("db", 10) + server
 
 

@@ -21,9 +21,9 @@ from hasys.node.pki import common_name, organizational_unit, read_certificate
 from hasys.util.files import exclusive_lock
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.join_servers import JoinableCluster, doors_end, joinable
+from tests.unit.cli.join_servers import JoinableCluster, join_server_pids, joinable
 
-__all__ = ["doors_end", "joinable"]
+__all__ = ["join_server_pids", "joinable"]
 
 pytestmark = pytest.mark.slow
 

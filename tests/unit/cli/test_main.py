@@ -115,7 +115,8 @@ def test_supervisor_imports_neither_grpc_nor_asyncio() -> None:
 
 def test_textual_is_imported_only_when_top_runs() -> None:
     code = (
-        "import sys, hasys.cli.commands.status, hasys.cli.top.command, hasys.cli.commands.operations, hasys.cli.commands.get\n"
+        "import sys, hasys.cli.commands.status, hasys.cli.top.command\n"
+        "import hasys.cli.commands.operations, hasys.cli.commands.get\n"
         "assert 'textual' not in sys.modules"
     )
     process = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)

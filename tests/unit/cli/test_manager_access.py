@@ -19,10 +19,10 @@ from hasys.v1 import objects_pb2 as pb
 from tests.ports import free_port
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.join_servers import doors_end
+from tests.unit.cli.join_servers import join_server_pids
 from tests.unit.cli.real_cluster import RealCluster
 
-__all__ = ["doors_end"]
+__all__ = ["join_server_pids"]
 
 pytestmark = pytest.mark.slow
 
@@ -45,7 +45,7 @@ spec: {person: 김철수, role: Operator, labels: {team: a}}
 
 
 @pytest.fixture
-def cluster(hasys: Run, tmp_path: Path, doors_end: object) -> Iterator[RealCluster]:
+def cluster(hasys: Run, tmp_path: Path, join_server_pids: object) -> Iterator[RealCluster]:
     real_cluster = RealCluster(hasys, tmp_path / "c")
     real_cluster.init()
     yield real_cluster

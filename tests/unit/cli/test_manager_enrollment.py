@@ -17,9 +17,9 @@ from hasys.model.errors import Refused
 from hasys.node.pki import common_name, fingerprint, organizational_unit, read_certificate
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.fake_cluster import FakeCluster
-from tests.unit.cli.join_servers import JoinableCluster, doors_end, joinable
+from tests.unit.cli.join_servers import JoinableCluster, join_server_pids, joinable
 
-__all__ = ["doors_end", "joinable"]
+__all__ = ["join_server_pids", "joinable"]
 
 
 @pytest.fixture
@@ -36,9 +36,9 @@ def upgraded_cluster(cluster: FakeCluster) -> FakeCluster:
     return cluster
 
 
-def invite_manager(doors: JoinableCluster, *args: str) -> str:
+def invite_manager(joinable: JoinableCluster, *args: str) -> str:
     """Invite a manager and return its token."""
-    result = doors.run("manager", "invite", *args, "--door-port", doors.port)
+    result = joinable.run("manager", "invite", *args, "--door-port", joinable.port)
     assert result.exit_code == 0, result.output
     return result.stdout.splitlines()[-1]
 

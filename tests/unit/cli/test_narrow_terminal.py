@@ -32,7 +32,7 @@ def width(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> It
     columns: int = request.param
     terminal = Console(file=io.StringIO(), force_terminal=True, color_system=None, width=columns, highlight=False)
     for module in (printing, status):
-        monkeypatch.setattr(module, "console", lambda: terminal)
+        monkeypatch.setattr(module, "stdout_console", lambda: terminal)
     return columns
 
 

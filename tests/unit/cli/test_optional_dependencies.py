@@ -19,10 +19,10 @@ import sys
 for name in {names!r}: sys.modules[name] = None
 from hasys.cli.main import app
 import hasys.cli.top.command as top
-top.sys = type("OnATerminal", (), dict(stdin=type("In", (), dict(isatty=bool)), stdout=None))
+top.sys = type("TerminalSys", (), dict(stdin=type("In", (), dict(isatty=bool)), stdout=None))
 top.sys.stdin.isatty = lambda: True
 top.sys.stdout = top.sys.stdin
-app({words!r}, prog_name="hasys")
+app({args!r}, prog_name="hasys")
 """
 
 
@@ -30,7 +30,7 @@ app({words!r}, prog_name="hasys")
 @pytest.mark.parametrize(("extra", "args"), [("top", ["top"]), ("telemetry", ["telemetry", "run", "--config", "none"])])
 def test_missing_library_error_names_the_extra_to_install(extra: str, args: list[str]) -> None:
     program = _SCRIPT_WITHOUT_EXTRAS.format(
-        names=[name for names in MODULES_BY_EXTRA.values() for name in names], words=args
+        names=[name for names in MODULES_BY_EXTRA.values() for name in names], args=args
     )
     result = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, env={"TERM": "xterm"}, check=False

@@ -110,12 +110,12 @@ class FakeFarmGuard:
         groups = [{"group": group, "permitted": True} for group in sorted({*self.held, *self.overridden})]
         return {"groups": groups, "oaths": [{"group": group} for group in self.overridden], "reports": []}
 
-    async def swear(self, group: str, epoch: int, cause: str) -> int:
+    async def start_override(self, group: str, epoch: int, cause: str) -> int:
         if group not in self.held:
             self.overridden.append(group)
         return epoch
 
-    async def tell(self, request: Forswear) -> None:
+    async def submit(self, request: Forswear) -> None:
         self.overridden.remove(request.group)
 
 

@@ -11,12 +11,12 @@ from hasys.config.reading import load
 from hasys.node import invitations
 from tests.ports import free_port
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.join_servers import doors_end
+from tests.unit.cli.join_servers import join_server_pids
 from tests.unit.cli.real_cluster import RealCluster
 
-__all__ = ["doors_end"]
+__all__ = ["join_server_pids"]
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("doors_end")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("join_server_pids")]
 
 
 def test_machine_with_empty_disk_rejoins_as_same_member_with_new_keys(hasys: Run, tmp_path: Path) -> None:

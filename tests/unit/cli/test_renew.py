@@ -279,7 +279,7 @@ def test_installation_is_verified_before_any_process_stops(monkeypatch: pytest.M
 
 
 @pytest.fixture
-def store_runs(cluster_dir: Path) -> Iterator[None]:
+def running_store(cluster_dir: Path) -> Iterator[None]:
     """Hold the store's role lock, so that the test process appears to be the store of n1."""
     lock = RoleLock(load(cluster_dir / "n1").run_dir, "store")
     lock.acquire()
@@ -287,7 +287,7 @@ def store_runs(cluster_dir: Path) -> Iterator[None]:
     os.close(lock._descriptor)
 
 
-@pytest.mark.usefixtures("store_runs")
+@pytest.mark.usefixtures("running_store")
 @pytest.mark.parametrize("dry", [True, False])
 def test_needed_restarts_only_processes_older_than_installed_version(
     hasys: Run, unit_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, dry: bool

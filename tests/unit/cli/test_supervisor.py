@@ -35,7 +35,9 @@ class SupervisorProcess:
     def __init__(self, run_dir: Path, role_options: dict[str, dict[str, float]], modes: dict[str, list[str]]) -> None:
         roles = ["store", "guard", "agent"]
         modes_by_role = {name.replace("_", "-"): mode for name, mode in modes.items()}
-        settings = json.dumps({"run_dir": str(run_dir), "roles": roles, "modes": modes_by_role, "more": role_options})
+        settings = json.dumps(
+            {"run_dir": str(run_dir), "roles": roles, "modes": modes_by_role, "options": role_options}
+        )
         command = [sys.executable, "-m", "tests.unit.cli.supervisor_main", settings]
         self.run_dir = run_dir
         self.process = subprocess.Popen(command, stderr=subprocess.PIPE)
@@ -159,7 +161,7 @@ def test_crash_looping_child_is_restarted_with_backoff(nodes: SupervisorFactory)
 
 
 def test_backoff_is_capped_per_role(nodes: SupervisorFactory) -> None:
-    node = nodes.start({"agent": {"longest_wait": 0.1}}, agent=["ends"])
+    node = nodes.start({"agent": {"max_restart_delay": 0.1}}, agent=["ends"])
     assert "again" not in node.expect("agent: pid")
     for _ in range(3):
         assert "again in 0.1 s" in node.expect("with status 3")
@@ -219,7 +221,7 @@ def test_second_supervisor_is_refused_while_first_is_running(nodes: SupervisorFa
     nodes.start_and_wait()
     second = nodes.start()
     assert second.wait() != 0
-    assert "runs already" in second.expect("AlreadyRuns")
+    assert "runs already" in second.expect("AlreadyRunning")
 
 
 def test_child_that_does_not_stop_is_killed_after_grace_period(nodes: SupervisorFactory) -> None:
@@ -327,7 +329,7 @@ def test_running_child_counts_as_alive_when_socket_cannot_be_created(tmp_path: P
 def test_role_lock_names_its_holder_and_is_released_when_holder_dies(tmp_path: Path) -> None:
     code = (
         "import sys; from pathlib import Path; from hasys.util.role_lock import RoleLock\n"
-        "RoleLock(Path(sys.argv[1]), 'agent').take(); print('held', flush=True); sys.stdin.read()"
+        "RoleLock(Path(sys.argv[1]), 'agent').acquire(); print('held', flush=True); sys.stdin.read()"
     )
     lock = RoleLock(tmp_path, "agent")
     with subprocess.Popen(

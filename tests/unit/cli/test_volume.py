@@ -158,7 +158,7 @@ def test_interrupted_create_resumes_with_existing_plan(hasys: Run, monkeypatch: 
 def test_interrupted_create_identifies_disk_by_stable_name(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise ``--disk /dev/sdb1`` would not match the disk in the plan."""
     monkeypatch.setattr(node_steps, "stable_name", lambda path, _: f"/dev/disk/by-id/wwn-{path[-4:]}")
-    for name, response in {"version": 8, "taken": ([], []), "plan_of": PLAN}.items():
+    for name, response in {"drbd_version": 8, "numbers_in_use": ([], []), "read_plan": PLAN}.items():
         monkeypatch.setattr(volumes_host, name, lambda *_, response=response: response)
     response = node_steps.check("data", "/dev/sdb1", 0, "ext4")
     assert (response["disk"], response["plan"]) == ("/dev/disk/by-id/wwn-sdb1", PLAN.to_json())

@@ -256,7 +256,10 @@ def test_root_switches_to_owner_before_using_service_directory(tmp_path: Path) -
     directory.parent.chmod(0o700)
     owner = os.geteuid() or 61234
     os.chown(directory, owner, -1)
-    program = "import sys, pathlib, hasys.cli.commands.notifier as cli; (cli._enter_as_owner(pathlib.Path(sys.argv[1])) / 'f').touch()"
+    program = (
+        "import sys, pathlib, hasys.cli.commands.notifier as cli; "
+        "(cli._switch_to_owner(pathlib.Path(sys.argv[1])) / 'f').touch()"
+    )
     subprocess.run([sys.executable, "-c", program, str(directory)], check=True)
     assert (directory / "f").stat().st_uid == owner
 

@@ -54,10 +54,10 @@ def history_service(database: Database, can_view: Callable[[pb.GroupNews], bool]
     state = ClusterState()
     views = [api.GroupView(name="web", phase="Running"), api.GroupView(name="db", phase="Failed")]
     state.apply_status(api.StatusResponse(cluster=api.ClusterView(name="Seoul"), groups=views))
-    cluster = SimpleNamespace(id="a", name="Seoul", state=state, trouble="", outages=OutageTracker(0.0, 0.0))
+    cluster = SimpleNamespace(id="a", name="Seoul", state=state, error="", outages=OutageTracker(0.0, 0.0))
     accounts = AccountStore(database, lambda: NOW, lambda: NOW)
     return Past(
-        EventStore(database), RetentionPolicy(database), cast("Clusters", [cluster]), accounts,
+        EventStore(database), RetentionPolicy(database), cast("ClusterRegistry", [cluster]), accounts,
         lambda requester: lambda _, group: can_view(group),
     )  # fmt: skip
 

@@ -64,7 +64,7 @@ def cluster_ids(message: pb.Live) -> list[str]:
 
 
 async def test_update_includes_only_changed_clusters(clusters: FakeClusters) -> None:
-    stream = stream_updates(cast("Clusters", clusters), REQUESTER, lambda: clusters.now)
+    stream = stream_updates(cast("ClusterRegistry", clusters), REQUESTER, lambda: clusters.now)
     assert cluster_ids(await anext(stream)) == ["a", "b"]
     assert cluster_ids(await anext(stream)) == []
     clusters[1].state.apply_status(api.StatusResponse(groups=[api.GroupView(name="web", active="n2")]))
@@ -76,7 +76,7 @@ async def test_update_includes_only_changed_clusters(clusters: FakeClusters) -> 
 
 @proves("F10")
 async def test_update_reports_joined_and_removed_nodes(clusters: FakeClusters) -> None:
-    stream = stream_updates(cast("Clusters", clusters), REQUESTER, lambda: clusters.now)
+    stream = stream_updates(cast("ClusterRegistry", clusters), REQUESTER, lambda: clusters.now)
     await anext(stream)
     for nodes in (["n1", "n2"], ["n2"]):  # The browser never receives n1.
         status = api.StatusResponse(
@@ -94,7 +94,7 @@ async def test_update_reports_joined_and_removed_nodes(clusters: FakeClusters) -
 
 
 async def test_unreachable_cluster_is_reported_once_with_last_contact_time(clusters: FakeClusters) -> None:
-    stream = stream_updates(cast("Clusters", clusters), REQUESTER, lambda: clusters.now)
+    stream = stream_updates(cast("ClusterRegistry", clusters), REQUESTER, lambda: clusters.now)
     await anext(stream)
     clusters.now = 100.0 + STALE_SECONDS + 1
     clusters[1].contact_age = STALE_SECONDS + 1
@@ -108,7 +108,7 @@ async def test_unreachable_cluster_is_reported_once_with_last_contact_time(clust
 
 
 async def test_full_state_is_resent_when_user_regains_permissions(clusters: FakeClusters) -> None:
-    stream = stream_updates(cast("Clusters", clusters), REQUESTER, lambda: clusters.now)
+    stream = stream_updates(cast("ClusterRegistry", clusters), REQUESTER, lambda: clusters.now)
     await anext(stream)
     clusters[0].role = Role.NOBODY
     (lost,) = (await anext(stream)).clusters
@@ -121,7 +121,7 @@ async def test_full_state_is_resent_when_user_regains_permissions(clusters: Fake
 
 async def test_abrupt_browser_disconnect_raises_no_error(tmp_path: Path) -> None:
     async def authenticate(_: str) -> object:
-        return SimpleNamespace(name="kim", digest="d")
+        return SimpleNamespace(user_name="kim", digest="d")
 
     async def find(_: str) -> User:
         return User("kim")
@@ -136,7 +136,7 @@ async def test_abrupt_browser_disconnect_raises_no_error(tmp_path: Path) -> None
     async def receive() -> dict[str, str]:
         return {"type": "websocket.connect"}
 
-    sessions: Any = SimpleNamespace(use=authenticate, look=lambda _: None)
+    sessions: Any = SimpleNamespace(authenticate=authenticate, get=lambda _: None)
     accounts: Any = SimpleNamespace(find=find)
     routes = Routes(accounts, sessions, ClusterRegistry(tmp_path, lambda: 0.0), {}, lambda: 0.0, tmp_path)
     headers = [(b"cookie", f"{SESSION_COOKIE}=secret".encode())]

@@ -64,7 +64,7 @@ class MetricsHarness:
         self.restart()
 
     def restart(self) -> None:
-        self.store = MetricsStore(self.database, [cast("Cluster", self.cluster)], lambda: self.now)
+        self.store = MetricsStore(self.database, [cast("WatchedCluster", self.cluster)], lambda: self.now)
 
     async def advance(self, seconds: float, **cpu: float) -> None:
         for _ in range(round(seconds / SAMPLE_INTERVAL_SECONDS)):
@@ -75,7 +75,7 @@ class MetricsHarness:
     async def query(
         self, last: float = 600, *, group: str = "", node: str = "", can_view: bool = True
     ) -> pb.CourseResponse:
-        clusters = [cast("Cluster", self.cluster)]
+        clusters = [cast("WatchedCluster", self.cluster)]
         service = Figures(self.store, self.events, clusters, lambda: self.now, lambda _: lambda *_: can_view)
         request = pb.CourseRequest(cluster="a", group=group, node=node, last=Duration(seconds=int(last)))
         return await service.course(request, REQUESTER)

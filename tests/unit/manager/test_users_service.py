@@ -35,7 +35,7 @@ async def users(database: Database, cluster_state: ClusterState, tmp_path: Path)
     await accounts.redeem_link(await accounts.create_bootstrap_link(), "kim", "horse battery")
     clusters = cast(
         ClusterRegistry,
-        [SimpleNamespace(id="c", cluster_state=cluster_state, rights=lambda user: cluster_state.rights(user.name))],
+        [SimpleNamespace(id="c", state=cluster_state, rights=lambda user: cluster_state.rights(user.name))],
     )
     sessions = SessionStore(database, lambda: 1000.0, lambda: 1000.0)
     return People(accounts, sessions, clusters, SingleSignOn(tmp_path / "sign-on.yaml"))

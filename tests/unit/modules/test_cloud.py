@@ -18,15 +18,15 @@ from hasys.modules.builtin import find_part
 SCRIPT = find_part("cloud").files["scripts/cloud_address.py"]  # type: ignore[union-attr]
 STUB_CLI = f"""#!{sys.executable}
 import json, pathlib, sys
-folder = pathlib.Path(__file__).parent
-with (folder / "asked").open("a") as asked:
-    asked.write(json.dumps([pathlib.Path(__file__).name, *sys.argv[1:]]) + chr(10))
-answers = json.loads((folder / "answers").read_text())
-for words, answer in answers.items():
-    if set(words.split()) <= set(sys.argv[1:]):
-        if answer is None:
+directory = pathlib.Path(__file__).parent
+with (directory / "calls").open("a") as calls:
+    calls.write(json.dumps([pathlib.Path(__file__).name, *sys.argv[1:]]) + chr(10))
+responses = json.loads((directory / "responses").read_text())
+for args, response in responses.items():
+    if set(args.split()) <= set(sys.argv[1:]):
+        if response is None:
             sys.exit("ERROR: it is gone")
-        print(json.dumps(answer))
+        print(json.dumps(response))
 """
 MoveAddress = Callable[..., tuple[int, str, list[list[str]]]]
 
@@ -39,11 +39,11 @@ def move_address(tmp_path: Path) -> MoveAddress:
         (tmp_path / name).chmod(0o755)
 
     def run(arguments: Sequence[str], responses: object = None) -> tuple[int, str, list[list[str]]]:
-        (tmp_path / "answers").write_text(json.dumps(responses or {}))
+        (tmp_path / "responses").write_text(json.dumps(responses or {}))
         environment = {"PATH": str(tmp_path), "HASYS_NODE": "n2", "HASYS_GROUP": "db"}
         command = [sys.executable, "-c", SCRIPT, *arguments]
         process = subprocess.run(command, capture_output=True, text=True, check=False, env=environment)
-        call_log = tmp_path / "asked"
+        call_log = tmp_path / "calls"
         lines = call_log.read_text().splitlines() if call_log.exists() else []
         return process.returncode, process.stderr.strip(), [json.loads(line) for line in lines]
 

@@ -40,8 +40,9 @@ MEMBERS = (
 def config() -> NodeConfig:
     placeholder = Path("/nowhere")
     return NodeConfig(
-        path=placeholder, cluster="demo", cluster_id="id-1", name="n1", members=MEMBERS, profile="default", ca=placeholder,
-        certificate=placeholder, key=placeholder, lease_secret=placeholder, node_secret=placeholder, data_dir=placeholder, run_dir=placeholder,
+        path=placeholder, cluster="demo", cluster_id="id-1", name="n1", members=MEMBERS, profile="default",
+        ca=placeholder, certificate=placeholder, key=placeholder, lease_secret=placeholder, node_secret=placeholder,
+        data_dir=placeholder, run_dir=placeholder,
     )  # fmt: skip
 
 
@@ -64,10 +65,10 @@ class FakeLeases:
             for name in self.alive
         }  # fmt: skip
 
-    def may_hold(self, group: str, now: float) -> frozenset[str]:
+    def possible_holders(self, group: str, now: float) -> frozenset[str]:
         return self.holding.get(group, frozenset())
 
-    def settled(self, now: float) -> bool:
+    def is_timing_settled(self, now: float) -> bool:
         return True
 
     def take_new_grants(self) -> list[tuple[str, str, int, float]]:
@@ -514,8 +515,9 @@ async def test_long_decision_yields_and_does_not_overwrite_concurrent_change(
 async def test_follower_defers_resource_changes_until_it_leads(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    for name, spacing in {"SPACING": 0.0, "CALM": 0.0, "FOLLOWING": 3600.0}.items():
-        monkeypatch.setattr(controllers, name, spacing)
+    monkeypatch.setattr(controllers, "MIN_INTERVAL_SECONDS", 0.0)
+    monkeypatch.setattr(controllers, "MIN_DEBOUNCE_SECONDS", 0.0)
+    monkeypatch.setattr(controllers, "FOLLOWER_DEBOUNCE_SECONDS", 3600.0)
     async with running_controllers() as env:
         await env.apply_group()
         await env.settle()

@@ -69,7 +69,9 @@ def test_each_new_feature_has_its_own_level() -> None:
     with site switchover.
     """
     feature_levels = [
-        number for name, number in vars(cluster_level).items() if type(number) is int and name not in ("LEVEL", "FIRST")
+        number
+        for name, number in vars(cluster_level).items()
+        if type(number) is int and name not in ("LEVEL", "BASE_LEVEL")
     ]
     needed = [
         *map(cluster_level.kind_level, {*KINDS} - {"Manager", "ConfigFile", "Share", "LoadBalancer", "DnsName"}),

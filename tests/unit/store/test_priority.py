@@ -11,10 +11,10 @@ from hasys.store.main import NICE
 _SCRIPT = """
 import asyncio, os
 from types import SimpleNamespace
-from hasys.config import Log
-from hasys.api.server import main
+from hasys.config import LogConfig
+from hasys.store import main
 asyncio.run = lambda job: (job.close(), print(os.getpriority(os.PRIO_PROCESS, 0)))
-main.run(SimpleNamespace(name="n1", log=Log()))
+main.run(SimpleNamespace(name="n1", log=LogConfig()))
 """
 
 

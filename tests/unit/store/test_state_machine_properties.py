@@ -83,7 +83,7 @@ def check_invariants(machine: ClusterStateMachine) -> None:
 
 @settings(max_examples=150, deadline=None)
 @given(st.lists(commands, max_size=40), st.integers(0, 39))
-def test_restored_member_matches_member_that_applied_every_command(history: list[Command], cut: int) -> None:
+def test_restored_member_matches_member_that_applied_every_command(history: list[Command], restore_index: int) -> None:
     reference, restored = ClusterStateMachine(), ClusterStateMachine()
     saved_limits = machine_module.MAX_EVENTS, machine_module.MAX_FINISHED_OPERATIONS
     machine_module.MAX_EVENTS, machine_module.MAX_FINISHED_OPERATIONS = 3, 1
@@ -91,7 +91,7 @@ def test_restored_member_matches_member_that_applied_every_command(history: list
         for index, command in enumerate(history, start=1):
             data = command.SerializeToString()
             outcome = reference.apply(index, data)
-            if index <= cut:
+            if index <= restore_index:
                 restored.restore(index, reference.snapshot())
             else:
                 assert restored.apply(index, data) == outcome

@@ -101,7 +101,8 @@ async def _mail_server(mailbox: Mailbox, security: str, server_tls: ssl.SSLConte
 
     def serve() -> SMTP:
         return SMTP(
-            mailbox, hostname="mail.example", tls_context=tls, require_starttls=tls is not None, authenticator=_authenticate,
+            mailbox, hostname="mail.example", tls_context=tls, require_starttls=tls is not None,
+            authenticator=_authenticate,
             auth_require_tls=tls is not None, enable_SMTPUTF8=True,
         )  # fmt: skip
 
@@ -112,8 +113,9 @@ async def _mail_server(mailbox: Mailbox, security: str, server_tls: ssl.SSLConte
 
 def _mail_contact(port: int, authority: str, **overrides: object) -> pb.Contact:
     settings = {
-        "server": LOOPBACK, "port": port, "security": "starttls", "user": "hasys", "password": pb.Secret(value=PASSWORD),
-        "sender": "하시스 <hasys@example.com>", "recipients": ["김 철수 <kim@example.com>", "lee@example.com"], **overrides,
+        "server": LOOPBACK, "port": port, "security": "starttls", "user": "hasys",
+        "password": pb.Secret(value=PASSWORD), "sender": "하시스 <hasys@example.com>",
+        "recipients": ["김 철수 <kim@example.com>", "lee@example.com"], **overrides,
     }  # fmt: skip
     return pb.Contact(id="c", name="c", language="ko", authority=authority, mail=pb.Mail(**settings))  # type: ignore[arg-type]
 
@@ -363,7 +365,8 @@ async def test_snmp_trap_is_sent_for_each_event() -> None:
     names, values = zip(*bindings, strict=True)
     assert names[1:3] == ("1.3.6.1.6.3.1.1.4.1.0", ".".join(map(str, (*snmp_trap.ROOT_OID, 1, 1, 0))))
     assert values[1:] == (
-        ".".join(map(str, snmp_trap.EVENT_OID)), 3, b"factory", b"web", b"n1", b"GroupFailed", "web failed: 재고 full".encode(),
+        ".".join(map(str, snmp_trap.EVENT_OID)), 3, b"factory", b"web", b"n1", b"GroupFailed",
+        "web failed: 재고 full".encode(),
     )  # fmt: skip
 
 

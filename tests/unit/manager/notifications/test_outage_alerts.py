@@ -33,14 +33,14 @@ async def harness(database: Database, tmp_path: Path) -> NotificationHarness:
     return result
 
 
-async def _lose_majority(world: NotificationHarness) -> None:
-    world.clusters[0].status = without_majority("n2")
-    await world.advance(10)
+async def _lose_majority(harness: NotificationHarness) -> None:
+    harness.clusters[0].status = without_majority("n2")
+    await harness.advance(10)
 
 
-async def _recover(world: NotificationHarness, epoch: int = 2, seconds: float = 10) -> None:
-    world.clusters[0].status = with_majority(term=epoch, epoch=epoch)
-    await world.advance(seconds)
+async def _recover(harness: NotificationHarness, epoch: int = 2, seconds: float = 10) -> None:
+    harness.clusters[0].status = with_majority(term=epoch, epoch=epoch)
+    await harness.advance(seconds)
 
 
 async def test_each_quorum_loss_and_recovery_is_sent_within_seconds(harness: NotificationHarness) -> None:

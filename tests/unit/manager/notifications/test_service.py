@@ -206,9 +206,9 @@ async def test_deleting_contact_deletes_rules_that_have_no_other_contact(
 
 
 # ------------------------------------------------------------ silences
-def _silence(world: NotificationHarness, cluster: str, group: str, seconds: float = 3600) -> pb.SilenceEntry:
+def _silence(harness: NotificationHarness, cluster: str, group: str, seconds: float = 3600) -> pb.SilenceEntry:
     entry = pb.SilenceEntry(cluster=cluster, group=group, reason="점검")
-    entry.until.FromSeconds(int(world.now + seconds))
+    entry.until.FromSeconds(int(harness.now + seconds))
     return entry
 
 
