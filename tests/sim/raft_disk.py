@@ -72,7 +72,7 @@ class SimulatedDisk:
         self._names = names
         self._possible_listings.append(names)
 
-    def sync_names(self) -> None:
+    def sync_directory(self) -> None:
         self._count_operation()
         self._possible_listings = [self._names]
 

@@ -72,7 +72,7 @@ class Guard:
                 self.name, self.boot, self.seq, self.latest_grant, self.active_buckets(), self.clock.to_local(world.now)
             )
             for leader in self.farm.leaders:
-                world.send(self.name, leader.name, lambda to=leader: to.heard(keepalive))
+                world.send(self.name, leader.name, lambda to=leader: to.receive_keepalive(keepalive))
         world.at(world.now + self.clock.true_duration(KEEPALIVE_INTERVAL), self.send_keepalive)
 
     def active_buckets(self) -> int:
@@ -98,7 +98,7 @@ class IgnoresUnconfirmedGrants(BucketTracker):
     """A tracker that considers only a node's latest report."""
 
     def _effective_buckets(self, node):
-        return super()._effective_buckets(node) & node.said
+        return super()._effective_buckets(node) & node.reported
 
 
 class Leader:

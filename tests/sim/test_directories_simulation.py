@@ -20,7 +20,7 @@ from tests.proofs import proves
 from tests.sim.directories.filesystem import Disk, FakeObjectStore
 from tests.sim.directories.history import Violation
 from tests.sim.directories.mutations import MUTATIONS, SCRIPTED_MUTATIONS, SEEDS, TAKEOVER_MUTATIONS
-from tests.sim.directories.world import World, run_simulation
+from tests.sim.directories.world import World, override_constants, run_simulation
 from tests.sim.seeds import seed_range
 
 
@@ -29,6 +29,11 @@ from tests.sim.seeds import seed_range
 def test_confirmed_writes_survive_and_all_replicas_converge(first: int) -> None:
     confirmed = sum(run_simulation(3 * seed + first).history.confirmations for seed in seed_range(10))
     assert confirmed > 300
+
+
+def test_overriding_an_unknown_constant_raises() -> None:
+    with pytest.raises(AttributeError, match="NO_SUCH_CONSTANT"):
+        override_constants({"NO_SUCH_CONSTANT": 1})
 
 
 def test_hard_link_stays_one_file_when_full_disk_refuses_its_new_directory(

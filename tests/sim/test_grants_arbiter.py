@@ -267,11 +267,11 @@ def delay_round_results(cluster: AggressiveScenario) -> None:
 MUTATIONS: Mapping[str, tuple[Callable[[], Components], Callable[[AggressiveScenario], None] | None]] = {
     "owns-at-once": (lambda: aggressive_components(locks=OwnsImmediately), None),
     "does-not-look": (lambda: aggressive_components(locks=IgnoresPeerClaims), None),
-    "hides-its-claims": (lambda: aggressive_components(keeper=HidesItsClaims), None),
+    "hides-its-claims": (lambda: aggressive_components(holder=HidesItsClaims), None),
     "counts-from-the-end": (lambda: aggressive_components(locks=CountsFromRoundEnd), delay_round_results),
     "remembers-claims-as-owned": (lambda: aggressive_components(locks=RemembersClaimsAsOwned), restart_while_claiming),
-    "needs-no-word": (lambda: aggressive_components(granter=IgnoresPeerReport), claim_unheard),
-    "grants-to-who-holds": (lambda: aggressive_components(granter=AlwaysRenewsHolder), claim_while_disk_lost),
+    "needs-no-word": (lambda: aggressive_components(grantor=IgnoresPeerReport), claim_unheard),
+    "grants-to-who-holds": (lambda: aggressive_components(grantor=AlwaysRenewsHolder), claim_while_disk_lost),
 }
 
 

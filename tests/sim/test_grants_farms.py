@@ -65,7 +65,7 @@ def test_bucket_is_never_open_twice_on_two_nodes_without_witness(profile: str) -
 
 def test_freeing_buckets_by_timeout_is_unsafe_on_two_nodes() -> None:
     """An isolated node keeps serving indefinitely."""
-    by_time = replace(token_components(), granter=grantor_factory())
+    by_time = replace(token_components(), grantor=grantor_factory())
     assert_caught(
         lambda seed, components: TwoNodeFarmSimulation(seed, components).run(),
         by_time,
@@ -121,7 +121,7 @@ def test_taking_peer_clients_without_lock_is_detected() -> None:
         def owns_whole_farm(self, farm: str, now: float) -> bool:
             return self.holder.is_isolated(now)
 
-    pair = DeterministicPair(1, Components(keeper=FastArbiterHolder, locks=Greedy))
+    pair = DeterministicPair(1, Components(holder=FastArbiterHolder, locks=Greedy))
     pair.bucket_counts_after(4.0)
     pair.cut_link()
     with pytest.raises(Violation, match="E1"):

@@ -109,11 +109,11 @@ class ForgetsOverrides(Grantor):
 
 
 MUTATIONS: Mapping[str, Callable[[], Components]] = {
-    "begins-at-once": lambda: Components(keeper=StartsImmediately),
-    "sleeps-and-goes-on": lambda: Components(keeper=KeepsOverrideAfterFreeze),
-    "renews-beside-a-leader": lambda: Components(keeper=RenewsDespiteLeader),
-    "counts-from-rounds": lambda: Components(granter=IgnoresOverrideRenewals),
-    "forgets-oaths": lambda: Components(granter=ForgetsOverrides),
+    "begins-at-once": lambda: Components(holder=StartsImmediately),
+    "sleeps-and-goes-on": lambda: Components(holder=KeepsOverrideAfterFreeze),
+    "renews-beside-a-leader": lambda: Components(holder=RenewsDespiteLeader),
+    "counts-from-rounds": lambda: Components(grantor=IgnoresOverrideRenewals),
+    "forgets-oaths": lambda: Components(grantor=ForgetsOverrides),
 }
 
 

@@ -64,7 +64,7 @@ def test_deviation_from_table_is_detected(
     simulation_class: type[LeaseSimulation], make_holder: Callable[..., LeaseHolder], message: str
 ) -> None:
     with pytest.raises(Violation, match=f"rights: {message}"):
-        run_seeds(simulation_class, Components(keeper=make_holder))
+        run_seeds(simulation_class, Components(holder=make_holder))
 
 
 def test_every_policy_defines_a_rule_for_each_of_its_rights() -> None:

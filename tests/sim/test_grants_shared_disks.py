@@ -64,7 +64,7 @@ def test_disk_is_never_used_on_two_nodes_and_groups_are_served_after_faults_end(
 @pytest.mark.parametrize(
     ("simulation_class", "components", "seeds"),
     [
-        (SharedDiskSimulation, Components(granter=IgnoresLingeringMounts), range(60, 80)),
+        (SharedDiskSimulation, Components(grantor=IgnoresLingeringMounts), range(60, 80)),
         (NeverResets, Components(), range(20, 30)),
         (CountsFromFenceStart, Components(), range(20, 30)),
     ],

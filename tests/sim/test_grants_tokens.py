@@ -166,8 +166,8 @@ def test_mutation_is_detected(mutation: str) -> None:
     first_seed = FIRST_SEEDS.get(mutation, 0)
     assert_caught(
         lambda seed, components: TwoNodeSimulation(seed, components).run(),
-        Components(granter=grantor_class, keeper=holder_class),
-        Components(keeper=FastTokenHolder),
+        Components(grantor=grantor_class, holder=holder_class),
+        Components(holder=FastTokenHolder),
         range(first_seed, first_seed + MAX_MUTATION_SEEDS),
         "S1a|two disks",
     )
@@ -234,12 +234,12 @@ class StaleReportScenario(TwoNodeScenario):
 
 def test_report_from_earlier_term_does_not_free_a_token() -> None:
     with pytest.raises(Violation, match="S1a"):
-        run_seeds(StaleReportScenario, 10, Components(granter=RemembersEarlierTerms, keeper=FastTokenHolder))
+        run_seeds(StaleReportScenario, 10, Components(grantor=RemembersEarlierTerms, holder=FastTokenHolder))
     run_seeds(StaleReportScenario, 10)
 
 
 def test_grant_in_flight_is_counted() -> None:
-    components = Components(granter=IgnoresGrantsInFlight, keeper=FastTokenHolder)
+    components = Components(grantor=IgnoresGrantsInFlight, holder=FastTokenHolder)
     with pytest.raises(Violation, match="S1a"):
         run_seeds(GrantInFlight, 10, components)
     run_seeds(GrantInFlight, 10)

@@ -126,18 +126,21 @@ def maintenance_service(world: World, leader: str) -> MaintenanceService:
     """Return the maintenance API of the member ``leader``, backed by its simulated core."""
     core, machine = core_of(world, leader), world.machines[leader]
 
-    async def hand_over() -> None:
+    async def transfer_leadership() -> None:
         core.transfer_leadership(machine.to_local(world.now))
         world._pump(machine)
 
     engine = cast(
         ReconfigurableEngine,
         SimpleNamespace(
-            members=lambda: core.membership.members, on_members_change=lambda callback: None, is_membership_committed=core.changer.is_committed,
-            live_voters=core.live_voters, check_removal=lambda name: core.check_removal(machine.to_local(world.now), name),
-            transfer_leadership=hand_over,
+            members=lambda: core.membership.members,
+            on_members_change=lambda callback: None,
+            is_membership_committed=core.changer.is_committed,
+            live_voters=core.live_voters,
+            check_removal=lambda name: core.check_removal(machine.to_local(world.now), name),
+            transfer_leadership=transfer_leadership,
         ),
-    )  # fmt: skip
+    )
     voters = tuple(Member(name, "Voter", ()) for name in world.machines)
     config = cast(NodeConfig, SimpleNamespace(members=voters, voters=voters, name=leader, policy=""))
     state = ClusterStateMachine()

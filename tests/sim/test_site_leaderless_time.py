@@ -14,7 +14,7 @@ from tests.sim.test_raft_members import core_of
 from tests.sim.test_sites import PRIMARY_SITE, start_two_sites
 
 pytestmark = proves("A25")
-NO_PEERS = cast(Transport, SimpleNamespace(peers={}, cut=dict, levels=dict, rejected_by=()))
+NO_PEERS = cast(Transport, SimpleNamespace(peers={}, unreachable_addresses=dict, levels=dict, rejected_by=()))
 
 
 def test_leaderless_time_keeps_growing_on_non_voting_member() -> None:

@@ -41,8 +41,10 @@ def _discard_spool(self: AsyncReceiver) -> None:
 
 
 MUTATIONS: dict[str, Callable[[], Any]] = {
-    "a round is whole before a byte changes": partial(patch.object, ReceiverSession, "_collect", _apply_immediately),
-    "a round is as it was at one moment": partial(patch.object, AsyncSender, "_take", _skip_final_changes),
-    "a round is good at home first": partial(patch.object, ReplicaSet, "is_good", lambda *_: True),
+    "a round is whole before a byte changes": partial(
+        patch.object, ReceiverSession, "_spool_message", _apply_immediately
+    ),
+    "a round is as it was at one moment": partial(patch.object, AsyncSender, "_run_final_pass", _skip_final_changes),
+    "a round is good at home first": partial(patch.object, ReplicaSet, "is_durable", lambda *_: True),
     "a round is done again after a crash": partial(patch.object, AsyncReceiver, "resume", _discard_spool),
 }

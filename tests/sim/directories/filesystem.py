@@ -205,7 +205,10 @@ class Disk:
 
 
 class FakeObjectStore:
-    """One process's handle on a :class:`Disk`. It implements :class:`hasys.directories.protocol.interfaces.ObjectStore`."""
+    """One process's handle on a :class:`Disk`.
+
+    It implements :class:`hasys.directories.protocol.interfaces.ObjectStore`.
+    """
 
     def __init__(self, disk: Disk, later: Callable[[float, Callable[[], None]], None]) -> None:
         """Open ``disk``. The function ``later`` runs a callback after a delay in seconds, unless the process has

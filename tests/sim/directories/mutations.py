@@ -26,7 +26,7 @@ from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.receiver_session import ReceiverSession
 from hasys.directories.protocol.replica_set import ReplicaSet
 from hasys.model import directory_replicas
-from hasys.model.directory_replicas import CopySet, Notes
+from hasys.model.directory_replicas import CopySet, Drop, Notes
 from tests.sim.directories.metadata import FakeMetadataFiles
 from tests.sim.directories.store import FakeAgent, FakeStore
 from tests.sim.directories.world import Node
@@ -86,11 +86,11 @@ class _LateOpen:
 
     @staticmethod
     def open(self: FakeMetadataFiles, checkpoint: Checkpoint) -> None:
-        self.__dict__.setdefault("marks_to_open", {})[checkpoint.name] = checkpoint
+        self.__dict__.setdefault("checkpoints_to_open", {})[checkpoint.name] = checkpoint
 
     @staticmethod
     def mark_durable(self: FakeMetadataFiles, name: bytes, on_done: Callback) -> None:
-        self.directory.apply("open", self.__dict__["marks_to_open"].pop(name))
+        self.directory.apply("open", self.__dict__["checkpoints_to_open"].pop(name))
         self._write(on_done, "good", name)
 
 
@@ -146,7 +146,7 @@ def _flush_only_locally(self: Primary, number: int, error: str) -> None:
 
 
 def _drop_before_response(self: InSyncSet, change: Any) -> None:
-    if not self.request_pending and type(change).__name__ == "Drop":
+    if not self.request_pending and isinstance(change, Drop):
         members = {name: incarnation for name, incarnation in self.record.members.items() if name not in change.nodes}
         self.record = replace(self.record, members=members)
     _original_request(self, change)
@@ -201,39 +201,45 @@ def _allow_inconsistent_primary() -> Iterator[None]:
 TAKEOVER_MUTATIONS: dict[str, tuple[str, int, Mutation]] = {
     "who goes on alone says so on the disk first": (ARBITER, 23, _patcher(FakeStore, "mark", _skip_arbiter_mark)),
     "who is left behind hears of it first": (ALONE_ALLOWED, 20, _patcher(FakeAgent, "settle", _skip_settle)),
-    "who takes over draws a new line": (ALONE_ALLOWED, 11, _patcher(directory_replicas, "_begun", _begin_on_same_timeline)),
-    "the word of who has the group counts": (ALONE_ALLOWED, 0, _patcher(directory_replicas, "_reported", _accept_report_from_any_node)),
+    "who takes over draws a new line": (
+        ALONE_ALLOWED, 11, _patcher(directory_replicas, "_apply_begin", _begin_on_same_timeline),
+    ),
+    "the word of who has the group counts": (
+        ALONE_ALLOWED, 0, _patcher(directory_replicas, "_apply_report", _accept_report_from_any_node),
+    ),
     "what was decided alone is over once the store went on": (
-        ALONE_ALLOWED, 20, _patcher(Notes, "newest", _always_prefer_newer_generation),
+        ALONE_ALLOWED, 20, _patcher(Notes, "newest_set", _always_prefer_newer_generation),
     ),
     "a mixture never begins": (ALONE_ALLOWED, 5, _allow_inconsistent_primary),
-    "only who has everything overwrites": (ALONE_ALLOWED, 11, _patcher(receiver_session, "_has_all", lambda *_: True)),
+    "only who has everything overwrites": (
+        ALONE_ALLOWED, 11, _patcher(receiver_session, "_primary_has_all_writes", lambda *_: True),
+    ),
 }  # fmt: skip
 """Mutations for two nodes that may each continue without quorum, with the policy and a seed that detects each."""
 MUTATIONS: dict[str, Mutation] = {
-    "a reboot ends a copy's life": _patcher(CopySet, "whole", _in_sync_ignoring_incarnation),
+    "a reboot ends a copy's life": _patcher(CopySet, "in_sync_nodes", _in_sync_ignoring_incarnation),
     "a joiner is needed from its last checkpoint on": _patcher(
         Peer, "followed", property(lambda peer: peer.state > PeerState.FINALIZING)
     ),
     "who may have been added is needed": _patcher(InSyncSet, "needed", _needed_ignoring_pending_adds),
-    "an unknown outcome is settled by a write": _patcher(InSyncSet, "_answered", _settle_by_reading),
-    "a member that comes back has to be equal": _patcher(ReplicaSet, "_differ", _trust_returning_member),
-    "the lists of both sides count": _patcher(ReplicaSet, "_differ", _use_only_local_log),
+    "an unknown outcome is settled by a write": _patcher(InSyncSet, "_on_response", _settle_by_reading),
+    "a member that comes back has to be equal": _patcher(ReplicaSet, "_differences", _trust_returning_member),
+    "the lists of both sides count": _patcher(ReplicaSet, "_differences", _use_only_local_log),
     "an entry is on the disk before the change": _patcher(FakeMetadataFiles, "add", _add_record_late),
     "a new list is opened before the sync": _open_segments_late,
-    "a list is good only after the sync": _patcher(FakeMetadataFiles, "marks", _all_checkpoints_durable),
-    "a join ends with a sync": _patcher(ReceiverSession, "_checkpoint", _finish_resync_without_sync),
-    "a copy that cannot follow leaves": _patcher(ReceiverSession, "_cannot", _ignore_apply_failure),
-    "a piece is read and sent in one turn": _patcher(BlockResync, "_send_piece", _send_stale_piece),
+    "a list is good only after the sync": _patcher(FakeMetadataFiles, "durable_checkpoints", _all_checkpoints_durable),
+    "a join ends with a sync": _patcher(ReceiverSession, "_on_checkpoint", _finish_resync_without_sync),
+    "a copy that cannot follow leaves": _patcher(ReceiverSession, "_report_failure", _ignore_apply_failure),
+    "a piece is read and sent in one turn": _patcher(BlockResync, "_send_block", _send_stale_piece),
     "after a failure the present state is sent": _patcher(Primary, "unsure", _ignore_uncertain_write),
     "fsync is everywhere": _patcher(Primary, "flushed", _flush_only_locally),
-    "nothing is confirmed before the store's answer": _patcher(InSyncSet, "ask", _drop_before_response),
+    "nothing is confirmed before the store's answer": _patcher(InSyncSet, "request", _drop_before_response),
     "one process touches a copy": _patcher(Node, "end_process", _keep_old_process),
     "two nodes: nobody begins before the last writer gave the set back": _patcher(
-        directory_replicas, "_begun", _begin_ignoring_hold
+        directory_replicas, "_apply_begin", _begin_ignoring_hold
     ),
     "two nodes: what was decided alone is told before the next begin": _patcher(
-        InSyncSet, "_decided_more", lambda self, known: False
+        InSyncSet, "_has_unreported_changes", lambda self, known: False
     ),
 }
 SCRIPTED_MUTATIONS = {

@@ -105,7 +105,10 @@ class FakeStore:
 
 
 class FakeAgent:
-    """One node's connection to the store in one epoch. It implements :class:`hasys.directories.protocol.environment.InSyncStore`."""
+    """One node's connection to the store in one epoch.
+
+    It implements :class:`hasys.directories.protocol.environment.InSyncStore`.
+    """
 
     def __init__(self, store: FakeStore, process: Process, node: str, epoch: int) -> None:
         self._store = store

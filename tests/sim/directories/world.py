@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import random
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import nullcontext
 from functools import partial
 from importlib import import_module
@@ -41,15 +41,41 @@ LIMITS = ReplicationLimits(
     loss_timeout=1.5, slow_timeout=8.0, initial_backoff=0.5, checkpoint_interval=6.0, idle_delay=0.5, batch_interval=4.0
 )
 SIZES = {
-    "EXTENT": 4 * BLOCK_BYTES, "PIECE": 2 * BLOCK_BYTES, "SMALL": 3 * BLOCK_BYTES,
-    "GROWING": 2, "TOGETHER": 3, "NAMES": 2, "FEW": 1, "SENT": 1,
-    "PAGE": BLOCK_BYTES, "ENTRY": 1, "PAGES": 2, "LITTLE": 4 * BLOCK_BYTES, "QUESTIONS": 4, "MESSAGES": 3,
-}  # fmt: skip
-for module_info in iter_modules(protocol.__path__, f"{protocol.__name__}."):
-    module = import_module(module_info.name)
-    for name, size in SIZES.items():
-        if hasattr(module, name):
-            setattr(module, name, size)  # Even files of a few bytes then have several extents and pieces.
+    "EXTENT_BYTES": 4 * BLOCK_BYTES,
+    "BLOCK_BYTES": 2 * BLOCK_BYTES,
+    "SMALL_FILE_BYTES": 3 * BLOCK_BYTES,
+    "SEQUENTIAL_EXTENTS": 2,
+    "ITEMS_PER_STEP": 3,
+    "RECORDS_PER_FRAME": 3,
+    "LISTING_SIZE": 2,
+    "LISTING_SIZE_UNDER_LOAD": 1,
+    "FILES_PER_STEP": 1,
+    "PAGE_BYTES": BLOCK_BYTES,
+    "ENTRY_BYTES": 1,
+    "PAGES_PER_COMPARE": 2,
+    "FINAL_PASS_BYTES": 4 * BLOCK_BYTES,
+    "MAX_PENDING_COMPARES": 4,
+    "MESSAGES_PER_STEP": 3,
+}
+"""Small values for the protocol's constants, so that even files of a few bytes have several extents and blocks."""
+
+
+def override_constants(values: Mapping[str, int]) -> None:
+    """Set each constant in every module of the protocol package that defines or imports it.
+
+    Raise :class:`AttributeError` for a name that no module has. Otherwise a renamed constant would keep its production
+    value, and the simulation would pass without reaching the code that depends on it.
+    """
+    modules = [import_module(info.name) for info in iter_modules(protocol.__path__, f"{protocol.__name__}.")]
+    for name, value in values.items():
+        owners = [module for module in modules if hasattr(module, name)]
+        if not owners:
+            raise AttributeError(f"no module of {protocol.__name__} has a constant named {name}")
+        for module in owners:
+            setattr(module, name, value)
+
+
+override_constants(SIZES)
 
 
 class Node:

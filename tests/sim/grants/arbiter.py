@@ -31,11 +31,13 @@ FAULT_PHASE_TTLS, RECOVERY_TTLS = 9.0, 6.0
 """The durations of the phases with and without faults, in TTLs."""
 ARBITER_PROFILES: Mapping[str, FaultProfile] = {
     "everything": FaultProfile((
-        "restart_store", "reboot", "reboot", "restart_guard", "freeze", "cut", "link", "link", "bad_weather",
-        "force_election", "move", "blackout", "disk_away", "slow_disk",
+        "restart_store", "reboot", "reboot", "restart_guard", "freeze", "cut", "link", "link", "degrade_network",
+        "force_election", "move", "blackout", "disconnect_disk", "slow_disk",
     ), 10),
-    "takeovers": FaultProfile(("link", "link", "reboot", "freeze", "disk_away", "slow_disk", "restart_guard"), 9, (0.0, 3e-3)),
-    "moves": FaultProfile(("move", "move", "link", "restart_guard", "bad_weather", "slow_disk"), 12),
+    "takeovers": FaultProfile(
+        ("link", "link", "reboot", "freeze", "disconnect_disk", "slow_disk", "restart_guard"), 9, (0.0, 3e-3)
+    ),
+    "moves": FaultProfile(("move", "move", "link", "restart_guard", "degrade_network", "slow_disk"), 12),
     "freezes": FaultProfile(("freeze", "freeze", "link", "move", "slow_disk"), 8, (0.003, 0.01), 2.5),
 }  # fmt: skip
 
@@ -82,7 +84,7 @@ class LeaderIgnoringHolder(FastArbiterHolder):
 
 def aggressive_components(**overrides: Any) -> Components:
     """Return components that claim locks aggressively, with ``overrides`` replacing individual ones."""
-    return Components(**{"keeper": LeaderIgnoringHolder, "locks": AggressiveLocks, **overrides})
+    return Components(**{"holder": LeaderIgnoringHolder, "locks": AggressiveLocks, **overrides})
 
 
 class ArbiterThread:
@@ -195,7 +197,9 @@ class ArbiterSimulation(TwoNodeSimulation):
     fault_profiles = ARBITER_PROFILES
     policy = "arbiter"
 
-    def __init__(self, seed: int, parts: Components | None = None, focus: str = "", *, trace: bool = False) -> None:
+    def __init__(
+        self, seed: int, components: Components | None = None, focus: str = "", *, trace: bool = False
+    ) -> None:
         self.blocks: dict[str, ClaimBlock] = {}
         self.without_disk: set[str] = set()
         """The nodes that cannot reach the disk."""
@@ -205,14 +209,14 @@ class ArbiterSimulation(TwoNodeSimulation):
         self.unheard_guards: set[str] = set()
         """The guards whose keep-alives reach no store."""
         self.takeover_count = 0
-        super().__init__(seed, parts or Components(keeper=FastArbiterHolder), focus, trace=trace)
+        super().__init__(seed, components or Components(holder=FastArbiterHolder), focus, trace=trace)
 
     def make_holder(self, node: str, boot: str, restored: HolderState, remaining: dict[str, float]) -> LeaseHolder:
         rng, run = self.world.rng, self.machines[node].run_dir
-        return self.components.keeper(
+        return self.components.holder(
             "sim", node, self.voters, self.timing, boot, lambda: rng.getrandbits(64), restored, remaining,
             tokens={**self.disks[node], **(run.tokens if run else {})},
-            taken=run.taken_over if run else (), policy=self.policy,
+            taken_over=run.taken_over if run else (), policy=self.policy,
         )  # fmt: skip
 
     def start_guard(self, name: str, *, wiped: bool) -> None:
@@ -256,7 +260,7 @@ class ArbiterSimulation(TwoNodeSimulation):
 
     # ------------------------------------------------------------------ Faults
 
-    def disk_away(self, name: str) -> None:
+    def disconnect_disk(self, name: str) -> None:
         """Make the disk unreachable from one node or from both."""
         nodes = {name} if self.world.rng.random() < 0.7 else set(self.nodes)
         self.world.log(f"FAULT disk away for {sorted(nodes)}")
@@ -305,8 +309,10 @@ class ArbiterSimulation(TwoNodeSimulation):
 class AggressiveArbiterSimulation(ArbiterSimulation):
     """A history with aggressive claims, in which only S1a is checked."""
 
-    def __init__(self, seed: int, parts: Components | None = None, focus: str = "", *, trace: bool = False) -> None:
-        super().__init__(seed, parts or aggressive_components(), focus, trace=trace)
+    def __init__(
+        self, seed: int, components: Components | None = None, focus: str = "", *, trace: bool = False
+    ) -> None:
+        super().__init__(seed, components or aggressive_components(), focus, trace=trace)
 
     def check_settled(self) -> None:
         """Skip the liveness check, because two nodes that keep taking each other's locks never serve for long."""

@@ -19,15 +19,21 @@ from tests.sim.grants.world import Clock, Violation, World
 
 ETCD = "etcd"
 ALL_FAULTS = FaultProfile(
-    ("restart_store", "reboot", "restart_guard", "freeze", "cut", "cut", "cut_off", "cut_off", "bad_weather", "away",
-     "away", "fill", "force_election", "force_election", "move", "move", "retime"), 12,
+    ("restart_store", "reboot", "restart_guard", "freeze", "cut", "cut", "cut_off", "cut_off", "degrade_network",
+     "stall_etcd", "stall_etcd", "fill", "force_election", "force_election", "move", "move", "change_timing"), 12,
 )  # fmt: skip
 ETCD_PROFILES = {
     "everything": ALL_FAULTS,
-    "elections": FaultProfile(("force_election", "force_election", "cut_off", "move", "away", "reboot"), 14, (0.0,)),
-    "full": FaultProfile(("fill", "fill", "force_election", "force_election", "cut_off", "move", "freeze", "away"), 14),
-    "stalls": FaultProfile(("away", "away", "freeze", "force_election", "move", "move", "bad_weather"), 14, (0.0,)),
-    "timings": FaultProfile(("retime", "force_election", "cut_off", "move", "away"), 10, (0.0,)),
+    "elections": FaultProfile(
+        ("force_election", "force_election", "cut_off", "move", "stall_etcd", "reboot"), 14, (0.0,)
+    ),
+    "full": FaultProfile(
+        ("fill", "fill", "force_election", "force_election", "cut_off", "move", "freeze", "stall_etcd"), 14
+    ),
+    "stalls": FaultProfile(
+        ("stall_etcd", "stall_etcd", "freeze", "force_election", "move", "move", "degrade_network"), 14, (0.0,)
+    ),
+    "timings": FaultProfile(("change_timing", "force_election", "cut_off", "move", "stall_etcd"), 10, (0.0,)),
 }
 
 
@@ -278,9 +284,11 @@ class EtcdStore(Store):
 class EtcdSimulation(LeaseSimulation):
     """One random history of a cluster that uses etcd, including etcd's own faults."""
 
-    def __init__(self, seed: int, parts: Components | None = None, focus: str = "", *, trace: bool = False) -> None:
+    def __init__(
+        self, seed: int, components: Components | None = None, focus: str = "", *, trace: bool = False
+    ) -> None:
         self._profile = ETCD_PROFILES[focus or [*ETCD_PROFILES][seed % len(ETCD_PROFILES)]]
-        super().__init__(seed, parts or Components(store=EtcdStore), next(iter(FAULT_PROFILES)), trace=trace)
+        super().__init__(seed, components or Components(store=EtcdStore), next(iter(FAULT_PROFILES)), trace=trace)
 
     def configure(self) -> None:
         self.fault_profile = self._profile
@@ -296,7 +304,7 @@ class EtcdSimulation(LeaseSimulation):
         wait = self.world.rng.uniform(0.2, 3.0) * self.ttl
         self.world.at(self.world.now + wait, lambda: self.world.cuts.difference_update(pairs))
 
-    def away(self, name: str) -> None:
+    def stall_etcd(self, name: str) -> None:
         """Stall etcd, as a slow disk or an internal election would. It executes the pending requests afterwards."""
         self.server.stalled_until = self.world.now + self.world.rng.uniform(0.1, 1.5) * self.ttl
         self.world.log(f"FAULT etcd stands until {self.server.stalled_until:.3f}")

@@ -164,7 +164,7 @@ def grantor_factory(
     """Return a factory of grantors that use the given farm and bucket classes."""
 
     class CustomFarmGrantor(farms):  # type: ignore[misc, valid-type]
-        make = buckets
+        tracker_class = buckets
 
     def make_grantor(*args: object, **kwargs: object) -> Grantor:
         grantor = Grantor(*args, **kwargs)  # type: ignore[arg-type]
@@ -255,10 +255,10 @@ class ReopensBuckets(FarmInstances):
 
     def set_ready(self, instance: str, *, ready: bool) -> list[SetBuckets]:
         granted = self._granted.get(instance, (0, 0))
-        self._kept = {**getattr(self, "_kept", {}), **({instance: granted} if granted[0] else {})}
+        self._previous_grants = {**getattr(self, "_previous_grants", {}), **({instance: granted} if granted[0] else {})}
         shares = super().set_ready(instance, ready=ready)
-        if ready and instance in self._kept:
-            self._granted[instance] = self._kept.pop(instance)
+        if ready and instance in self._previous_grants:
+            self._granted[instance] = self._previous_grants.pop(instance)
             return [SetBuckets(instance, *self._granted[instance])]
         return shares
 
@@ -277,15 +277,15 @@ class OpenBucketsSimulation(FarmSimulation):
 
 
 MUTATIONS: Mapping[str, Callable[[int], FarmSimulation]] = {
-    "forgets-grants": lambda seed: FarmSimulation(seed, Components(granter=grantor_factory(buckets=ForgetsGrants))),
+    "forgets-grants": lambda seed: FarmSimulation(seed, Components(grantor=grantor_factory(buckets=ForgetsGrants))),
     "forgets-earlier-leaders": lambda seed: FarmSimulation(
-        seed, Components(granter=grantor_factory(buckets=ForgetsEarlierLeaders))
+        seed, Components(grantor=grantor_factory(buckets=ForgetsEarlierLeaders))
     ),
     "counts-too-short": lambda seed: FarmSimulation(
-        seed, Components(granter=grantor_factory(buckets=ExpiresGrantsEarly))
+        seed, Components(grantor=grantor_factory(buckets=ExpiresGrantsEarly))
     ),
-    "never-closes": lambda seed: FarmSimulation(seed, Components(keeper=holder_factory(NeverCloses))),
-    "opens-again": lambda seed: FarmSimulation(seed, Components(keeper=holder_factory(ReopensBuckets))),
+    "never-closes": lambda seed: FarmSimulation(seed, Components(holder=holder_factory(NeverCloses))),
+    "opens-again": lambda seed: FarmSimulation(seed, Components(holder=holder_factory(ReopensBuckets))),
     "leaves-open": OpenBucketsSimulation,
 }
 """Each mutation breaks one part of the bucket rule, and random histories detect it quickly."""

@@ -24,8 +24,8 @@ class Script(LeaseSimulation):
 
     timing_profile = "default"
 
-    def __init__(self, seed: int, parts: Components | None = None, *, trace: bool = False) -> None:
-        super().__init__(seed, parts, "everything", trace=trace)
+    def __init__(self, seed: int, components: Components | None = None, *, trace: bool = False) -> None:
+        super().__init__(seed, components, "everything", trace=trace)
 
     def configure(self) -> None:
         """Use fixed parameters instead of drawing them from the seed."""

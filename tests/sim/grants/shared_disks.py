@@ -31,7 +31,7 @@ DISK_PROFILES: Mapping[str, FaultProfile] = {
     "isolation": FaultProfile(("isolate",), 2, (0.0,)),
     "lonely": FaultProfile(("isolate", "isolate", "restart_guard", "force_election", "move"), 5, (0.0,)),
     "moves": FaultProfile(
-        ("move", "move", "force_election", "bad_weather", "restart_guard", "cut", "isolate"), 10, (0.0,)
+        ("move", "move", "force_election", "degrade_network", "restart_guard", "cut", "isolate"), 10, (0.0,)
     ),
     "everything": FaultProfile(
         ("restart_store", "reboot", "restart_guard", "cut", "force_election", "move"), 10, (0.0,)
@@ -170,10 +170,12 @@ class SharedDiskSimulation(LeaseSimulation):
     recovery_ttls = 14.0
     shared: SharedDisks
 
-    def __init__(self, seed: int, parts: Components | None = None, focus: str = "", *, trace: bool = False) -> None:
+    def __init__(
+        self, seed: int, components: Components | None = None, focus: str = "", *, trace: bool = False
+    ) -> None:
         self.permitted: dict[str, dict[str, int]] = {}
         self.lease_ends: dict[str, float] = {}
-        super().__init__(seed, parts, focus, trace=trace)
+        super().__init__(seed, components, focus, trace=trace)
 
     def configure(self) -> None:
         self.fault_profile = [*DISK_PROFILES.values()][self.world.seed % len(DISK_PROFILES)]

@@ -49,15 +49,17 @@ class FaultProfile:
 
 FAULT_PROFILES: Mapping[str, FaultProfile] = {
     "everything": FaultProfile((
-        "restart_store", "reboot", "restart_guard", "freeze", "cut", "cut", "bad_weather", "force_election",
-        "force_election", "move", "move", "retime",
+        "restart_store", "reboot", "restart_guard", "freeze", "cut", "cut", "degrade_network", "force_election",
+        "force_election", "move", "move", "change_timing",
     )),
     "elections": FaultProfile(("force_election", "force_election", "cut", "cut", "move", "reboot"), 12, (0.0,)),
-    "forgetting": FaultProfile(("restart_store", "restart_store", "force_election", "cut", "freeze", "reboot"), 14, (0.0,)),
-    "moves": FaultProfile(("move", "move", "move", "force_election", "bad_weather", "restart_guard", "cut"), 14),
+    "forgetting": FaultProfile(
+        ("restart_store", "restart_store", "force_election", "cut", "freeze", "reboot"), 14, (0.0,)
+    ),
+    "moves": FaultProfile(("move", "move", "move", "force_election", "degrade_network", "restart_guard", "cut"), 14),
     "freezes": FaultProfile(("freeze", "move", "restart_guard"), 4, (0.003, 0.01), 1.2),
-    "timings": FaultProfile(("retime", "force_election", "cut", "move", "reboot"), 10, (0.0,)),
-    "weather": FaultProfile(("bad_weather", "bad_weather", "cut", "move", "force_election"), 10),
+    "timings": FaultProfile(("change_timing", "force_election", "cut", "move", "reboot"), 10, (0.0,)),
+    "weather": FaultProfile(("degrade_network", "degrade_network", "cut", "move", "force_election"), 10),
 }  # fmt: skip
 FAULT_PHASE_TTLS, RECOVERY_TTLS = 4.0, 4.2
 """The durations of the phases with and without faults, in TTLs of the initial timing profile."""
@@ -65,15 +67,12 @@ FAULT_PHASE_TTLS, RECOVERY_TTLS = 4.0, 4.2
 
 @dataclass
 class Components:
-    """The classes under test, which a mutation can replace.
+    """The classes under test, which a mutation can replace."""
 
-    ``granter`` creates the grantor, ``keeper`` the lease holder, and ``gate`` the address filter.
-    """
-
-    granter: Callable[..., Grantor] = Grantor
-    keeper: Callable[..., LeaseHolder] = LeaseHolder
+    grantor: Callable[..., Grantor] = Grantor
+    holder: Callable[..., LeaseHolder] = LeaseHolder
     locks: Callable[..., ArbiterLocks] = ArbiterLocks
-    gate: Callable[[Kernel], FilterModel] = FilterModel
+    address_filter: Callable[[Kernel], FilterModel] = FilterModel
     store: type[Store] = Store
 
 
@@ -159,22 +158,29 @@ class LeaseSimulation(StoreEnvironment):
             machine.run_dir = RunDir()
         machine.boot_count += 1
         setup = GuardEnvironment(
-            self.voters, lambda store, message: self.send_keepalive(name, store, message), lambda: self.read_state(name),
-            self.make_holder, self.components.gate, lambda g, e: self.assigned_nodes.get((g, e)), self.stop_seconds, self.freeze_probability,
-            self.fault_profile.longest_freeze * self.ttl, self.token_disk,
-        )  # fmt: skip
+            self.voters,
+            lambda store, message: self.send_keepalive(name, store, message),
+            lambda: self.read_state(name),
+            self.make_holder,
+            self.components.address_filter,
+            lambda g, e: self.assigned_nodes.get((g, e)),
+            self.stop_seconds,
+            self.freeze_probability,
+            self.fault_profile.longest_freeze * self.ttl,
+            self.token_disk,
+        )
         machine.guard = self.guard_class(
             self.world, name, machine.kernel, machine.run_dir, f"{name}-{machine.boot_count}", setup
         )
 
     def make_holder(self, node: str, boot: str, restored: HolderState, remaining: dict[str, float]) -> LeaseHolder:
         nonces = self.world.rng
-        return self.components.keeper(
+        return self.components.holder(
             CLUSTER, node, self.voters, self.timing, boot, lambda: nonces.getrandbits(64), restored, remaining
         )
 
     def make_grantor(self, leader: str) -> Grantor:
-        return self.components.granter(CLUSTER, leader, self.nodes, self.timing, policy=self.policy)
+        return self.components.grantor(CLUSTER, leader, self.nodes, self.timing, policy=self.policy)
 
     # ------------------------------------------------------------------ Messages
 
@@ -327,7 +333,7 @@ class LeaseSimulation(StoreEnvironment):
         cuts |= pairs
         self.world.at(self.world.now + rng.uniform(0.2, 3.0) * self.ttl, lambda: cuts.difference_update(pairs))
 
-    def bad_weather(self, name: str) -> None:
+    def degrade_network(self, name: str) -> None:
         """Make the network lose, duplicate and delay datagrams for a while."""
         rng, world = self.world.rng, self.world
         world.network = NetworkConditions(
@@ -364,7 +370,7 @@ class LeaseSimulation(StoreEnvironment):
                 revoke = rng.random() < 0.2
                 store.execute(partial(store.propose, Assign(group, assignment.epoch, target, revoke)))
 
-    def retime(self, name: str) -> None:
+    def change_timing(self, name: str) -> None:
         """Switch to a random timing profile, at most once per history."""
         timing = TIMINGS[self.world.rng.choice([*TIMINGS])]
         for store in self.leaders():
@@ -410,7 +416,8 @@ class LeaseSimulation(StoreEnvironment):
             assignment = self.final.groups.get(group)
             if holder is None or assignment is None or holder != assignment.node:
                 raise Violation(
-                    f"L1: {group} speaks on {holder}, assigned {assignment}, {self.recovery_ttls} TTL after the last fault"
+                    f"L1: {group} speaks on {holder}, assigned {assignment}, "
+                    f"{self.recovery_ttls} TTL after the last fault"
                 )
 
 

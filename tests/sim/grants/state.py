@@ -80,9 +80,15 @@ class ClusterState:
                     return self
                 previous = (a.node, a.epoch) if a else ("", 0)
                 new = GroupAssignment(
-                    node, max(expected, above) + 1, *previous, revoke or not previous[0], version=1, candidates=ALL_NODES,
-                    farm=farm_of(group) if is_instance(group) else "", share=a.share if a else 0,
-                )  # fmt: skip
+                    node,
+                    max(expected, above) + 1,
+                    *previous,
+                    revoke or not previous[0],
+                    version=1,
+                    candidates=ALL_NODES,
+                    farm=farm_of(group) if is_instance(group) else "",
+                    share=a.share if a else 0,
+                )
                 return replace(self, groups={**self.groups, group: new})
             case RevokePrevious(group, expected):
                 a = self.groups[group]

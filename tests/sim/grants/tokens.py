@@ -22,10 +22,10 @@ from tests.sim.grants.world import Violation
 
 TWO_NODE_PROFILES: Mapping[str, FaultProfile] = {
     "everything": FaultProfile((
-        "restart_store", "reboot", "reboot", "restart_guard", "freeze", "cut", "link", "link", "bad_weather",
+        "restart_store", "reboot", "reboot", "restart_guard", "freeze", "cut", "link", "link", "degrade_network",
         "force_election", "move", "move", "blackout",
     ), 10),
-    "moves": FaultProfile(("move", "move", "move", "link", "restart_guard", "bad_weather", "reboot"), 14),
+    "moves": FaultProfile(("move", "move", "move", "link", "restart_guard", "degrade_network", "reboot"), 14),
     "power": FaultProfile(("reboot", "reboot", "blackout", "move", "move", "restart_guard", "link"), 12, (0.0,)),
     "freezes": FaultProfile(("freeze", "move", "restart_guard", "link"), 6, (0.003, 0.01), 1.2),
 }  # fmt: skip
@@ -43,7 +43,7 @@ class FastTokenHolder(LeaseHolder):
 
 
 def token_components() -> Components:
-    return Components(keeper=FastTokenHolder)
+    return Components(holder=FastTokenHolder)
 
 
 class TwoNodeSimulation(LeaseSimulation):
@@ -52,12 +52,14 @@ class TwoNodeSimulation(LeaseSimulation):
     fault_profiles = TWO_NODE_PROFILES
     policy = "safe"
 
-    def __init__(self, seed: int, parts: Components | None = None, focus: str = "", *, trace: bool = False) -> None:
+    def __init__(
+        self, seed: int, components: Components | None = None, focus: str = "", *, trace: bool = False
+    ) -> None:
         self.disks: dict[str, dict[str, int]] = {"n1": {}, "n2": {}}
         self.last_read: dict[str, ClusterState] = {}
         """The state that each agent read last. It survives a power loss."""
         self.selected_profile = self.fault_profiles[focus or [*self.fault_profiles][seed % len(self.fault_profiles)]]
-        super().__init__(seed, parts or token_components(), trace=trace)
+        super().__init__(seed, components or token_components(), trace=trace)
 
     def configure(self) -> None:
         rng = self.world.rng
@@ -73,9 +75,10 @@ class TwoNodeSimulation(LeaseSimulation):
 
     def make_holder(self, node: str, boot: str, restored: HolderState, remaining: dict[str, float]) -> LeaseHolder:
         rng = self.world.rng
-        return self.components.keeper(
+        run_dir = self.machines[node].run_dir
+        return self.components.holder(
             "sim", node, self.voters, self.timing, boot, lambda: rng.getrandbits(64), restored, remaining,
-            policy=self.policy, tokens={**self.disks[node], **(run_dir.tokens if (run_dir := self.machines[node].run_dir) else {})},
+            policy=self.policy, tokens={**self.disks[node], **(run_dir.tokens if run_dir else {})},
         )  # fmt: skip
 
     def start_guard(self, name: str, *, wiped: bool) -> None:

@@ -45,7 +45,7 @@ class SkipsSnapshotFsync(FailingDisk):
 class SkipsDirectorySync(FailingDisk):
     """Uses a replaced journal before its directory entry is durable."""
 
-    def sync_names(self) -> None:
+    def sync_directory(self) -> None:
         """Do nothing, so that a power cut can restore any earlier state of the directory."""
 
 
@@ -266,7 +266,7 @@ MUTATIONS: Mapping[str, StoreMutation] = {
         Components(open_disk=open_trusting_page_cache), "durability", ("crash_twice", "load"), 8
     ),
     "acknowledge before disk": StoreMutation(
-        Components(core=core_with("following", AcknowledgesBeforeSync)), "durability"
+        Components(core=core_with("follower", AcknowledgesBeforeSync)), "durability"
     ),
     "leader counts itself before disk": StoreMutation(
         Components(core=core_with("replication", CountsItselfBeforeSync)), "durability"
@@ -295,7 +295,7 @@ MUTATIONS: Mapping[str, StoreMutation] = {
         Components(core=core_with("log", TruncatesOnEveryAppend)), "n[0-9]|durability|leader"
     ),
     "commit what was not compared": StoreMutation(
-        Components(core=core_with("following", CommitsUnverifiedEntries)), "log matching|state-machine|durability"
+        Components(core=core_with("follower", CommitsUnverifiedEntries)), "log matching|state-machine|durability"
     ),
     "snapshot forgets command ids": StoreMutation(Components(state=ForgetsCommandIds), "state-machine safety"),
     "watch skips one change": StoreMutation(Components(hub=SkipsChanges), "watch"),

@@ -46,7 +46,7 @@ def disk(tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.Mon
 def test_bulk_created_file_equals_one_created_step_by_step(disk: DiskStore, tmp_path: Path) -> None:
     assert disk.create_file(ROOT, b"quick", FILE_STATE, b"abc")
     stepwise_state = ObjectState(
-        SECOND_ID, *(getattr(FILE_STATE, name) for name in ("mode", "attributes", "device", "target", "tags"))
+        SECOND_ID, *(getattr(FILE_STATE, name) for name in ("mode", "attributes", "device", "target", "xattrs"))
     )
     disk.apply(object_diff.creation_change(ROOT, b"slow", stepwise_state))
     disk.apply(Written(SECOND_ID, 0, b"abc", 1_000_000_001))

@@ -65,7 +65,7 @@ def authority() -> ClusterCa:
 
 
 @pytest.fixture(params=["", "off"])
-def way(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+def fastpath_mode(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """Run the test with the native fast path, if it was built, and without it."""
     monkeypatch.setattr(native, "DISABLED_REASON", request.param or native.DISABLED_REASON)
 
@@ -96,7 +96,7 @@ def connect(door: FakeWorker, settings: control_protocol.Settings) -> tuple[obje
     return client, accepted[0]
 
 
-@pytest.mark.usefixtures("way")
+@pytest.mark.usefixtures("fastpath_mode")
 def test_messages_arrive_unchanged_with_a_slow_reader(worker: FakeWorker, authority: ClusterCa, tmp_path: Path) -> None:
     ends = connect(worker, make_settings(issue(authority, tmp_path / "n1", "n1")))
     loop, received, errors = EventLoop(), [], []
@@ -122,7 +122,7 @@ def test_messages_arrive_unchanged_with_a_slow_reader(worker: FakeWorker, author
     loop.close()
 
 
-@pytest.mark.usefixtures("way")
+@pytest.mark.usefixtures("fastpath_mode")
 def test_keepalive_is_sent_only_when_the_link_was_idle(
     worker: FakeWorker, authority: ClusterCa, tmp_path: Path
 ) -> None:

@@ -260,7 +260,7 @@ def test_c_constants_match_python() -> None:
     for name, value in {"REGULAR": FILE_KIND, "RECORD": TLS_RECORD_BYTES, "TOGETHER": _REQUESTS_PER_ITERATION}.items():
         assert re.search(rf"#define {name} +{value}\b", text), name
     # Simulations change the constant at run time.
-    (extent,) = re.findall(r"^EXTENT = (.+)$", Path(interfaces.__file__).read_text(), re.MULTILINE)
+    (extent,) = re.findall(r"^EXTENT_BYTES = (.+)$", Path(interfaces.__file__).read_text(), re.MULTILINE)
     assert f"#define EXTENT ({extent})" in text
     assert f"#define BUFFER (({MAX_IO_BYTES >> 20} << 20) + {BUFFER_BYTES - MAX_IO_BYTES})" in text
 

@@ -101,8 +101,8 @@ def test_no_write_is_confirmed_after_a_disk_failure(directory_fd: int, loop: Man
     assert "cannot be written" in events[0]
 
 
-def make_filled_log(folder: int, loop: ManualLoop) -> IntentLogFile:
-    log = IntentLogFile(folder, make_writer(loop))
+def make_filled_log(directory_fd: int, loop: ManualLoop) -> IntentLogFile:
+    log = IntentLogFile(directory_fd, make_writer(loop))
     for checkpoint, records in ((A, [DIRECTORY_RECORD]), (B, [FILE_RECORD]), (C, [DIRECTORY_RECORD])):
         log.open(checkpoint)
         log.add(records, lambda: None)

@@ -29,9 +29,9 @@ def run_inline(prepare: Callable[[], Callable[[], Any]], on_done: Callable[[Any]
     on_done(prepare()())
 
 
-def open_spool(folder: int, share: float = 0.5) -> SpoolFile:
-    writer: Any = SimpleNamespace(do=run_inline)
-    return SpoolFile(folder, "round", writer, share, 1 << 40)
+def open_spool(directory_fd: int, share: float = 0.5) -> SpoolFile:
+    writer: Any = SimpleNamespace(submit=run_inline)
+    return SpoolFile(directory_fd, "round", writer, share, 1 << 40)
 
 
 def test_sealed_batch_is_available_to_the_next_worker(directory_fd: int, tmp_path: Path) -> None:

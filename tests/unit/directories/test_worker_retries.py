@@ -8,7 +8,7 @@ from hasys.directories.worker import process as worker
 
 def test_repeated_settings_start_no_second_series_of_retries(tmp_path, monkeypatch):
     """Two series would inspect the replica twice, the second time while it is already in use."""
-    for name in ("Loop", "Agent", "listening", "Mounts"):
+    for name in ("EventLoop", "AgentChannel", "bind_private_socket", "MountWatcher"):
         monkeypatch.setattr(worker, name, Mock())
     open_replica = Mock(side_effect=worker.Refused("mount its disk"))
     monkeypatch.setattr(worker, "OpenReplica", open_replica)

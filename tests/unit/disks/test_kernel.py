@@ -57,7 +57,7 @@ def test_new_disk_with_same_device_number_is_not_touched(
 ) -> None:
     monkeypatch.setattr(device, "is_in_use", lambda _: True)
     monkeypatch.setattr(device, "seq_of", lambda _: 6)
-    monkeypatch.setattr(kernel.namespaces, "unmount", lambda _: pytest.fail("it is not ours"))
+    monkeypatch.setattr(kernel.mount_namespaces, "unmount", lambda _: pytest.fail("it is not ours"))
     mount_tables[0] = parse_mountinfo(
         "22 1 254:0 / / rw - ext4 /dev/vda rw\n30 22 8:9999 / /backup rw - ext4 /dev/sdb rw\n"
     )

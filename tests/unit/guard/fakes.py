@@ -413,12 +413,27 @@ class GuardHarness:
             tokens=tokens,
         )
         deps = GuardDependencies(
-            cluster="demo", node="n1", key=KEY, version="1", agent_grace=TIMING.agent_grace,
-            clock=lambda: self.loop.time, loop=self.loop, holder=self.holder, address_filter=self.address_filter, filter_error="",
-            machine=self.machine, links=self.links, state_file=self.state_file, sockets=self.sockets, watchdog=self.watchdog,
-            push=self.pushed.append, token_writer=disk, arbiter=arbiter, crash_log_file=crash_log_file,
+            cluster="demo",
+            node="n1",
+            key=KEY,
+            version="1",
+            agent_grace=TIMING.agent_grace,
+            clock=lambda: self.loop.time,
+            loop=self.loop,
+            holder=self.holder,
+            address_filter=self.address_filter,
+            filter_error="",
+            machine=self.machine,
+            links=self.links,
+            state_file=self.state_file,
+            sockets=self.sockets,
+            watchdog=self.watchdog,
+            push=self.pushed.append,
+            token_writer=disk,
+            arbiter=arbiter,
+            crash_log_file=crash_log_file,
             farm_filter=farm_filter,
-        )  # fmt: skip
+        )
         self.guard = Guard(deps, state)
         self._version = 0
 

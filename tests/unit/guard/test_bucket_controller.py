@@ -47,9 +47,19 @@ class FarmNode(GuardHarness):
         last = self.sockets.sent[-1]
         self._version += 1
         grant = Grant(
-            "demo", "n2", 1, "n1", last.seq, last.nonce, self._version, 0.0, TIMING.ttl, ((INSTANCE, 1, 7), *other_groups),
-            share_seq=next(self.share_seqs), shares=((INSTANCE, owned, exclusive),),
-        )  # fmt: skip
+            "demo",
+            "n2",
+            1,
+            "n1",
+            last.seq,
+            last.nonce,
+            self._version,
+            0.0,
+            TIMING.ttl,
+            ((INSTANCE, 1, 7), *other_groups),
+            share_seq=next(self.share_seqs),
+            shares=((INSTANCE, owned, exclusive),),
+        )
         self.guard.on_datagram(encode(grant, KEY))
 
     @property

@@ -25,8 +25,8 @@ AGENT = AgentProcess(7, 99, "/cg/agent")
 
 def start_guard(state: PersistentState | None = None, **options: object) -> GuardHarness:
     harness = GuardHarness(state or PersistentState(agent=AGENT), **options)  # type: ignore[arg-type]
-    harness.ended: list[float] = []  # type: ignore[attr-defined]
-    harness.guard.deps.reset_machine = lambda: harness.ended.append(harness.loop.time)  # type: ignore[attr-defined]
+    harness.resets: list[float] = []  # type: ignore[attr-defined]
+    harness.guard.deps.reset_machine = lambda: harness.resets.append(harness.loop.time)  # type: ignore[attr-defined]
     harness.set_level(cluster_level.GROUPS_IN_USE)
     harness.guard.start()
     return harness
@@ -44,14 +44,14 @@ def test_hung_unmount_resets_machine_one_unmount_timeout_after_lease() -> None:
     harness.machine.unkillable.add(DISK.path)
     lease_end = harness.loop.time + TIMING.ttl
     harness.loop.advance(10)
-    assert harness.ended[0] == pytest.approx(lease_end + PLAN.patience, abs=0.11)
+    assert harness.resets[0] == pytest.approx(lease_end + PLAN.patience, abs=0.11)
 
 
 def test_no_reset_when_unmount_finishes_in_time() -> None:
     harness = start_guard()
     hold_group(harness)
     harness.loop.advance(60)
-    assert harness.ended == []
+    assert harness.resets == []
     assert harness.machine.existing == set()
 
 
@@ -62,7 +62,7 @@ def test_no_reset_for_unkillable_process_without_disk() -> None:
     harness.machine.existing |= {IP.address, APP.path}
     harness.machine.unkillable.add(APP.path)
     harness.loop.advance(60)
-    assert harness.ended == []
+    assert harness.resets == []
 
 
 def test_no_reset_for_hung_unmount_while_leader_is_reachable() -> None:
@@ -70,7 +70,7 @@ def test_no_reset_for_hung_unmount_while_leader_is_reachable() -> None:
     hold_group(harness)
     harness.machine.unkillable.add(DISK.path)
     harness.advance(30)
-    assert harness.ended == []
+    assert harness.resets == []
     assert harness.sockets.sent[-1].lingering == (("web", 1, True),)
 
 
@@ -80,7 +80,7 @@ def test_guard_that_wakes_too_late_resets_without_unmounting() -> None:
     hold_group(harness)
     harness.loop.time += 30
     harness.guard.tick()
-    assert harness.ended == [harness.loop.time]
+    assert harness.resets == [harness.loop.time]
     assert DISK.path in harness.machine.existing
 
 
@@ -116,7 +116,7 @@ def test_disabled_reset_never_fires_and_is_reported_to_stores() -> None:
     hold_group(harness)
     harness.machine.unkillable.add(DISK.path)
     harness.loop.advance(60)
-    assert harness.ended == []
+    assert harness.resets == []
     assert harness.sockets.sent[-1].cannot_self_fence
 
 
@@ -125,5 +125,5 @@ def test_no_reset_when_watchdog_is_armed() -> None:
     hold_group(harness)
     harness.machine.unkillable.add(DISK.path)
     harness.loop.advance(60)
-    assert harness.ended == []
+    assert harness.resets == []
     assert not harness.sockets.sent[-1].cannot_self_fence

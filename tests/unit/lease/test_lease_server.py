@@ -135,8 +135,20 @@ class ServerHarness:
         )
         unused_path = directory / "x"
         config = NodeConfig(
-            unused_path, "demo", "c1", "n1", members, "default", unused_path, unused_path, unused_path, directory / "lease.secret", unused_path, directory, directory
-        )  # fmt: skip
+            unused_path,
+            "demo",
+            "c1",
+            "n1",
+            members,
+            "default",
+            unused_path,
+            unused_path,
+            unused_path,
+            directory / "lease.secret",
+            unused_path,
+            directory,
+            directory,
+        )
         self.engine = FakeEngine()
         self.assignments = Assignments({"web": GroupAssignment("n1", 1, version=7)})
         self.server = LeaseServer(config, self.engine, lambda: self.assignments, TIMING)

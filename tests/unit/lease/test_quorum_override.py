@@ -34,10 +34,10 @@ def make_holder(restored: HolderState | None = None, remaining: Mapping[str, flo
 
 
 def tick(holder: LeaseHolder, now: float) -> KeepAlive:
-    """Do what the guard does when a keep-alive is due, and leave the effects in ``holder.done``."""
+    """Do what the guard does when a keep-alive is due, and leave the effects in ``holder.effects``."""
     effects = holder.expire(now)
     message, _ = holder.make_keepalive(now)
-    holder.done = [*effects, *holder.self_renew(now)]  # type: ignore[attr-defined]
+    holder.effects = [*effects, *holder.self_renew(now)]  # type: ignore[attr-defined]
     return message
 
 
@@ -78,7 +78,7 @@ def test_override_starts_only_after_all_earlier_leases_have_expired() -> None:
     run_keepalives(holder, 10.0, PERMITTED_AT - 0.09)
     assert holder.permit_state("web", 5, PERMITTED_AT - 0.09) == "pending"
     tick(holder, PERMITTED_AT)
-    assert Permit("web", 5, 7, PERMITTED_AT + TIMING.ttl) in holder.done  # type: ignore[attr-defined]
+    assert Permit("web", 5, 7, PERMITTED_AT + TIMING.ttl) in holder.effects  # type: ignore[attr-defined]
     assert holder.permit_state("web", 5, PERMITTED_AT) == "permitted"
 
 
@@ -87,7 +87,7 @@ def test_each_keepalive_reports_override_and_then_renews_it_by_one_ttl() -> None
     message = tick(holder, 11.2)
     assert message.overrides == (("web", 5, True),)
     assert message.held == ()
-    assert holder.done == [Extend({"web": 11.2 + TIMING.ttl})]  # type: ignore[attr-defined]
+    assert holder.effects == [Extend({"web": 11.2 + TIMING.ttl})]  # type: ignore[attr-defined]
 
 
 def test_override_is_renewed_by_ttl_of_newest_grant_when_shorter() -> None:
@@ -99,7 +99,7 @@ def test_override_is_renewed_by_ttl_of_newest_grant_when_shorter() -> None:
     run_keepalives(holder, 10.0, PERMITTED_AT)
     tick(holder, PERMITTED_AT + 0.1)
     tick(holder, PERMITTED_AT + 0.2)
-    assert holder.done == [Extend({"web": PERMITTED_AT + 0.2 + 0.5})]  # type: ignore[attr-defined]
+    assert holder.effects == [Extend({"web": PERMITTED_AT + 0.2 + 0.5})]  # type: ignore[attr-defined]
 
 
 def test_override_is_refused_while_leader_answers() -> None:
@@ -134,7 +134,7 @@ def test_pending_override_is_dropped_when_node_wakes_too_late() -> None:
     holder.expire(20.0)
     tick(holder, 20.0)
     assert holder.overrides() == {}
-    assert not [e for e in holder.done if isinstance(e, Permit)]  # type: ignore[attr-defined]
+    assert not [e for e in holder.effects if isinstance(e, Permit)]  # type: ignore[attr-defined]
 
 
 def test_first_reply_from_leader_ends_self_renewal() -> None:

@@ -46,16 +46,37 @@ healths = st.builds(
 )
 keepalives = st.one_of(
     st.builds(
-        KeepAlive, st.just("c1"), st.just("n1"), names, numbers, numbers, st.tuples(numbers, numbers), seconds,
-        group_epochs, group_epochs, healths,
+        KeepAlive,
+        st.just("c1"),
+        st.just("n1"),
+        names,
+        numbers,
+        numbers,
+        st.tuples(numbers, numbers),
+        seconds,
+        group_epochs,
+        group_epochs,
+        healths,
     ),
     st.builds(
-        KeepAlive, st.just("c1"), st.just("n1"), names, numbers, numbers, st.none(), st.none(), group_epochs, group_epochs, healths,
-        retained=st.none() | group_epochs, lingering=st.lists(st.tuples(names, numbers, st.booleans()), max_size=20).map(tuple),
+        KeepAlive,
+        st.just("c1"),
+        st.just("n1"),
+        names,
+        numbers,
+        numbers,
+        st.none(),
+        st.none(),
+        group_epochs,
+        group_epochs,
+        healths,
+        retained=st.none() | group_epochs,
+        lingering=st.lists(st.tuples(names, numbers, st.booleans()), max_size=20).map(tuple),
         cannot_self_fence=st.booleans(),
-        instances=st.lists(st.tuples(names, buckets, buckets, st.booleans()), max_size=20).map(tuple), share_seq=numbers,
+        instances=st.lists(st.tuples(names, buckets, buckets, st.booleans()), max_size=20).map(tuple),
+        share_seq=numbers,
     ),
-)  # fmt: skip
+)
 grants = st.builds(
     Grant, st.just("c1"), names, numbers, st.just("n1"), numbers, numbers, numbers, seconds, seconds,
     st.lists(st.tuples(names, numbers, numbers), max_size=20).map(tuple), group_epochs, st.booleans(), seconds, seconds,
@@ -247,7 +268,17 @@ def test_hole_6_one_farm_fits_one_packet_and_max_farms_fit_one_datagram() -> Non
     instance_names = [f"{i:02}{'g' * 61}@{'n' * 63}" for i in range(MAX_INSTANCES_PER_NODE)]
     held = tuple((name, 2**40) for name in instance_names)
     keepalive = KeepAlive(
-        "c1", "n1", "boot", 7, 99, (3, 6), 0.25, held, tuple((f"{'r' * 50}{i:02}", 2**40) for i in range(320)),
-        instances=tuple((name, ALL_BUCKETS, ALL_BUCKETS, True) for name in instance_names), share_seq=2**40, lingering=tuple((*row, True) for row in held),
-    )  # fmt: skip
+        "c1",
+        "n1",
+        "boot",
+        7,
+        99,
+        (3, 6),
+        0.25,
+        held,
+        tuple((f"{'r' * 50}{i:02}", 2**40) for i in range(320)),
+        instances=tuple((name, ALL_BUCKETS, ALL_BUCKETS, True) for name in instance_names),
+        share_seq=2**40,
+        lingering=tuple((*row, True) for row in held),
+    )
     assert len(encode(keepalive, KEY)) < wire.MAX_DATAGRAM_BYTES

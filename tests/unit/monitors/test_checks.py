@@ -445,21 +445,21 @@ async def test_volume_check_distinguishes_full_read_only_and_io_error(mount_tabl
 CLOSED_PORT_SCRIPT = """
 import socket, anyio
 from hasys.monitors.http import HttpCheck
-from hasys.monitors.name_resolution import Name
+from hasys.monitors.name_resolution import HostResolver
 from hasys.monitors.tcp import TcpCheck
-from hasys.monitors.threads import Blocking
+from hasys.monitors.threads import ThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
 
-async def look():
-    blocking = Blocking(anyio.CapacityLimiter(1))
-    name = Name("127.0.0.1", blocking, 1.0)
+async def main():
+    threads = ThreadRunner(anyio.CapacityLimiter(1))
+    resolver = HostResolver("127.0.0.1", threads, 1.0)
     page = mpb.HttpMonitor(url="http://127.0.0.1:40000/")
-    for check in (TcpCheck(mpb.TcpMonitor(port=40000), name), HttpCheck(page, name, blocking, 1.0)):
-        found = await check.look()
-        print(found.trouble, "|", found.detail)
+    for check in (TcpCheck(mpb.TcpMonitor(port=40000), resolver), HttpCheck(page, resolver, threads, 1.0)):
+        result = await check.run()
+        print(result.error, "|", result.detail)
         socket.socket().bind(("", 40000))  # the service may start
 
-anyio.run(look)
+anyio.run(main)
 """
 
 

@@ -32,7 +32,7 @@ async def test_replica_serves_reads_when_streaming_with_low_lag(
 ) -> None:
     """A primary passes the check only while it has no synchronous standby."""
     agent, lookups = FakeAgentState(), []
-    agent.copy = lambda group, name: lookups.append((group, name)) or status
+    agent.replica_status = lambda group, name: lookups.append((group, name)) or status
     spec = with_defaults(mpb.MonitorSpec(copy=mpb.CopyMonitor(group="db", database="pg")))
     assert (await ReplicaCheck(spec.copy, agent).run()).error == expected_error
     assert lookups == [("db", "pg")]

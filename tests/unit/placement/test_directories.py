@@ -39,10 +39,17 @@ def make_group(
     in_sync_set: CopySet = IN_SYNC_SET, reports: dict[str, DirectoryReplica] | None = None, **changes: object
 ) -> Group:
     group = Group(
-        "shop", (Candidate("n1", 100), Candidate("n2", 50)), has_directories=True,
-        copied={name: DirectoryReplica(incarnation, Notes(copies=IN_SYNC_SET)) for name, incarnation in INCARNATIONS.items()} if reports is None else reports,
-        record=GroupRecord(Assignment("n1", 1), directories=in_sync_set), seen=GroupObservation(epoch_since=30.0),
-    )  # fmt: skip
+        "shop",
+        (Candidate("n1", 100), Candidate("n2", 50)),
+        has_directories=True,
+        copied={
+            name: DirectoryReplica(incarnation, Notes(copies=IN_SYNC_SET)) for name, incarnation in INCARNATIONS.items()
+        }
+        if reports is None
+        else reports,
+        record=GroupRecord(Assignment("n1", 1), directories=in_sync_set),
+        seen=GroupObservation(epoch_since=30.0),
+    )
     return replace(group, **changes)  # type: ignore[arg-type]
 
 

@@ -92,9 +92,12 @@ def test_automatic_move_is_not_rolled_back_to_failed_node() -> None:
 
 def test_switchover_that_would_fail_is_refused_before_anything_stops() -> None:
     running = with_changes(
-        moving_group(disk_resource(ResourceState.RUNNING, f"runs; {MOVE_BLOCKED_MARKER}in.img on this disk is /dev/loop7")),
-        assignment=Assignment("n1", 1), phase=Phase.RUNNING,
-    )  # fmt: skip
+        moving_group(
+            disk_resource(ResourceState.RUNNING, f"runs; {MOVE_BLOCKED_MARKER}in.img on this disk is /dev/loop7")
+        ),
+        assignment=Assignment("n1", 1),
+        phase=Phase.RUNNING,
+    )
     decision = decide_for(running, replace(SWITCHOVER, record=OperationRecord()))
     assert decision.groups == {}
     assert decision.operations[SWITCHOVER.name].message == (

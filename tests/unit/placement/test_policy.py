@@ -115,30 +115,70 @@ STARTING = make_group(phase=Phase.STARTING, epoch_since=NOW - 6)
 LOSSY_NODE = make_node("n1", cut=(LARGE_PACKETS_LOST,))
 
 SITUATIONS = {
-    "link lost, the other node has one": (ONE_LINK, [node_with_fault("n1", LINK_DOWN), make_node("n2")], Situation.CUT_OFF),
-    "link lost a moment ago": (ONE_LINK, [node_with_fault("n1", LINK_DOWN, NOW - 0.01), make_node("n2")], Situation.SERVING),
-    "link lost on both nodes": (ONE_LINK, [node_with_fault("n1", LINK_DOWN), node_with_fault("n2", LINK_DOWN)], Situation.SERVING),
+    "link lost, the other node has one": (
+        ONE_LINK,
+        [node_with_fault("n1", LINK_DOWN), make_node("n2")],
+        Situation.CUT_OFF,
+    ),
+    "link lost a moment ago": (
+        ONE_LINK,
+        [node_with_fault("n1", LINK_DOWN, NOW - 0.01), make_node("n2")],
+        Situation.SERVING,
+    ),
+    "link lost on both nodes": (
+        ONE_LINK,
+        [node_with_fault("n1", LINK_DOWN), node_with_fault("n2", LINK_DOWN)],
+        Situation.SERVING,
+    ),
     "link lost, the other node lacks a gateway": (
-        ONE_LINK, [node_with_fault("n1", LINK_DOWN), node_with_fault("n2", NO_GATEWAY)], Situation.CUT_OFF,
+        ONE_LINK,
+        [node_with_fault("n1", LINK_DOWN), node_with_fault("n2", NO_GATEWAY)],
+        Situation.CUT_OFF,
     ),
     "link lost, the other node is unsteady": (
-        ONE_LINK, [node_with_fault("n1", LINK_DOWN), node_with_fault("n2", InterfaceFault("eth0", FaultLevel.UNSTEADY, ""))], Situation.SERVING,
+        ONE_LINK,
+        [node_with_fault("n1", LINK_DOWN), node_with_fault("n2", InterfaceFault("eth0", FaultLevel.UNSTEADY, ""))],
+        Situation.SERVING,
     ),
-    "link lost that no address uses": (make_group(), [node_with_fault("n1", LINK_DOWN), make_node("n2")], Situation.SERVING),
+    "link lost that no address uses": (
+        make_group(),
+        [node_with_fault("n1", LINK_DOWN), make_node("n2")],
+        Situation.SERVING,
+    ),
     "link lost, which moves nothing here": (
-        replace(ONE_LINK, lost_networks=LostNetworks.NEVER), [node_with_fault("n1", LINK_DOWN), make_node("n2")], Situation.SERVING,
+        replace(ONE_LINK, lost_networks=LostNetworks.NEVER),
+        [node_with_fault("n1", LINK_DOWN), make_node("n2")],
+        Situation.SERVING,
     ),
-    "one of two links lost, all must be": (TWO_LINKS, [node_with_fault("n1", LINK_DOWN), make_node("n2")], Situation.SERVING),
+    "one of two links lost, all must be": (
+        TWO_LINKS,
+        [node_with_fault("n1", LINK_DOWN), make_node("n2")],
+        Situation.SERVING,
+    ),
     "both links lost, all must be": (
-        TWO_LINKS, [with_changes(node_with_fault("n1", LINK_DOWN), networks=(LINK_DOWN, replace(LINK_DOWN, interface="eth2"))), make_node("n2")],
+        TWO_LINKS,
+        [
+            with_changes(node_with_fault("n1", LINK_DOWN), networks=(LINK_DOWN, replace(LINK_DOWN, interface="eth2"))),
+            make_node("n2"),
+        ],
         Situation.CUT_OFF,
     ),
     "gateway lost": (ONE_LINK, [node_with_fault("n1", NO_GATEWAY), make_node("n2")], Situation.NO_GATEWAY),
     "gateway lost that is not needed": (
-        replace(ONE_LINK, needs_gateway=False), [node_with_fault("n1", NO_GATEWAY), make_node("n2")], Situation.SERVING,
+        replace(ONE_LINK, needs_gateway=False),
+        [node_with_fault("n1", NO_GATEWAY), make_node("n2")],
+        Situation.SERVING,
     ),
-    "unsteady": (ONE_LINK, [node_with_fault("n1", InterfaceFault("eth0", FaultLevel.UNSTEADY, "")), make_node("n2")], Situation.SERVING),
-    "lost counts before cut off": (ONE_LINK, [with_changes(node_with_fault("n1", LINK_DOWN), confirmed=None), make_node("n2")], Situation.LOST),
+    "unsteady": (
+        ONE_LINK,
+        [node_with_fault("n1", InterfaceFault("eth0", FaultLevel.UNSTEADY, "")), make_node("n2")],
+        Situation.SERVING,
+    ),
+    "lost counts before cut off": (
+        ONE_LINK,
+        [with_changes(node_with_fault("n1", LINK_DOWN), confirmed=None), make_node("n2")],
+        Situation.LOST,
+    ),
     "serving": (make_group(), [make_node("n1")], Situation.SERVING),
     "nobody": (make_group(assignment=Assignment()), [make_node("n1")], Situation.NOBODY),
     "silent": (make_group(), [make_node("n1", heard=NOW - 2, confirmed=NOW - 2)], Situation.LOST),
@@ -150,27 +190,61 @@ SITUATIONS = {
     "no candidate any more": (make_group(candidates=(Candidate("n2"),)), [make_node("n1")], Situation.LEAVING),
     "no member any more": (make_group(), [make_node("n2")], Situation.LEAVING),
     "failed": (make_group(resources=(FAILED,)), [make_node("n1")], Situation.FAILED),
-    "failed at an older epoch": (make_group(resources=(replace(FAILED, epoch=2),)), [make_node("n1")], Situation.SERVING),
-    "failed in an older attempt": (make_group(resources=(FAILED,), attempt_version=8), [make_node("n1")], Situation.SERVING),
-    "an optional resource failed": (make_group(resources=(replace(FAILED, essential=False),)), [make_node("n1")], Situation.SERVING),
-    "failed while being deleted": (make_group(resources=(replace(FAILED, deleting=True),)), [make_node("n1")], Situation.SERVING),
-    "disk full, the other node is well": (
-        make_group(), [make_node("n1", disk_failed=True), make_node("n2")], Situation.NO_DISK,
+    "failed at an older epoch": (
+        make_group(resources=(replace(FAILED, epoch=2),)),
+        [make_node("n1")],
+        Situation.SERVING,
     ),
-    "disk full everywhere": (make_group(), [make_node("n1", disk_failed=True), make_node("n2", disk_failed=True)], Situation.SERVING),
+    "failed in an older attempt": (
+        make_group(resources=(FAILED,), attempt_version=8),
+        [make_node("n1")],
+        Situation.SERVING,
+    ),
+    "an optional resource failed": (
+        make_group(resources=(replace(FAILED, essential=False),)),
+        [make_node("n1")],
+        Situation.SERVING,
+    ),
+    "failed while being deleted": (
+        make_group(resources=(replace(FAILED, deleting=True),)),
+        [make_node("n1")],
+        Situation.SERVING,
+    ),
+    "disk full, the other node is well": (
+        make_group(),
+        [make_node("n1", disk_failed=True), make_node("n2")],
+        Situation.NO_DISK,
+    ),
+    "disk full everywhere": (
+        make_group(),
+        [make_node("n1", disk_failed=True), make_node("n2", disk_failed=True)],
+        Situation.SERVING,
+    ),
     "disk full, the other node waits for a gate": (
-        make_group(closed={"n2": "gate replica: 3"}), [make_node("n1", disk_failed=True), make_node("n2")], Situation.SERVING,
+        make_group(closed={"n2": "gate replica: 3"}),
+        [make_node("n1", disk_failed=True), make_node("n2")],
+        Situation.SERVING,
     ),
     "given to a node that hears nothing of it": (STARTING, [LOSSY_NODE, make_node("n2")], Situation.IDLE),
-    "given to a node whose store hears nothing": (STARTING, [make_node("n1", connected=False), make_node("n2")], Situation.IDLE),
+    "given to a node whose store hears nothing": (
+        STARTING,
+        [make_node("n1", connected=False), make_node("n2")],
+        Situation.IDLE,
+    ),
     "given to it a moment ago": (
-        replace(STARTING, seen=replace(STARTING.seen, epoch_since=NOW - 1)), [LOSSY_NODE, make_node("n2")], Situation.SERVING,
+        replace(STARTING, seen=replace(STARTING.seen, epoch_since=NOW - 1)),
+        [LOSSY_NODE, make_node("n2")],
+        Situation.SERVING,
     ),
     "no other node can take it": (STARTING, [LOSSY_NODE, with_changes(LOSSY_NODE, name="n2")], Situation.SERVING),
     "it runs on a node that hears nothing new": (make_group(), [LOSSY_NODE, make_node("n2")], Situation.SERVING),
-    "lost counts before drained": (make_group(), [make_node("n1", drained=True, confirmed=None, heard=None)], Situation.LOST),
+    "lost counts before drained": (
+        make_group(),
+        [make_node("n1", drained=True, confirmed=None, heard=None)],
+        Situation.LOST,
+    ),
     "deleting counts before lost": (make_group(deleting=True), [make_node("n1", confirmed=None)], Situation.DELETING),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("name", SITUATIONS)

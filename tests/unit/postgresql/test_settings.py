@@ -26,7 +26,7 @@ def settings(tmp_path: Path) -> ManagedConfig:
 
 
 def test_default_debian_config_is_not_modified(settings):
-    settings.last()
+    settings.write_persistent()
     assert settings.cluster.config.read_text() == DEBIAN_CONFIG
 
 
@@ -36,7 +36,7 @@ def test_default_debian_config_is_not_modified(settings):
 )
 def test_include_is_appended_when_config_would_override_hasys_settings(settings, text):
     settings.cluster.config.write_text(text)
-    settings.last()
+    settings.write_persistent()
     *user_lines, last = settings.cluster.config.read_text().splitlines()
     assert user_lines == text.splitlines()
     assert last.startswith("include_if_exists = 'conf.d/zz-hasys.conf'")
@@ -57,7 +57,7 @@ def test_wal_level_and_senders_are_raised_to_allow_replication(settings, level, 
     """The settings must also stay at the next start, when PostgreSQL reports the values that hasys wrote."""
     settings.cluster.level, settings.cluster.senders = level, senders
     for _ in range(2):
-        settings.last()
+        settings.write_persistent()
         lines = settings.persistent_file.read_text().splitlines()
         assert sorted(line for line in lines if line.startswith(("wal_level", "max_wal_senders"))) == expected
         if expected:
@@ -66,8 +66,8 @@ def test_wal_level_and_senders_are_raised_to_allow_replication(settings, level, 
 
 def test_replication_password_appears_in_no_setting(settings):
     """PostgreSQL logs every changed setting."""
-    settings.write_standby_settings(primary_conninfo=settings.source("192.0.2.1", "n2", "secret"))
-    assert "secret" not in settings.held()
+    settings.write_standby_settings(primary_conninfo=settings.primary_conninfo("192.0.2.1", "n2", "secret"))
+    assert "secret" not in settings.read_runtime_file()
     (passfile,) = (file for file in settings.runtime_file.parent.iterdir() if "secret" in file.read_text())
     assert passfile.stat().st_mode & 0o777 == 0o600
     settings.uninstall()
@@ -78,7 +78,7 @@ def test_comments_in_other_encoding_are_preserved(settings):
     korean = "# 데이터베이스\nfsync = off\n".encode("euc-kr")
     for file in (settings.cluster.config, settings.cluster.hba, settings.cluster.ident):
         file.write_bytes(korean)
-    settings.last()
+    settings.write_persistent()
     settings.write_access_rules(["192.0.2.2"])
     settings.uninstall()
     for file in (settings.cluster.config, settings.cluster.hba, settings.cluster.ident):
@@ -89,7 +89,7 @@ def test_later_file_in_conf_d_does_not_override_hasys_settings(settings):
     """Debian's ``conf.d`` directory is read in file name order."""
     settings.persistent_file.parent.mkdir()
     (settings.persistent_file.parent / "zzz-own.conf").write_text("full_page_writes = off\n")
-    settings.last()
+    settings.write_persistent()
     assert "zz-hasys.conf" in settings.cluster.config.read_text().splitlines()[-1]
 
 
@@ -187,7 +187,7 @@ def test_user_files_keep_their_mode(settings, mode):
     for file in files:
         file.write_text("# empty\n")
         file.chmod(mode)
-    settings.last()
+    settings.write_persistent()
     settings.write_access_rules([])
     settings.uninstall()
     assert [file.stat().st_mode & 0o777 for file in files] == [mode] * 3
@@ -205,7 +205,7 @@ def test_user_start_mode_is_restored_on_uninstall(settings, mode):
 
 
 def test_refresh_removes_limits_forced_by_earlier_release(settings):
-    settings.last()
+    settings.write_persistent()
     current = settings.persistent_file.read_text()
     settings.persistent_file.write_text(f"wal_keep_size = '99999MB'\nwal_sender_timeout = '5s'\n{current}")
     assert settings.refresh(has_certificate=False)
@@ -214,10 +214,10 @@ def test_refresh_removes_limits_forced_by_earlier_release(settings):
 
 def test_hasys_certificate_yields_to_one_that_user_configures_later(settings):
     settings.cluster.ssl = False
-    settings.last()
+    settings.write_persistent()
     settings.refresh(has_certificate=False)
     assert "hasys.crt" in settings.persistent_file.read_text()
     assert settings.refresh(has_certificate=True)
     settings.cluster.ssl = True
-    settings.last()
+    settings.write_persistent()
     assert not [line for line in settings.persistent_file.read_text().splitlines() if line.startswith("ssl")]

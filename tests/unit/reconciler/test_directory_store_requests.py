@@ -27,14 +27,14 @@ class HandlerHarness:
     def __init__(self, data_dir, tasks=None):
         self.has_leader, self.assigned_node, self.record, self.requests = True, "n2", DELEGATED_SET, []
         self.arbiter_result, self.arbiter_writes = True, []
-        local = SimpleNamespace(node="n1", keeps=True, takes_over=False, data_dir=data_dir)
+        local = SimpleNamespace(node="n1", is_two_node=True, can_take_over=False, data_dir=data_dir)
         cache = SimpleNamespace(groups=self)
         self.context = SimpleNamespace(
-            here=local,
+            local=local,
             cache=cache,
-            cluster=self,
+            store=self,
             tasks=tasks,
-            sworn=lambda group: False,
+            is_overridden=lambda group: False,
             has_leader=lambda: self.has_leader,
             leader_uptime=lambda: 60.0 * self.has_leader,
             declare_alone=self.declare_alone,
@@ -95,7 +95,7 @@ async def test_set_is_handed_back_when_group_moves_and_not_retaken_without_leade
 
 def takeover_harness(data_dir):
     harness = HandlerHarness(data_dir)
-    harness.context.here.takes_over = True
+    harness.context.local.can_take_over = True
     harness.assigned_node = "n1"
     harness.record = CopySet({"n1": "a"}, "n1", 4, 7, 10, "line", kept=True)
     return harness
@@ -104,16 +104,16 @@ def takeover_harness(data_dir):
 async def test_dropping_peer_without_leader_is_recorded_on_arbiter_first(tmp_path):
     harness, drop = takeover_harness(tmp_path), control_protocol.Ask(1, Drop(("n2",)), 9)
     harness.has_leader = False
-    assert (await harness.handler.answer(drop, State(Role.WRITING, "a", copies=DELEGATED_SET), 4)).alone
+    assert (await harness.handler.handle(drop, State(Role.WRITING, "a", copies=DELEGATED_SET), 4)).alone
     assert harness.arbiter_writes == [True]
-    harness.disk = Refused("arbiter: the disk does not answer")
-    assert not (await harness.handler.answer(drop, State(Role.WRITING, "a", copies=DELEGATED_SET), 4)).alone
+    harness.arbiter_result = Refused("arbiter: the disk does not answer")
+    assert not (await harness.handler.handle(drop, State(Role.WRITING, "a", copies=DELEGATED_SET), 4)).alone
 
 
 async def test_store_gets_second_write_to_inform_peer_when_arbiter_fails(tmp_path):
     harness = takeover_harness(tmp_path)
-    harness.disk = Refused("arbiter: the disk does not answer")
-    await harness.handler.answer(
+    harness.arbiter_result = Refused("arbiter: the disk does not answer")
+    await harness.handler.handle(
         control_protocol.Ask(1, Drop(("n2",)), 9), State(Role.WRITING, "a", copies=DELEGATED_SET), 4
     )
     assert [request.WhichOneof("change") for request in harness.requests] == ["drop", "settle"]

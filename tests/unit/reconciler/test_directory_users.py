@@ -140,8 +140,10 @@ async def test_retry_of_never_mounted_directory_leaves_other_applications_runnin
 
 
 def make_supervisor(monkeypatch: pytest.MonkeyPatch, state: control_protocol.State) -> WorkerSupervisor:
-    local = SimpleNamespace(takes_over=False, keeps=False, node=NODE)
-    context: Any = SimpleNamespace(here=local, cache=ObjectCache(), won=lambda _: False, sworn=lambda _: False)
+    local = SimpleNamespace(can_take_over=False, is_two_node=False, node=NODE)
+    context: Any = SimpleNamespace(
+        local=local, cache=ObjectCache(), has_won_arbiter=lambda _: False, is_overridden=lambda _: False
+    )
     supervisor = WorkerSupervisor(context, "web")
     monkeypatch.setattr(supervisor, "ensure_running", lambda: None)
     monkeypatch.setattr(supervisor, "_build_settings", lambda: SimpleNamespace(directories=()))
@@ -177,7 +179,7 @@ async def test_modified_replica_fails_start_so_that_group_moves(monkeypatch: pyt
 def test_standby_receives_until_deleted_group_has_stopped() -> None:
     started, cache = list[Any](), ObjectCache()
     context: Any = SimpleNamespace(
-        here=SimpleNamespace(takes_over=False, node=NODE),
+        local=SimpleNamespace(can_take_over=False, node=NODE),
         cache=cache,
         tasks=SimpleNamespace(start_soon=lambda function, *_: started.append(function)),
     )

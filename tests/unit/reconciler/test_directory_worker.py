@@ -29,7 +29,7 @@ class UnresponsiveWorker:
 
 @pytest.mark.parametrize("replicas", [1, 2])
 async def test_hung_worker_is_abandoned_only_when_another_replica_exists(monkeypatch, replicas):
-    supervisor = WorkerSupervisor(SimpleNamespace(here=SimpleNamespace(takes_over=False)), "shop")
+    supervisor = WorkerSupervisor(SimpleNamespace(local=SimpleNamespace(can_take_over=False)), "shop")
     disconnected = []
     monkeypatch.setattr(supervisor, "ensure_running", lambda: None)
     monkeypatch.setattr(mount_points, "disconnect", disconnected.append)
@@ -50,8 +50,10 @@ async def test_hung_worker_is_abandoned_only_when_another_replica_exists(monkeyp
 async def test_worker_that_exits_on_request_is_not_reported_as_broken(monkeypatch, role, reported):
     """Otherwise a start that follows a stop is refused until the next worker has reported."""
     reports = []
-    reporter = SimpleNamespace(copy=lambda ref, status: reports.append(status.state))
-    supervisor = WorkerSupervisor(SimpleNamespace(here=SimpleNamespace(takes_over=False), reporter=reporter), "shop")
+    reporter = SimpleNamespace(set_replica_status=lambda ref, status: reports.append(status.state))
+    supervisor = WorkerSupervisor(
+        SimpleNamespace(local=SimpleNamespace(can_take_over=False), reporter=reporter), "shop"
+    )
     monkeypatch.setattr(supervisor, "directories", lambda: [pb.ReplicatedDirectory()])
 
     async def run():

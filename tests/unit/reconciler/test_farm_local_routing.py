@@ -31,7 +31,7 @@ FAILED, STARTING, TOLERATED = FakeRunner(has_given_up=True), FakeRunner(), FakeR
 
 
 async def update_routing(instance: InstanceHarness, *applications: FakeRunner, retrying: bool = False) -> None:
-    runners = cast("list[Unit]", [FakeRunner(instance.driver, is_up=True), *applications])
+    runners = cast("list[ResourceRunner]", [FakeRunner(instance.driver, is_up=True), *applications])
     await FarmReadiness("web@n1", RecordingGuard()).update_local_routing(runners, retrying=retrying)
 
 

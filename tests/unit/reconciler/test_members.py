@@ -34,7 +34,7 @@ class RecordingGuard:
 
     def __init__(self) -> None:
         self.session, self.is_connected = 1, True
-        self.ack_override_reports: list[tuple[StoreEndpoint, ...]] = []
+        self.updates: list[tuple[StoreEndpoint, ...]] = []
         self.level = 0
         self.next_error: Exception | None = None
 
@@ -43,7 +43,7 @@ class RecordingGuard:
         if self.next_error is not None:
             error, self.next_error = self.next_error, None
             raise error
-        self.ack_override_reports.append(tuple(stores))
+        self.updates.append(tuple(stores))
 
 
 def node_object(member: Member) -> pb.Object:
@@ -77,8 +77,8 @@ class MemberHarness:
 async def test_guard_and_client_receive_stores_with_own_store_first() -> None:
     harness = MemberHarness()
     await harness.apply_members(N1, N2, W, OBSERVER)
-    assert [store.name for store in harness.guard.ack_override_reports[-1]] == ["n2", "n1", "w"]
-    assert harness.guard.ack_override_reports[-1][2] == StoreEndpoint("w", ("fd00::3",), 8413)
+    assert [store.name for store in harness.guard.updates[-1]] == ["n2", "n1", "w"]
+    assert harness.guard.updates[-1][2] == StoreEndpoint("w", ("fd00::3",), 8413)
     assert harness.servers == [("10.0.0.2:7411", "10.1.0.2:7411", "10.0.0.1:7411", "10.1.0.1:7411", "[fd00::3]:8411")]
 
 
@@ -86,9 +86,9 @@ async def test_replaced_store_is_dropped_and_unchanged_list_is_not_resent() -> N
     harness = MemberHarness()
     await harness.apply_members(N1, N2, W)
     await harness.apply_members(OBSERVER)
-    assert len(harness.guard.ack_override_reports) == len(harness.servers) == 1
+    assert len(harness.guard.updates) == len(harness.servers) == 1
     await harness.apply_members(Member("w2", "Witness", ("10.0.0.9",)), gone=[W])
-    assert [store.name for store in harness.guard.ack_override_reports[-1]] == ["n2", "n1", "w2"]
+    assert [store.name for store in harness.guard.updates[-1]] == ["n2", "n1", "w2"]
     assert "10.0.0.9:7411" in harness.servers[-1]
     assert "[fd00::3]:8411" not in harness.servers[-1]
 
@@ -98,21 +98,21 @@ async def test_stores_are_resent_to_new_guard() -> None:
     await harness.apply_members(N1, N2, W)
     harness.guard.session += 1
     await harness.run_sender()
-    assert len(harness.guard.ack_override_reports) == 2
+    assert len(harness.guard.updates) == 2
 
 
 async def test_stores_are_sent_when_guard_reconnects() -> None:
     harness = MemberHarness()
     harness.guard.next_error = GuardUnavailable("guard: connection lost")
     await harness.apply_members(N1, N2, W)
-    assert len(harness.guard.ack_override_reports) == 1
+    assert len(harness.guard.updates) == 1
 
 
 async def test_older_guard_keeps_stores_from_node_yaml(caplog: pytest.LogCaptureFixture) -> None:
     harness = MemberHarness()
     harness.guard.next_error = Refused("guard: op: 'stores' is unknown")
     await harness.apply_members(N1, N2, W)
-    assert harness.guard.ack_override_reports == []
+    assert harness.guard.updates == []
     assert "keeps the stores of node.yaml" in caplog.text
     assert len(harness.servers) == 1
 
@@ -120,7 +120,7 @@ async def test_older_guard_keeps_stores_from_node_yaml(caplog: pytest.LogCapture
 async def test_empty_store_list_is_never_sent() -> None:
     harness = MemberHarness()
     await harness.apply_members(OBSERVER)
-    assert harness.guard.ack_override_reports == []
+    assert harness.guard.updates == []
     assert harness.servers == []
 
 
@@ -143,4 +143,4 @@ async def test_guard_receives_cluster_feature_level() -> None:
     harness.cache.apply(WatchBatch([(kinds.wrap(cluster), False)]))
     await harness.run_sender()
     assert harness.guard.level == LEVEL
-    assert len(harness.guard.ack_override_reports) == 2
+    assert len(harness.guard.updates) == 2

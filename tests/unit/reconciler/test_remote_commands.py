@@ -34,7 +34,7 @@ async def test_operation_fails_and_agent_continues_when_records_cannot_be_writte
         spec = pb.OperationSpec(type=kind, node="n1", by="n1", command=["true"])
         yield pb.Operation(metadata=pb.Metadata(name="it"), spec=spec, status=pb.OperationStatus(state="Running"))
 
-    stub: Any = SimpleNamespace(pid=lambda role: 0, other=None)
+    stub: Any = SimpleNamespace(pid_of=lambda role: 0, other=None)
     executor = CommandExecutor(
         "n1", Cgroup(tmp_path), RuntimeRecords(tmp_path), OutputFiles(tmp_path), report, stub, stub.other, stub.other
     )

@@ -36,14 +36,14 @@ class RecordingGuard:
 
     def __init__(self) -> None:
         self.session, self.is_connected = 1, True
-        self.ack_override_reports: list[Mapping[str, StandbyGroup]] = []
+        self.updates: list[Mapping[str, StandbyGroup]] = []
         self.failures_left = 0
 
     async def set_standby(self, groups: Mapping[str, StandbyGroup]) -> None:
         if self.failures_left:
             self.failures_left -= 1
             raise GuardUnavailable("guard: connection lost")
-        self.ack_override_reports.append(groups)
+        self.updates.append(groups)
 
 
 def group_on_n2() -> pb.Group:
@@ -121,18 +121,18 @@ async def test_standby_groups_are_sent_on_change_and_to_new_guard() -> None:
         tasks.start_soon(sender.run)
         sender.notify()
         await anyio.sleep(0.1)
-        assert not guard.ack_override_reports, "nothing is known yet"
+        assert not guard.updates, "nothing is known yet"
         cache.apply(WatchBatch([(kinds.wrap(group_on_n2()), False)], synced=True))
         sender.notify()
         await anyio.sleep(RETRY_SECONDS * 1.5)
-        assert guard.ack_override_reports == [{"web": StandbyGroup(5)}]
+        assert guard.updates == [{"web": StandbyGroup(5)}]
         sender.notify()
         await anyio.sleep(0.1)
-        assert guard.ack_override_reports == [{"web": StandbyGroup(5)}]
+        assert guard.updates == [{"web": StandbyGroup(5)}]
         guard.session = 2
         sender.notify()
         await anyio.sleep(0.1)
-        assert guard.ack_override_reports == [{"web": StandbyGroup(5)}, {"web": StandbyGroup(5)}]
+        assert guard.updates == [{"web": StandbyGroup(5)}, {"web": StandbyGroup(5)}]
         tasks.cancel_scope.cancel()
 
 
@@ -147,7 +147,7 @@ async def test_drained_node_is_standby_for_no_group() -> None:
         sender.notify()
         await anyio.sleep(0.1)
         tasks.cancel_scope.cancel()
-    assert guard.ack_override_reports == [{}]
+    assert guard.updates == [{}]
 
 
 def disk(unmount: float | None = None) -> pb.SharedDisk:
@@ -205,7 +205,7 @@ async def test_guard_receives_how_long_group_can_outlive_lease_of_lost_active(
         sender.notify()
         await anyio.sleep(0.1)
         tasks.cancel_scope.cancel()
-    assert guard.ack_override_reports == [{"web": StandbyGroup(5, outlives)}]
+    assert guard.updates == [{"web": StandbyGroup(5, outlives)}]
 
 
 OVERRIDE_STARTED = OverrideReport(7, 1_700_000_000.0, "web", 5, True, "policy alone-allowed: nothing was heard")

@@ -37,12 +37,12 @@ def test_records_of_deep_tree_are_split_into_frames_that_the_peer_accepts() -> N
 
 
 def test_primary_announces_every_ancestor_of_a_deep_object() -> None:
-    stream = ChangeStream(cast("Objects", DirectoryChain()))
+    stream = ChangeStream(cast("ObjectStore", DirectoryChain()))
     assert stream.locate(IDS[-1])
     assert stream.located == set(IDS)
 
 
 def test_replica_locates_the_ancestors_of_a_deep_object_from_the_top() -> None:
     chain = DirectoryChain()
-    LocatedObjects(cast("Objects", chain)).locate_ancestor(IDS[-1])
+    LocatedObjects(cast("ObjectStore", chain)).locate_ancestor(IDS[-1])
     assert chain.located == list(IDS)

@@ -18,9 +18,12 @@ def test_start_succeeds_when_leader_already_adopted_the_report_from_status():
         if isinstance(change, Report):
             on_done(StoreResponse(adopted, "the set of copies is newer"))
 
-    metadata_store = SimpleNamespace(notes=metadata, write=lambda _, on_done: on_done())
+    metadata_store = SimpleNamespace(metadata=metadata, write=lambda _, on_done: on_done())
     in_sync_set = InSyncSet(
-        SimpleNamespace(node="n1", metadata_store=metadata_store), SimpleNamespace(ask=request), list, failures.append
+        SimpleNamespace(node="n1", metadata_store=metadata_store),
+        SimpleNamespace(request=request),
+        list,
+        failures.append,
     )
     in_sync_set.begin(stored, 4, Begin("rebooted", "new", keeps=True), list)
     assert (requests, failures) == ([(Report, stored.generation), (Begin, adopted.generation)], [])

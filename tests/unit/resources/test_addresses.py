@@ -204,7 +204,7 @@ async def test_netlink_library_is_preloaded_before_timeout_starts(monkeypatch: p
 @pytest.fixture
 def kernel_ready(monkeypatch: pytest.MonkeyPatch) -> Iterator[threading.Event]:
     """Shorten the netlink timeouts, and yield an event on which a test's fake kernel calls block."""
-    for name, value in (("DEADLINE", 0.01), ("LOOK", 0.001), ("AGAIN", 0.001)):
+    for name, value in (("NETLINK_TIMEOUT_SECONDS", 0.01), ("POLL_SECONDS", 0.001), ("RETRY_SECONDS", 0.001)):
         monkeypatch.setattr(f"hasys.resources.virtual_ip.addresses.{name}", value)
     ready = threading.Event()
     yield ready

@@ -41,17 +41,17 @@ ON_LO, ON_ETH0 = AssignedAddress("lo", "10.0.0.9", 32), AssignedAddress("eth0", 
 
 
 class FakeMulticastProbe:
-    """A multicast probe whose results the test sets. ``heard`` is when a frame from another node last arrived."""
+    """A multicast probe whose results the test sets. ``received_at`` is when a frame from another node last arrived."""
 
     def __init__(self) -> None:
-        self.heard = float("-inf")
+        self.received_at = float("-inf")
         self.is_ip_blocked = False
 
     def __call__(self, interface: str, address: str, node: str) -> FakeMulticastProbe:
         return self
 
     def exchange(self, link: Link, now: float) -> float:
-        return self.heard
+        return self.received_at
 
     def close(self) -> None:
         pass
@@ -136,7 +136,7 @@ async def test_instance_that_receives_no_probes_is_not_running_and_reports_why(p
         assert instance.condition.message.startswith(
             "deaf: multicast snooping holds clients back from eth0: switch it off"
         )
-        probe.heard = anyio.current_time()
+        probe.received_at = anyio.current_time()
         await anyio.sleep(0.2)
         assert instance.condition == replace(instance.condition, state=State.RUNNING, message="")
 
@@ -147,7 +147,7 @@ async def test_instance_starting_beside_others_runs_once_it_receives_probes(prob
     async with running(instance):
         await anyio.sleep(1)
         assert instance.condition.state is State.STARTING
-        probe.heard = anyio.current_time()
+        probe.received_at = anyio.current_time()
         await anyio.sleep(0.2)
         assert instance.condition.state is State.RUNNING
 

@@ -123,12 +123,12 @@ async def test_invalid_line_in_secret_file_is_reported(switch: PowerSwitch, secr
 
 
 @pytest.fixture
-def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+def long_kill_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a busy machine, a killed process may linger for a while without being hung in the kernel."""
     monkeypatch.setattr(system_commands, "KILL_TIMEOUT_SECONDS", 30.0)
 
 
-@pytest.mark.usefixtures("patient")
+@pytest.mark.usefixtures("long_kill_timeout")
 async def test_hung_agent_is_killed(tmp_path: Path) -> None:
     agent = tmp_path / "fence_hung"
     agent.write_text("#!/bin/sh\nexec sleep 1000\n")
@@ -137,7 +137,7 @@ async def test_hung_agent_is_killed(tmp_path: Path) -> None:
     assert (result.code, result.output) == (124, "no answer within 0.05 s")
 
 
-@pytest.mark.usefixtures("patient")
+@pytest.mark.usefixtures("long_kill_timeout")
 async def test_agent_that_times_out_while_starting_is_reaped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise its exit status is never collected and it remains a zombie."""
     started: list[subprocess.Popen[bytes]] = []

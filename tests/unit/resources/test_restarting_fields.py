@@ -80,8 +80,14 @@ async def test_driver_restarts_exactly_when_schema_says_field_restarts(
     assert spec != spec_of(before)
     records = RuntimeRecords(tmp_path)
     factory = DriverFactory(
-        Cgroup(tmp_path / "cgroup"), cast(AddressTable, None), records, OutputFiles(tmp_path), MountManager(), cast(Systemctl, None),
-        lambda database: cast(Any, KINDS), lambda directory: cast(Any, KINDS),
-    )  # fmt: skip
+        Cgroup(tmp_path / "cgroup"),
+        cast(AddressTable, None),
+        records,
+        OutputFiles(tmp_path),
+        MountManager(),
+        cast(Systemctl, None),
+        lambda database: cast(Any, KINDS),
+        lambda directory: cast(Any, KINDS),
+    )
     earlier, later = make_driver(factory, before), make_driver(factory, after)
     assert later.can_take_over(earlier) == (not field.rule.restarts)
