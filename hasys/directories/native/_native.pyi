@@ -62,7 +62,7 @@ class Requests:
     def ready(self, _events: int) -> None: ...
 
 class Syncs(AsyncFsync):
-    """A replacement for :class:`hasys.directories.fuse.async_fsync.Syncs` that runs fsync in threads."""
+    """A replacement for :class:`hasys.directories.fuse.async_fsync.AsyncFsync` that runs fsync in threads."""
 
 def entries(
     directory: int,

@@ -1,5 +1,5 @@
-/* Scans many small files in sequence. This is the common case of hasys/directories/storage/bulk_io.py, and it makes the same
-   system calls. Any unusual file is left to Python, which scans it again from the start. */
+/* Scans many small files in sequence. This is the common case of hasys/directories/storage/bulk_io.py, and it makes
+   the same system calls. Any unusual file is left to Python, which scans it again from the start. */
 
 #include "fastpath.h"
 
@@ -14,12 +14,12 @@
 #include <unistd.h>
 
 #define ID_XATTR "trusted.hasys.id"    /* See hasys/directories/fs/tree.py. */
-#define PRIVATE_PREFIX "trusted.hasys."  /* PRIVATE in hasys/directories/storage/bulk_io.py. */
+#define PRIVATE_PREFIX "trusted.hasys."  /* PRIVATE_XATTRS in hasys/directories/storage/bulk_io.py. */
 #define SELINUX_XATTR "security.selinux"
-#define SMALL_FILE_BYTES (1 << 18)     /* SMALL in hasys/directories/protocol/interfaces.py. */
+#define SMALL_FILE_BYTES (1 << 18)     /* SMALL_FILE_BYTES in hasys/directories/protocol/interfaces.py. */
 #define BATCH_FILES 64                 /* The number of files whose reads are issued together. */
 #define MAX_SECONDS (1LL << 33)        /* Times below this fit into 64 bits as nanoseconds. */
-enum { DEPTH_NONE, DEPTH_ATTRIBUTES, DEPTH_CONTENT };  /* Depth in hasys/directories/protocol/interfaces.py. */
+enum { DEPTH_NONE, DEPTH_ATTRIBUTES, DEPTH_CONTENT };  /* DigestDepth in directories/protocol/interfaces.py. */
 
 typedef struct {
     const char *name;
@@ -53,7 +53,7 @@ static long long to_nanoseconds(struct timespec time)
     return (long long)time.tv_sec * 1000000000 + time.tv_nsec;
 }
 
-/* Start the digest with the file's attributes, formatted as Python formats them in hasys/directories/storage/bulk_io.py. */
+/* Start the digest with the file's attributes, formatted as in hasys/directories/storage/bulk_io.py. */
 static void hash_attributes(ScannedFile *file)
 {
     char text[160], size_and_mtime[64] = "None, None";

@@ -136,9 +136,9 @@ int syncs_submit(PyObject *syncs, int fd, int data_only, PyObject *on_done, PyOb
 /* Write all of `data` at `offset`, wherever the file ends, with the GIL released. Return the bytes written. */
 size_t pwrite_all(int fd, const char *data, size_t size, off_t offset);
 
-/* Queue `reply` to be sent when every replica has this change, like Pending.add. */
+/* Queue `reply` to be sent when every replica has this change, like PendingWrites.add. */
 int pending_add(PyObject *pending, uint64_t number, PyObject *reply);
-/* Handle an acknowledgment like Writer.confirmed, if exactly one other replica is required. Return 0 if Python must
+/* Handle an acknowledgment like Primary.confirmed, if exactly one other replica is required. Return 0 if Python must
    handle it; the call then had no effect that matters. */
 int pending_acknowledge(PyObject *pending, PyObject *link, uint64_t number, int synced);
 

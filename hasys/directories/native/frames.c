@@ -63,7 +63,7 @@ static PyObject *find_node(Pipe *self, const char *id, PyObject **written)
     return Py_XNewRef(node);
 }
 
-/* Apply a write like Disk.apply. Return 0 in an uncommon case; the call then had no effect that matters. */
+/* Apply a write like DiskStore.apply. Return 0 in an uncommon case; the call then had no effect that matters. */
 static int apply_write(Pipe *self, PyObject *session, const char *body, size_t size, uint64_t number)
 {
     PyObject *written, *node = find_node(self, body, &written);
@@ -85,7 +85,7 @@ static int apply_write(Pipe *self, PyObject *session, const char *body, size_t s
     return result;
 }
 
-/* Start an fsync like Session does. Its acknowledgment also covers all earlier changes. */
+/* Start an fsync like ReceiverSession does. Its acknowledgment also covers all earlier changes. */
 static int start_fsync(Pipe *self, PyObject *link, PyObject *session, const char *body, uint64_t number)
 {
     PyObject *written, *node = get_be(body, 4) == 16 ? find_node(self, body + 4, &written) : NULL;
@@ -185,7 +185,7 @@ static int process_frames(Pipe *self, PyObject *link, PyObject *on_message, PyOb
     return 0;
 }
 
-/* Acknowledge the changes that the session has applied, like Session.confirm. */
+/* Acknowledge the changes that the session has applied, like ReceiverSession.acknowledge. */
 static int acknowledge(PyObject *link, PyObject *session)
 {
     long long done = get_int_attr(session, s_done), confirmed = get_int_attr(session, s_confirmed);
@@ -257,7 +257,7 @@ PyObject *pipe_process(PyObject *object, PyObject *arguments)
     return dispatched < 0 ? NULL : PyBool_FromLong(dispatched);
 }
 
-/* Handle the event like Link.ready if the socket is readable and nothing else happened. Errors are passed to Python. */
+/* Handle the event like TlsLink.ready if the socket is readable and nothing else happened. Errors go to Python. */
 PyObject *pipe_ready(PyObject *object, PyObject *events)
 {
     Pipe *self = (Pipe *)object;

@@ -22,7 +22,7 @@ int pending_add(PyObject *pending, uint64_t number, PyObject *reply)
     return result == NULL ? -1 : 1;
 }
 
-/* Reply to all changes up to `number`, which every replica now has. Mirrors Pending.answer. */
+/* Reply to all changes up to `number`, which every replica now has. Mirrors PendingWrites.answer. */
 static int complete_writes(PyObject *pending, uint64_t number)
 {
     PyObject *waiting = PyObject_GetAttr(pending, s_waiting);
@@ -45,7 +45,7 @@ static int complete_writes(PyObject *pending, uint64_t number)
     return result < 0 ? -1 : 1;
 }
 
-/* Reply to an fsync like Pending.flushed. Return 0 if the local disk has not finished it yet. */
+/* Reply to an fsync like PendingWrites.flushed. Return 0 if the local disk has not finished it yet. */
 static int complete_flush(PyObject *pending, uint64_t number)
 {
     PyObject *flushes = PyObject_GetAttr(pending, s_flushes), *number_object = PyLong_FromUnsignedLongLong(number);

@@ -1,5 +1,5 @@
 /* Handles FUSE requests. A write to an open file that the write-intent log already covers is done here, in the same way
-   as in Contents.write.
+   as in FileHandlers.write.
 
    All state is read from the Python objects for each request, so there is no cache to invalidate. A request has no
    effect that matters until its change gets a sequence number. Up to that point, any uncommon case restarts in
@@ -88,7 +88,7 @@ static int is_durable(PyObject *batches, long long key, long long durable)
     return PyLong_AsLongLong(batch) <= durable;
 }
 
-/* Return whether the write-intent log on disk already covers this byte range. Mirrors Writer.ahead. */
+/* Return whether the write-intent log on disk already covers this byte range. Mirrors Primary.ahead. */
 static int is_intent_logged(Requests *self, PyObject *id, uint64_t offset, uint64_t size)
 {
     PyObject *checkpoints = PyObject_GetAttr(self->primary, s_checkpoints);
@@ -125,7 +125,7 @@ static int can_stream_directly(Requests *self, PyObject *id, PyObject *receivers
     return result;
 }
 
-/* Report the write to the watchers that track dirty ranges, like Stream.change. */
+/* Report the write to the watchers that track dirty ranges, like ChangeStream.send_change. */
 static int notify_watchers(Requests *self, PyObject *id, uint64_t offset, uint32_t size)
 {
     PyObject *watchers = PyObject_GetAttr(self->stream, s_watchers);
@@ -279,7 +279,7 @@ static int write_and_replicate(Requests *self, const struct fuse_in_header *head
     return result > 0 && sent_early ? HANDLED_AND_SENT : result;
 }
 
-/* Handle FUSE_WRITE like Contents.write. */
+/* Handle FUSE_WRITE like FileHandlers.write. */
 static int write_file(Requests *self, const struct fuse_in_header *header, const char *body, size_t body_size)
 {
     const struct fuse_write_in *in = (const struct fuse_write_in *)body;
@@ -369,7 +369,7 @@ static int consume_fsync_error(Requests *self, uint64_t inode)
     return result;
 }
 
-/* Handle FUSE_FSYNC like Writer.flush. */
+/* Handle FUSE_FSYNC like Primary.flush. */
 static int fsync_file(Requests *self, const struct fuse_in_header *header, const char *body, size_t body_size)
 {
     const struct fuse_fsync_in *in = (const struct fuse_fsync_in *)body;
@@ -443,7 +443,7 @@ static int flush_links(Requests *self)
     return result;
 }
 
-/* Read and handle a batch of requests, like Connection.ready. */
+/* Read and handle a batch of requests, like FuseConnection.ready. */
 static PyObject *requests_ready(PyObject *object, PyObject *events)
 {
     Requests *self = (Requests *)object;
@@ -483,4 +483,5 @@ static PyMethodDef methods[] = {
 };
 static PyType_Slot slots[] = {{Py_tp_new, requests_new}, {Py_tp_dealloc, requests_free}, {Py_tp_methods, methods},
                               {0, NULL}};
-PyType_Spec requests_spec = {"hasys.directories.native._native.Requests", sizeof(Requests), 0, Py_TPFLAGS_DEFAULT, slots};
+PyType_Spec requests_spec = {"hasys.directories.native._native.Requests", sizeof(Requests), 0, Py_TPFLAGS_DEFAULT,
+                             slots};
