@@ -19,7 +19,7 @@ from hasys.util.http_server import HttpResponse, HttpServer
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-log = logging.getLogger("hasys.node.health")
+log = logging.getLogger("hasys.health")
 
 GUARD_CACHE_SECONDS = 0.2
 """Time for which the guard's status is reused, so that it is queried at most five times per second under any load."""

@@ -29,7 +29,7 @@ from hasys.node.telemetry.traces import Span, build_move_spans, build_reconcile_
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-log = logging.getLogger("hasys.node.telemetry")
+log = logging.getLogger("hasys.telemetry")
 
 HISTOGRAM_BUCKETS = (0.05, 0.1, 0.2, 0.3, 0.5, 0.75, 1.0, 1.25, 1.5, 2.0, 3.0, 5.0, 10.0, 30.0, 60.0, 300.0)
 """The upper bounds of the histogram buckets in seconds."""

@@ -29,7 +29,7 @@ from hasys.util.cancellation import run_until_cancelled
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-log = logging.getLogger("hasys.node.telemetry")
+log = logging.getLogger("hasys.telemetry")
 
 NICE = 10
 """The process runs at a lower priority than everything that keeps a service available."""
