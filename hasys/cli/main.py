@@ -151,7 +151,7 @@ def _print_version(ctx: click.Context, parameter: click.Parameter, requested: bo
 @click.command(
     cls=LazyGroup,
     table=COMMANDS,
-    elsewhere=COMMAND_SUGGESTIONS,
+    suggestions=COMMAND_SUGGESTIONS,
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 @click.option(
