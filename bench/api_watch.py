@@ -58,7 +58,8 @@ async def run(arguments: argparse.Namespace, context_path: Path) -> None:
     print(f"{os.cpu_count()} cores, {platform.platform()}, Python {platform.python_version()}")
     print(
         f"{len(latencies)} events in {elapsed:.2f} s: {len(latencies) / elapsed:.0f}/s reached the watcher,"
-        f" median {statistics.median(latencies) * 1e3:.1f} ms after the report began, worst {latencies[-1] * 1e3:.1f} ms"
+        f" median {statistics.median(latencies) * 1e3:.1f} ms after the report began,"
+        f" worst {latencies[-1] * 1e3:.1f} ms"
     )
 
 

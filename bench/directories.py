@@ -27,16 +27,16 @@ from hasys.directories.fuse import mount
 
 SERVER_SCRIPT = """
 import os, sys
-from hasys.directories import kernel
-from hasys.directories.fs.request_context import Nobody
-from hasys.directories.storage.object_store import Disk
-from hasys.directories.fs.filesystem import Served
+from hasys.directories.fs import syscalls
+from hasys.directories.fs.request_context import NullReplicator
+from hasys.directories.storage.object_store import DiskStore
+from hasys.directories.fs.filesystem import FuseFileSystem
 from hasys.directories.fs.tree import Tree
-from hasys.directories.fuse.event_loop import Loop
-kernel.go_first()
-loop = Loop()
-disk = Disk(Tree(os.open(sys.argv[1], os.O_RDONLY | os.O_DIRECTORY)), loop)
-served = Served(sys.argv[1], disk, Nobody(disk), loop, loop.stop)
+from hasys.directories.fuse.event_loop import EventLoop
+syscalls.raise_priority()
+loop = EventLoop()
+disk = DiskStore(Tree(os.open(sys.argv[1], os.O_RDONLY | os.O_DIRECTORY)), loop)
+file_system = FuseFileSystem(sys.argv[1], disk, NullReplicator(disk), loop, loop.stop)
 print("mounted", flush=True)
 loop.run()
 """

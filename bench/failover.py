@@ -116,7 +116,8 @@ def measure(product: FailoverProduct, fault: str, runs: int) -> Series:
         series.blind = max(series.blind, outage.blind, observer_stall)
         note = f"  TWO HOLDERS: {'; '.join(map(str, overlaps))}" if overlaps else ""
         print(
-            f"{product.name}: {fault} {i + 1}/{runs}: {_format_ms(outage.longest)}, blind {_format_ms(outage.blind)}{note}",
+            f"{product.name}: {fault} {i + 1}/{runs}: {_format_ms(outage.longest)},"
+            f" blind {_format_ms(outage.blind)}{note}",
             file=sys.stderr,
         )
     return series

@@ -198,7 +198,7 @@ def main() -> int:
     options = parser.parse_args()
     missing_requirement = missing()
     if missing_requirement:
-        print(f"bench/crew {missing_requirement}", file=sys.stderr)
+        print(f"bench/farm_scale {missing_requirement}", file=sys.stderr)
         return 1
     print(describe_host())
     results = run(options)

@@ -3,9 +3,9 @@
     python -m bench.large_cluster [--nodes 1000] [--groups 5000] [--store etcd] [--seconds 30] [--json FILE]
 
 Does not require root. Three stores and three etcd servers are real processes on loopback. Every other node is added
-through the API with its own certificate. One process simulates the guards of these nodes, as in ``bench/leader_load.py``, and
-another simulates their agents. Each simulated agent has the connection, watches and cache of a real agent, reports its
-metrics, and immediately reports its assigned resources as running.
+through the API with its own certificate. One process simulates the guards of these nodes, as in
+``bench/leader_load.py``, and another simulates their agents. Each simulated agent has the connection, watches and cache
+of a real agent, reports its metrics, and immediately reports its assigned resources as running.
 
 Each group has two nodes and one resource. After measuring the idle cost, the benchmark fails one node and then the
 leader.

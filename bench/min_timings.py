@@ -107,7 +107,7 @@ def main() -> int:
     parser.add_argument("--loads", default="processors,disk")
     options = parser.parse_args()
     if missing_requirement := missing():
-        print(f"bench/lowest {missing_requirement}", file=sys.stderr)
+        print(f"bench/min_timings {missing_requirement}", file=sys.stderr)
         return 1
     print(describe_host())
     header = ("timings", "bound", "Active at rest", "power loss: median, worst", *options.loads.split(","))

@@ -224,7 +224,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         compared.set()
         stat_thread.join()
         print(
-            f"the other one saw {stat_results[0][0]:.0f} new files a second, 99 of 100 within {stat_results[0][1] * 1000:.1f} ms"
+            f"the other one saw {stat_results[0][0]:.0f} new files a second,"
+            f" 99 of 100 within {stat_results[0][1] * 1000:.1f} ms"
         )
         n2.kill()
         for number in range(0, args.files, args.changed):

@@ -3,8 +3,8 @@
     python -m bench.store [--quick] [--only writes --only kills ...] [--product hasys ...] [--rounds 7] [--json FILE]
 
 ``make bench-store`` first installs Debian's etcd-server and etcd-client. Without them, etcd is skipped. The products
-take turns in each measurement of one run, so that other load on the machine affects all of them. ``bench/store_products.py``
-describes how each product is called.
+take turns in each measurement of one run, so that other load on the machine affects all of them.
+``bench/store_products.py`` describes how each product is called.
 """
 
 from __future__ import annotations

@@ -45,8 +45,8 @@ REPLICATION_PORT, AGENT_PORT = 7500, 7501
 LISTENER_SCRIPT = """
 import sys, anyio
 from pathlib import Path
-from hasys.directories.listener import Doorman
-anyio.run(Doorman(Path(sys.argv[1])).serve, [sys.argv[2]], int(sys.argv[3]))
+from hasys.directories.listener import ReplicationListener
+anyio.run(ReplicationListener(Path(sys.argv[1])).serve, [sys.argv[2]], int(sys.argv[3]))
 """
 WORKLOADS: dict[str, tuple[str, Callable[[str], float]]] = {
     "4 KiB, each with fdatasync": ("/s", lambda d: synced_write_rate(d, 1, 150)),
@@ -87,8 +87,10 @@ class VolumeGuests(DrbdEnv):
             node.start()
         nodes[0].promote()
         until(
-            lambda: dict(store.replica_set.members) == {node.name: node.state.life for node in nodes}, READY_TIMEOUT, "two copies"
-        )  # fmt: skip
+            lambda: dict(store.replica_set.members) == {node.name: node.state.life for node in nodes},
+            READY_TIMEOUT,
+            "two copies",
+        )
 
 
 class GuestNode(Node):

@@ -31,18 +31,20 @@ from tests.certs import issue, make_ca
 SERVER_SCRIPT = """
 import os, sys
 from hasys.directories.fuse import mount
-from hasys.directories.fuse.connection import Connection
-from hasys.directories.fuse.event_loop import Loop
-from hasys.directories.fuse.protocol import NOTHING, OPEN_OUT, ROOT_NODE, WRITE_IN, WRITE_OUT, Op, attr_out, entry
-path, loop = sys.argv[1], Loop()
+from hasys.directories.fuse.connection import FuseConnection
+from hasys.directories.fuse.event_loop import EventLoop
+from hasys.directories.fuse.protocol import (
+    NEGATIVE_ENTRY, OPEN_OUT, ROOT_NODE, WRITE_IN, WRITE_OUT, Op, attr_out, entry_out
+)
+path, loop = sys.argv[1], EventLoop()
 directory, file = os.stat(path), os.stat(sys.argv[2])
-kernel = Connection(mount.mount(path, os.open(path, os.O_RDONLY), "floor"), loop.stop)
+kernel = FuseConnection(mount.mount(path, os.open(path, os.O_RDONLY), "floor"), loop.stop)
 size = lambda body: WRITE_OUT.pack(WRITE_IN.unpack_from(body)[2], 0)
 kernel.handlers = {
     Op.GETATTR: lambda unique, node, *_: kernel.answer(unique, attr_out(directory if node == ROOT_NODE else file)),
-    Op.LOOKUP: lambda unique, *_: kernel.answer(unique, NOTHING),
+    Op.LOOKUP: lambda unique, *_: kernel.answer(unique, NEGATIVE_ENTRY),
     Op.UNLINK: lambda unique, *_: kernel.answer(unique),
-    Op.CREATE: lambda unique, *_: kernel.answer(unique, entry(2, file) + OPEN_OUT.pack(0, 0, 0)),
+    Op.CREATE: lambda unique, *_: kernel.answer(unique, entry_out(2, file) + OPEN_OUT.pack(0, 0, 0)),
     Op.WRITE: lambda unique, node, body, *_: kernel.answer(unique, size(body)),
 }
 loop.watch(kernel.fd, kernel.ready)
