@@ -26,10 +26,18 @@ STORE_STEPS, DECISION_STEPS, PERMIT_STEPS, PREPARE_STEPS, SERVE_STEPS = (
     CALL_PATH[13:16],
     CALL_PATH[16:],
 )
-PASS_THROUGH_FILES = re.findall(r"`(hasys/\S+)`", PAGE_TEXT[PAGE_TEXT.index("hands on what it gets") :])
-ENTRY_POINT_FILES = ("hasys/__main__.py", "hasys/util/cancellation.py", "hasys/cli/main.py", "hasys/cli/lazy_group.py", "hasys/cli/commands/processes.py",
-           "hasys/node/process_entry.py", "hasys/store/main.py", "hasys/guard/main.py",
-           "hasys/guard/event_loop.py")  # fmt: skip
+PASS_THROUGH_FILES = re.findall(r"`(hasys/\S+)`", PAGE_TEXT[PAGE_TEXT.index("## Pass-through code") :])
+ENTRY_POINT_FILES = (
+    "hasys/__main__.py",
+    "hasys/util/cancellation.py",
+    "hasys/cli/main.py",
+    "hasys/cli/lazy_group.py",
+    "hasys/cli/commands/processes.py",
+    "hasys/node/process_entry.py",
+    "hasys/store/main.py",
+    "hasys/guard/main.py",
+    "hasys/guard/event_loop.py",
+)
 """The files of a process's entry point and main loop, which are on its stack whatever it does."""
 
 
