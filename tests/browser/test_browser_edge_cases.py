@@ -130,8 +130,9 @@ def test_idle_page_reports_a_silent_connection_and_recovers_automatically(page: 
 
 
 def test_login_accepts_an_email_address_and_special_characters_in_the_password(
-    browser: Browser, admin_link: str
-) -> None:  # noqa: F811
+    browser: Browser,
+    admin_link: str,  # noqa: F811
+) -> None:
     name, password = "dh@blob.cc", "t3$t#&O %41+\"'한글\\"
     page = new_page(browser, admin_link)
     page.get_by_label("Name").fill(name)

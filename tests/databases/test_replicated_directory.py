@@ -23,7 +23,7 @@ FAULTS = ("power", "kill", "switchover", "cut", "freeze")
 def directory_database(
     initialize: Callable[[Path], None], database: str, process: str, insert: str, query: Sequence[str]
 ) -> Iterator[DatabaseHarness]:
-    """Like :func:`tests.databases.conftest.shared_disk_database`, but use a replicated directory instead of a shared disk."""
+    """Like :func:`tests.databases.conftest.shared_disk_database`, but with a replicated directory."""
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         cluster.start()

@@ -107,10 +107,14 @@ class Node:
             control_protocol.Directory(name, str(self.path.with_name(name)), **options)
             for name, options in specs.items()
         )
+        peers = {
+            other.name: control_protocol.Peer(("127.0.0.1",), other.port if direct else other.proxy.port)
+            for other in others
+        }
         self.settings = control_protocol.Settings(
-            "cluster/shop", GROUP, self.name, tuple(configured),
-            {other.name: control_protocol.Peer(("127.0.0.1",), other.port if direct else other.proxy.port) for other in others},
-            str(self._tls_files.ca), str(self._tls_files.certificate), str(self._tls_files.key), str(self._base_dir / "lib"), **settings,
+            "cluster/shop", GROUP, self.name, tuple(configured), peers,
+            str(self._tls_files.ca), str(self._tls_files.certificate), str(self._tls_files.key),
+            str(self._base_dir / "lib"), **settings,
         )  # fmt: skip
 
     # ---- Worker

@@ -161,11 +161,11 @@ def test_unmount_removes_only_the_mounts_of_hasys(tmp_path: Path, hidden: bool) 
 
 _PRIVATE_MOUNTS_SCRIPT = """
 import subprocess, sys
-from hasys.directories import exposure
+from hasys.directories.storage import standby_view
 write = ["unshare", "--mount", "--propagation", "slave", "sh", "-c", "echo; read _; echo x >$0/file", sys.argv[1]]
 with subprocess.Popen(write, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as service:
     service.stdout.readline()
-    exposure.show(sys.argv[1], hidden=False)
+    standby_view.mount_view(sys.argv[1], hidden=False)
 """
 
 

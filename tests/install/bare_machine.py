@@ -87,7 +87,7 @@ class BareMachine:
         self._register_device()
 
     def _register_device(self) -> None:
-        """Register the shared disk with the exclusivity check in hasys/lab/holders.py.
+        """Register the shared disk with the exclusivity check in tests/lab/holders.py.
 
         The device must not be registered during a boot, or the lab would try to set it up itself.
         """

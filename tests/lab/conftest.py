@@ -14,10 +14,10 @@ from tests.lab.instrumented import Lab
 from tests.lab.mount_namespace import unshare_mounts
 
 LONGEST_FIRST = (
-    "upgrade_data", "join", "two_arbiter", "copied_database", "failover_loss", "failover_processes", "far_copies",
-    "sites", "module_failover", "systemd", "no_majority", "policies", "public_network", "renew", "two_nodes",
-    "two_alone", "monitors", "shared_disk", "lab_demo", "processes", "member_change", "node_run", "conditions",
-    "telemetry", "database_on_shared_disk", "farm_cluster", "etcd",
+    "upgrade_data", "join", "two_nodes_arbiter", "replicated_database_demo", "failover_loss", "failover_processes",
+    "remote_replicas", "sites", "module_failover", "systemd", "no_majority", "policies", "public_network", "renew",
+    "two_nodes", "two_nodes_alone_allowed", "monitors", "shared_disk", "lab_demo", "processes", "member_change",
+    "node_run", "conditions", "telemetry", "database_on_shared_disk", "farm_cluster", "etcd",
 )  # fmt: skip
 """The test files that take more than 15 seconds.
 

@@ -261,7 +261,8 @@ class GuardRig:
         code = "import sys; from hasys.config.reading import load; from hasys.guard.main import run; "
         code += "run(load(sys.argv[1]))"
         if not periodic_check:
-            code = f"from hasys.guard import core; core.LOOK_AGAIN = 1e6; {code}"
+            # The value is read first, so that a wrong name fails instead of leaving the check enabled.
+            code = f"from hasys.guard import core; core.RECONCILE_INTERVAL_SECONDS += 1e6; {code}"
         return self.node.spawn(sys.executable, "-c", REALTIME_PRELUDE + code, str(self.config))
 
     def spawn_in_cgroup(self, cgroup: Path) -> subprocess.Popen[bytes]:

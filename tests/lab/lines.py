@@ -89,8 +89,8 @@ class LongSwitch(Switch):
         ends = [end for port in ports for end in (_near(port), _far(port))]
         argv = [sys.executable, "-m", "tests.lab.relay", str(len(self.lines)), observer, *ends]
         relay = subprocess.Popen(
-            ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(relay_cgroup / "cgroup.procs"), "ip", "netns", "exec", self.netns,
-             *argv],
+            ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(relay_cgroup / "cgroup.procs"),
+             "ip", "netns", "exec", self.netns, *argv],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, start_new_session=True,
         )  # fmt: skip
         line = Line(machine, way, relay)

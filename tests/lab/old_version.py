@@ -26,6 +26,9 @@ NEW_ENVIRONMENT = Path(sys.prefix)
 """The environment of the version under test."""
 STEP_TIMEOUT_SECONDS = 90.0
 """The timeout of each step. Only a fault should reach it."""
+_NATIVE_MODULES = ("hasys.fastpath._native", "hasys.directories.native._native")
+_LEVEL_MODULES = ("hasys.model.level", "hasys.model.cluster_level")
+"""The names that a module has in different commits, oldest first."""
 
 
 def install_old_version(commit: str = OLD_COMMIT) -> Path:
@@ -66,7 +69,7 @@ def _install(revision: str, directory: Path, current_lock: bytes) -> None:
         run(*inside, python(environment), "setup.py", "-q", "build_ext", "--inplace", timeout=600)
     else:
         run(*inside, f"VENV={environment}", f"PYTHON={sys.executable}", "APT=", "sh", "tools/setup.sh", timeout=1200)
-    loaded = _evaluate(environment, "hasys.directories.native._native", "__file__")
+    loaded = _evaluate(environment, _module_in(source, _NATIVE_MODULES), "__file__")
     assert Path(loaded).is_relative_to(source), f"the old environment loads {loaded}"
 
 
@@ -77,6 +80,11 @@ def python(environment: Path) -> str:
 def hasys(environment: Path) -> tuple[str, ...]:
     """Return the command that starts the hasys of an environment."""
     return (python(environment), "-P", "-m", "hasys")
+
+
+def _module_in(source: Path, names: Sequence[str]) -> str:
+    """Return the first of the module names that has a file in a source tree."""
+    return next(name for name in names if any(source.glob(name.replace(".", "/") + ".*")))
 
 
 def _evaluate(environment: Path, module: str, name: str) -> str:
@@ -151,7 +159,7 @@ class UpgradableCluster(Cluster):
     def wait_upgraded(self) -> None:
         """Wait until the cluster has noticed that every member runs the new version."""
         assert {self.version(name, "store") for name in self.members} == {"new"}
-        if int(_evaluate(self.old, "hasys.model.cluster_level", "LEVEL")) < LEVEL:
+        if int(_evaluate(self.old, _module_in(self.old.with_name("source"), _LEVEL_MODULES), "LEVEL")) < LEVEL:
             until(
                 lambda: "LevelRaised" in self.event_reasons(), STEP_TIMEOUT_SECONDS, "the event LevelRaised", every=0.5
             )

@@ -22,16 +22,16 @@ Authenticate = Callable[..., list[object]]
 AUTHENTICATE_SCRIPT = """
 import asyncio, json, sys
 from pathlib import Path
-from hasys.manager.auth.sso import SignOn
+from hasys.manager.auth.sso import SingleSignOn
 
-async def said(name, password):
+async def authenticate(name, password):
     try:
-        found = await SignOn(Path(sys.argv[1])).ask(name, password)
+        identity = await SingleSignOn(Path(sys.argv[1])).authenticate(name, password)
     except Exception as error:
         return f"{error}"
-    return found and [found.name, *found.groups]
+    return identity and [identity.name, *identity.groups]
 
-print(json.dumps([asyncio.run(said(*one)) for one in json.loads(sys.argv[2])]))
+print(json.dumps([asyncio.run(authenticate(*credentials)) for credentials in json.loads(sys.argv[2])]))
 """
 
 
@@ -53,8 +53,8 @@ def authenticate(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Authentic
 
     run_samba_tool(
         "domain", "provision", f"--targetdir={directory}", "--realm=PLANT.EXAMPLE", "--domain=PLANT", "--host-name=dc1",
-        "--host-ip=127.0.0.1", f"--adminpass={PASSWORD}", "--dns-backend=NONE", f"--option=xattr_tdb:file={directory}/x.tdb",
-        "--option=vfs objects=dfs_samba4 acl_xattr xattr_tdb",
+        "--host-ip=127.0.0.1", f"--adminpass={PASSWORD}", "--dns-backend=NONE",
+        f"--option=xattr_tdb:file={directory}/x.tdb", "--option=vfs objects=dfs_samba4 acl_xattr xattr_tdb",
     )  # fmt: skip
     config_option = f"--configfile={config_file}"
     for name in ("kim", "lee", "park", "홍길동"):

@@ -283,7 +283,8 @@ async def test_stop_right_after_start_leaves_no_processes(harness: ApplicationHa
 async def test_output_file_is_truncated_while_program_keeps_running(harness: ApplicationHarness) -> None:
     app = harness.new_agent(
         harness.shell_spec(
-            f"yes | head -c {3 * output_files.TRUNCATE_AT_BYTES}; echo middle; read x < {harness.directory}/go; echo end; sleep 60"
+            f"yes | head -c {3 * output_files.TRUNCATE_AT_BYTES}; echo middle;"
+            f" read x < {harness.directory}/go; echo end; sleep 60"
         )
     )
     os.mkfifo(harness.directory / "go")

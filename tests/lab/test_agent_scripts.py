@@ -39,8 +39,9 @@ def scripted_spec(directory: Path, **overrides: str) -> pb.ApplicationSpec:
         **overrides,
     }
     spec = pb.ApplicationSpec(
-        restart=FAST_RESTART, **{k: pb.Script(command=["sh", "-c", v]) for k, v in commands.items() if v}
-    )  # type: ignore[arg-type]
+        restart=FAST_RESTART,
+        **{k: pb.Script(command=["sh", "-c", v]) for k, v in commands.items() if v},  # type: ignore[arg-type]
+    )
     spec.check_interval.FromMilliseconds(100)
     return spec
 

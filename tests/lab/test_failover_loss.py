@@ -1,6 +1,6 @@
 """Test the loss of machines and networks: which node serves afterwards, and how soon.
 
-The fixture ``act`` asserts that two nodes never serve at the same time.
+The fixture ``scenario`` asserts that two nodes never serve at the same time.
 """
 
 from __future__ import annotations

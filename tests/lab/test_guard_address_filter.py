@@ -189,7 +189,8 @@ def test_interface_added_later_is_filtered_before_its_address_answers(rig: Guard
 def test_flushed_filter_is_reinstalled_immediately(rig: GuardRig) -> None:
     """The guard reacts to the kernel's notification, because its periodic check is disabled here.
 
-    tests/unit/guard/test_address_filter_model.py shows that the guard's first request to the kernel then blocks the addresses.
+    tests/unit/guard/test_address_filter_model.py shows that the guard's first request to the kernel then blocks
+    the addresses.
     """
     guard = plan_without_permit(rig, rig.start_guard(periodic_check=False))
     rig.add_static_neighbors()

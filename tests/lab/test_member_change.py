@@ -55,8 +55,10 @@ def test_witness_is_replaced_while_group_runs_and_new_witness_grants_leases(lab:
     lab.power_off("w")
     for node in ("n1", "n2"):
         until(
-            lambda node=node: set(guard_status(cluster, node)["stores"]) == {"n1", "n2", "w2"}, 10, "the guards to know"
-        )  # type: ignore[misc]
+            lambda node=node: set(guard_status(cluster, node)["stores"]) == {"n1", "n2", "w2"},  # type: ignore[misc]
+            10,
+            "the guards to know",
+        )
 
     cluster.make_leader("w2", "web")
     standby = "n2" if active == "n1" else "n1"

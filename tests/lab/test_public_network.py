@@ -1,7 +1,7 @@
 """Test which faults of the public network move a group and which do not.
 
-Each test names its row of the failure matrix. The fixture ``act`` asserts throughout that no two nodes answered for the
-address.
+Each test names its row of the failure matrix. The fixture ``scenario`` asserts throughout that no two nodes answered
+for the address.
 """
 
 from __future__ import annotations
@@ -33,8 +33,11 @@ GATEWAY_DETECTION_SECONDS = 1.6
 
 
 @pytest.fixture
-def calm(env: FailoverEnv) -> None:
-    """Restart the agents, so that link flaps of earlier tests do not delay this one. This must run before ``act``."""
+def fresh_agents(env: FailoverEnv) -> None:
+    """Restart the agents, so that link flaps of earlier tests do not delay this one.
+
+    This must run before ``scenario``.
+    """
     env.cluster.restore()
     for name in env.cluster.nodes:
         env.machine(name).kill("agent")
@@ -46,8 +49,8 @@ def calm(env: FailoverEnv) -> None:
 
 
 @pytest.fixture
-def unhurt(env: FailoverEnv) -> None:
-    """Recreate the group to clear its failure history. This must run before ``act``.
+def fresh_group(env: FailoverEnv) -> None:
+    """Recreate the group to clear its failure history. This must run before ``scenario``.
 
     After the loss of a gateway, a group does not move to a node on which it failed within the last ten minutes, for
     example in an earlier test.
@@ -103,7 +106,7 @@ def test_silent_loss_of_public_network_on_active_fails_over(scenario: Scenario) 
 
 @pytest.mark.deep
 @proves("L3", "row-4")
-@pytest.mark.usefixtures("calm")
+@pytest.mark.usefixtures("fresh_agents")
 def test_network_lost_by_all_nodes_causes_no_failover_and_recovers(scenario: Scenario) -> None:
     """Cover row 4 of the failure matrix."""
     set_public_cables(scenario, *scenario.env.cluster.members, plugged=False)
@@ -118,7 +121,7 @@ def test_network_lost_by_all_nodes_causes_no_failover_and_recovers(scenario: Sce
 
 @pytest.mark.deep
 @proves("row-6")
-@pytest.mark.usefixtures("calm")
+@pytest.mark.usefixtures("fresh_agents")
 def test_standby_without_public_network_is_not_ready_until_it_returns(scenario: Scenario) -> None:
     """Cover row 6 of the failure matrix."""
     fault_time = time.monotonic()
@@ -134,7 +137,7 @@ def test_standby_without_public_network_is_not_ready_until_it_returns(scenario: 
 
 @pytest.mark.deep
 @proves("row-13")
-@pytest.mark.usefixtures("calm")
+@pytest.mark.usefixtures("fresh_agents")
 def test_interface_set_down_and_up_manually_moves_group_once(scenario: Scenario) -> None:
     """Cover row 13: the former Active answers for no address after its interface is up again."""
     node = scenario.env.machine(scenario.active)
@@ -152,7 +155,7 @@ def test_interface_set_down_and_up_manually_moves_group_once(scenario: Scenario)
 
 @pytest.mark.deep
 @proves("L3")
-@pytest.mark.usefixtures("calm")
+@pytest.mark.usefixtures("fresh_agents")
 def test_flapping_link_moves_group_once(scenario: Scenario) -> None:
     for _ in range(4):
         set_public_cables(scenario, scenario.active, plugged=False)
@@ -181,7 +184,7 @@ def test_node_losing_public_network_is_excluded_when_heartbeat_network_is_down(s
 
 @pytest.mark.deep
 @proves("A8", "row-34")
-@pytest.mark.usefixtures("calm", "unhurt")
+@pytest.mark.usefixtures("fresh_agents", "fresh_group")
 def test_gateway_lost_only_for_active_moves_group(scenario: Scenario, gateway: Machine) -> None:
     """Cover row 34. The link keeps serving while the group moves."""
     pause(GATEWAY_DETECTION_SECONDS)

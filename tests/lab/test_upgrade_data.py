@@ -41,7 +41,8 @@ import itertools, socket, time
 for number in itertools.count(1):
     time.sleep(0.05)
     try:
-        with socket.create_connection(("{replicated_directory.VIP}", 7000), 2) as server, server.makefile("rwb", 0) as stream:
+        server = socket.create_connection(("{replicated_directory.VIP}", 7000), 2)
+        with server, server.makefile("rwb", 0) as stream:
             stream.write(b"%d\\n" % number)
             if int(stream.readline()) == number:
                 print(number, flush=True)
@@ -67,7 +68,8 @@ class Workload:
         )
         first.run("env", f"HOME={first.disk}", *new, timeout=STEP_TIMEOUT_SECONDS)
         cluster.apply_as_old(
-            f"{(data / 'db.yaml').read_text()}\n{replicated_directory.manifest(exclude=['local'])}---\n{ACCESS_MANIFEST}"
+            f"{(data / 'db.yaml').read_text()}\n"
+            f"{replicated_directory.manifest(exclude=['local'])}---\n{ACCESS_MANIFEST}"
         )
         self.settle()
         connection = f"host={DATABASE_ADDRESS} user=postgres connect_timeout=2 passfile={first.disk}/.pgpass"

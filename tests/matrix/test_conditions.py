@@ -1,6 +1,6 @@
 """Rows of the failover matrix about load, disks, foreign traffic and timing changes.
 
-Invariant S1 (never two holders) is asserted by the ``act`` fixture or at the end of the test.
+Invariant S1 (never two holders) is asserted by the ``scenario`` fixture or at the end of the test.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Rows of the failover matrix about processes that die, freeze or fail permanently.
 
-Invariant S1 (never two holders) is asserted by the ``act`` fixture.
+Invariant S1 (never two holders) is asserted by the ``scenario`` fixture.
 """
 
 from __future__ import annotations

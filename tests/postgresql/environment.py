@@ -183,8 +183,8 @@ class Node:
 
     def reset_replica(self) -> None:
         """Create a new replica object, as a newly started agent does."""
-        if hasattr(self, "copy"):
-            self.copy._context.server.disconnect()
+        if hasattr(self, "replica"):
+            self.replica._context.server.disconnect()
         run_dir = self.directory / "run/node"
         run_dir.mkdir(parents=True, exist_ok=True)
         outputs = OutputFiles(run_dir / "output")
@@ -195,7 +195,7 @@ class Node:
             RuntimeRecords(run_dir / "resources"),
             outputs,
         )
-        self.copy = PostgresReplica(
+        self.replica = PostgresReplica(
             self.cluster, paths, self.name, PASSWORD, self._on_change, self._on_event, quarantine=self.quarantine
         )
 
@@ -205,7 +205,7 @@ class Node:
             self.on_state(self.state)
         if self.env.verbose:
             print(
-                f"{anyio.current_time() - self.env.started_at:7.2f} {self.name} {format_status(self.copy.status)}",
+                f"{anyio.current_time() - self.env.started_at:7.2f} {self.name} {format_status(self.replica.status)}",
                 flush=True,
             )
 
@@ -219,14 +219,14 @@ class Node:
         """Whether the replica is running as a primary or a standby."""
         return not self._idle.is_set()
 
-    def disconnect(self) -> None:
+    def clear_history(self) -> None:
         """Discard the events, exits and states that were recorded so far, and remove the state callback."""
         self.events, self.exits, self.states = [], [], [self.state]
         self.on_state = lambda state: None
 
     @property
     def state(self) -> ReplicaState:
-        return self.copy.status.state
+        return self.replica.status.state
 
     def managed_settings(self) -> str:
         """Return the settings that hasys currently imposes on the server."""
@@ -234,7 +234,7 @@ class Node:
 
     def log_tail(self) -> str:
         """Return what the server has logged since it started."""
-        return self.copy._context.server.log_tail()
+        return self.replica._context.server.log_tail()
 
     async def rows(self) -> list[int]:
         """Return the rows of the table that :meth:`Environment.settle` creates."""
@@ -252,7 +252,7 @@ class Node:
         """Run the replica as a standby from now on."""
         await self.detach()
         self._store_view = StoreView(self.env.store, self, 0)
-        self._launch(lambda: self.copy.run_standby(self._store_view, self.primary_peer))
+        self._launch(lambda: self.replica.run_standby(self._store_view, self.primary_peer))
 
     async def start_primary(self, *, allow_alone: bool = True) -> None:
         """Assign the group to this node and run the replica as the primary. Raise ``Refused`` if it is not eligible."""
@@ -272,7 +272,7 @@ class Node:
     async def _run_primary(self, allow_alone: bool) -> None:
         while True:
             self.exits.append(
-                await self.copy.run_primary(self._store_view, self._wait_for_permit, self.peers, allow_alone)
+                await self.replica.run_primary(self._store_view, self._wait_for_permit, self.peers, allow_alone)
             )
             await anyio.sleep(0.05)
 
@@ -301,14 +301,14 @@ class Node:
 
     async def stop(self, *, force: bool = False) -> None:
         await self.detach()
-        await self.copy.stop(force=force)
+        await self.replica.stop(force=force)
 
     async def power_off(self) -> None:
         """Kill all of the node's processes at once, and leave its files as they are."""
         self._scope.cancel()
         self.cgroup.kill()
         await self._idle.wait()
-        await self.copy._context.server.kill()
+        await self.replica._context.server.kill()
         self.reset_replica()
 
     def start_unmanaged(self) -> subprocess.Popen[bytes]:
@@ -343,7 +343,7 @@ class Node:
             session.close()
 
     @asynccontextmanager
-    async def sync_session(self, database: str = "postgres") -> AsyncIterator[Any]:
+    async def connect(self, database: str = "postgres") -> AsyncIterator[Any]:
         """Yield a connection such as a local application would use."""
         connection = await asyncpg.connect(
             host=str(self.cluster.socket_dir), port=PORT, user="postgres", database=database
@@ -389,7 +389,7 @@ class Environment:
             while not condition():  # noqa: ASYNC110  # There is no event to wait for.
                 await anyio.sleep(0.01)
             return
-        statuses = "\n".join(f"{node.name}: {node.copy.status} {node.events[-3:]}" for node in self.nodes)
+        statuses = "\n".join(f"{node.name}: {node.replica.status} {node.events[-3:]}" for node in self.nodes)
         raise TimeoutError(f"{description or 'not so'} within {timeout:g} s; {self.store.record}\n{statuses}")
 
     async def wait_for_sync_standby(self, node: Node, *candidates: Node) -> None:
@@ -401,7 +401,7 @@ class Environment:
             lambda: (
                 (self.store.record.primary, node.state) == (node.name, ReplicaState.PRIMARY)
                 and self.store.record.partner in names
-                and node.copy.status.partner == self.store.record.partner
+                and node.replica.status.partner == self.store.record.partner
             ),
             description=f"{node.name} has a partner",
         )
@@ -441,7 +441,7 @@ class Environment:
         await self.primary.query("create table r (n int primary key)")
         for node in self.nodes:
             await self._wait_for_table(node)
-            node.disconnect()
+            node.clear_history()
 
     async def _wait_for_table(self, node: Node) -> None:
         """Wait until the table can be queried on a node.
@@ -483,7 +483,7 @@ class Environment:
         record = self.store.record
         expected = {record.primary: ReplicaState.PRIMARY, record.partner: ReplicaState.IN_SYNC}
         return bool(record.partner) and all(
-            node.state is expected.get(node.name, ReplicaState.FOLLOWING) and not node.copy.status.message
+            node.state is expected.get(node.name, ReplicaState.FOLLOWING) and not node.replica.status.message
             for node in self.nodes
         )
 

@@ -123,7 +123,7 @@ class FaultRun:
             lambda: node.state in (ReplicaState.PRIMARY, ReplicaState.BROKEN), RECOVERY_SECONDS, f"{node.name} leads"
         )
         if node.state is ReplicaState.BROKEN:
-            raise CommitsLost(node.copy.status.message)
+            raise CommitsLost(node.replica.status.message)
         await self.check_commits(node)
 
     async def inject_fault(self) -> None:

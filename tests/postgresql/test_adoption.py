@@ -35,7 +35,7 @@ async def running_without_hasys(node: Node) -> AsyncIterator[subprocess.Popen[by
 async def test_unlogged_tables_survive_adoption_and_a_clean_restart_but_not_a_crash() -> None:
     async with create_environment(1) as env:
         node = env.nodes[0]
-        async with running_without_hasys(node), node.sync_session() as client:
+        async with running_without_hasys(node), node.connect() as client:
             await client.execute(f"{CREATE}; create index places on staging using gist (p)")
             index = await client.fetchval("select pg_relation_filenode('places')")
             await env.promote(node)
@@ -74,12 +74,12 @@ async def test_an_unrelated_database_with_tables_keeps_running() -> None:
     async with create_environment(2, packaged=True) as env:
         first, second = env.nodes
         await env.promote(first)
-        async with running_without_hasys(second), second.sync_session() as client:
+        async with running_without_hasys(second), second.connect() as client:
             await client.execute("create table shop as select 1")
             await second.start_standby()
             await env.wait_until(lambda: second.state is ReplicaState.BROKEN)
             await second.stop()
-            await second.copy.unmanage(was_primary=False)
+            await second.replica.unmanage(was_primary=False)
             assert await client.fetchval("select count(*) from shop") == 1
 
 
@@ -88,10 +88,10 @@ async def test_a_standby_that_hasys_did_not_set_up_is_neither_stopped_nor_promot
         node = env.nodes[0]
         (node.data / "standby.signal").touch()
         (node.data / "postgresql.auto.conf").write_text("max_connections = 100\n")  # as initdb recorded it
-        async with running_without_hasys(node), node.sync_session() as client:
+        async with running_without_hasys(node), node.connect() as client:
             await node.start_primary()
             await env.wait_until(lambda: node.state in (ReplicaState.BROKEN, ReplicaState.PRIMARY))
-            assert "is a standby" in node.copy.status.message
+            assert "is a standby" in node.replica.status.message
             assert await client.fetchval("select pg_is_in_recovery()")
 
 
@@ -106,8 +106,8 @@ async def test_a_restore_that_has_not_recovered_is_left_untouched() -> None:
         before = modification_times(node)
         await node.start_primary()
         await env.wait_until(lambda: node.state in (ReplicaState.BROKEN, ReplicaState.PRIMARY))
-        assert "has not finished recovery" in node.copy.status.message
+        assert "has not finished recovery" in node.replica.status.message
         assert modification_times(node) == before
         assert not find_postmasters(node.data)
-        await node.copy.unmanage(was_primary=True)
+        await node.replica.unmanage(was_primary=True)
         assert modification_times(node) == before

@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 
 async def alter_system(node: Node, name: str, value: str) -> None:
     """Change a setting with ``ALTER SYSTEM`` and wait until the server has applied it."""
-    async with node.sync_session() as client:
+    async with node.connect() as client:
         await client.execute(f"alter system set {name} = '{value}'")
         await client.execute("select pg_reload_conf()")
         while await client.fetchval(f"show {name}") != value:  # noqa: ASYNC110  # There is no event to wait for.
@@ -66,7 +66,7 @@ async def test_standby_with_a_manual_primary_conninfo_can_become_synchronous(
         f"application_name={async_standby.name}", ""
     )
     await async_standby.detach()
-    async with async_standby.sync_session() as client:
+    async with async_standby.connect() as client:
         await client.execute(
             "alter system set primary_conninfo = " + await client.fetchval("select quote_literal($1::text)", conninfo)
         )

@@ -66,9 +66,9 @@ async def test_corrected_config_file_applies_at_once(pair: Environment, monkeypa
     first, second = pair.nodes
     with broken_config(first, second):
         for node in pair.nodes:
-            await pair.wait_until(lambda node=node: "syntax error" in node.copy.status.message)
+            await pair.wait_until(lambda node=node: "syntax error" in node.replica.status.message)
             assert await node.query_value("show work_mem") == "4MB"
     for node in pair.nodes:
-        await pair.wait_until(lambda node=node: not node.copy.status.message)
+        await pair.wait_until(lambda node=node: not node.replica.status.message)
         assert await node.query_value("show work_mem") == "5MB"
     assert [node.state for node in pair.nodes] == [ReplicaState.PRIMARY, ReplicaState.IN_SYNC]

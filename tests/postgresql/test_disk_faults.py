@@ -66,14 +66,14 @@ async def test_primary_with_a_hung_disk_fails_over_at_once_and_rejoins_after_rec
     first, second = pair.nodes
     with frozen_disk(first):
         write = BackgroundWrite(first, 1)
-        await pair.wait_until(lambda: first.copy.is_disk_hung)
-        assert "does not write any more" in first.copy.status.message
+        await pair.wait_until(lambda: first.replica.is_disk_hung)
+        assert "does not write any more" in first.replica.status.message
         with anyio.fail_after(10):
             await first.stop()
         await pair.promote(second)
         await second.query("insert into r values (2)")
         await first.start_standby()
-        await pair.wait_until(lambda: "killed, but still there" in first.copy.status.message)
+        await pair.wait_until(lambda: "killed, but still there" in first.replica.status.message)
     await pair.wait_until(lambda: first.state is ReplicaState.IN_SYNC)
     assert write.confirmed is False
     assert await first.rows() == [2]
@@ -84,9 +84,9 @@ async def test_primary_continues_when_its_disk_recovers_before_the_failover(pair
     first = pair.nodes[0]
     with frozen_disk(first):
         write = BackgroundWrite(first, 1)
-        await pair.wait_until(lambda: first.copy.is_disk_hung)
+        await pair.wait_until(lambda: first.replica.is_disk_hung)
     await pair.wait_until(lambda: write.confirmed is True)
-    await pair.wait_until(lambda: not first.copy.is_disk_hung and not first.copy.status.message)
+    await pair.wait_until(lambda: not first.replica.is_disk_hung and not first.replica.status.message)
     assert ReplicaState.CRASHED not in first.states
 
 
@@ -98,8 +98,8 @@ async def test_slow_disk_is_not_reported_as_hung(pair: Environment, monkeypatch:
     monkeypatch.setattr(write_probe, "completed_writes", lambda device: str(next(count)))
     with frozen_disk(first):
         with suppress(TimeoutError):
-            await pair.wait_until(lambda: first.copy.is_disk_hung, 2 * write_probe.HUNG_AFTER_SECONDS)
-        assert not first.copy.is_disk_hung
+            await pair.wait_until(lambda: first.replica.is_disk_hung, 2 * write_probe.HUNG_AFTER_SECONDS)
+        assert not first.replica.is_disk_hung
 
 
 @pytest.mark.deep

@@ -28,7 +28,7 @@ async def test_node_without_the_database_locale_gets_no_replica_and_reports_why(
     await async_standby.start_standby()
     await env.wait_until(lambda: async_standby.state is ReplicaState.BROKEN)
     assert requested == ["C.UTF-8"]
-    assert "in ko_KR.UTF-8, which this node does not know" in async_standby.copy.status.message
+    assert "in ko_KR.UTF-8, which this node does not know" in async_standby.replica.status.message
     monkeypatch.undo()
     await async_standby.start_standby()
     await env.wait_until(lambda: async_standby.state is ReplicaState.FOLLOWING)
@@ -39,7 +39,7 @@ async def test_library_mismatch_is_reported_and_the_replica_keeps_streaming(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sync_standby = env.sync_standby
-    assert not sync_standby.copy.status.message
+    assert not sync_standby.replica.status.message
 
     async def compare_with_mismatch(cluster: PostgresCluster, peer: Peer, password: str, local: str) -> str:
         assert json.loads(local)["extensions"]
@@ -49,8 +49,8 @@ async def test_library_mismatch_is_reported_and_the_replica_keeps_streaming(
     monkeypatch.setattr(upstream, "compare_libraries", compare_with_mismatch)
     await sync_standby.power_off()
     await sync_standby.start_standby()
-    await env.wait_until(lambda: "sorted by glibc 9.99 here" in sync_standby.copy.status.message)
-    assert "install the extensions that" in sync_standby.copy.status.message
+    await env.wait_until(lambda: "sorted by glibc 9.99 here" in sync_standby.replica.status.message)
+    assert "install the extensions that" in sync_standby.replica.status.message
     await env.wait_until(lambda: sync_standby.state in (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC))
     monkeypatch.undo()
     await sync_standby.power_off()

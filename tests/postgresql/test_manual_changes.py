@@ -37,11 +37,11 @@ def has_rejoined(env: Environment) -> bool:
 
 async def test_terminating_all_sessions_does_not_interrupt_the_service(env: Environment) -> None:
     primary = env.primary
-    async with primary.sync_session() as client:
+    async with primary.connect() as client:
         for _ in range(3):
             await client.execute(f"{TERMINATE_BACKENDS} 'client backend'")
             await client.execute("insert into r select count(*) from r")
-    await env.wait_until(lambda: primary.copy.status.position > env.store.record.floor)
+    await env.wait_until(lambda: primary.replica.status.position > env.store.record.floor)
     assert primary.states == [ReplicaState.PRIMARY]
 
 
@@ -49,7 +49,7 @@ async def test_terminating_all_sessions_does_not_interrupt_the_service(env: Envi
 async def test_unsafe_commit_setting_is_reverted_and_the_sync_standby_rejoins(env: Environment, changed: str) -> None:
     primary = env.primary
     env.store.history.clear()
-    async with primary.sync_session() as client:
+    async with primary.connect() as client:
         await client.execute(f"alter system set {changed}")
         await client.execute("select pg_reload_conf()")
     await env.wait_until(lambda: has_rejoined(env))
@@ -86,7 +86,7 @@ async def test_standby_restarts_when_its_binary_is_replaced(env: Environment, mo
 async def test_recovery_target_left_by_a_restore_does_not_prevent_a_start(env: Environment) -> None:
     primary = env.primary
     await primary.query("insert into r values (1)")
-    async with primary.sync_session() as client:
+    async with primary.connect() as client:
         await client.execute("alter system set recovery_target_time = '2020-01-01'")
     await primary.power_off()
     await env.promote(primary)
@@ -139,7 +139,7 @@ async def test_standby_takes_over_when_all_its_connections_are_in_use(env: Envir
     async with AsyncExitStack() as clients:
         with suppress(asyncpg.TooManyConnectionsError):
             while True:
-                await clients.enter_async_context(sync_standby.sync_session())
+                await clients.enter_async_context(sync_standby.connect())
         await primary.power_off()
         await sync_standby.start_primary()
         await env.wait_until(lambda: sync_standby.state is ReplicaState.PRIMARY)
@@ -163,7 +163,7 @@ async def test_hasys_role_is_restored_after_it_is_restricted_or_dropped(
     primary, sync_standby = env.primary, env.sync_standby
     await primary.restart_agent()
     await env.wait_for_sync_standby(primary)
-    async with primary.sync_session() as client:
+    async with primary.connect() as client:
         await client.execute(statement)
         count_query = "select count(*) from pg_authid where rolname = 'hasys' and rolsuper and rolcanlogin"
         while not await client.fetchval(count_query):  # noqa: ASYNC110  # There is no event to wait for.
@@ -185,7 +185,7 @@ async def test_standby_takes_over_when_it_replays_the_recreated_role_only_at_pro
     await primary.restart_agent()
     await env.wait_for_sync_standby(primary, sync_standby)
     await sync_standby.query("select pg_wal_replay_pause()")
-    async with primary.sync_session() as client:
+    async with primary.connect() as client:
         before = await client.fetchval(ROLE_OID_QUERY)
         await client.execute(DROP_ROLE)
         # There is no event to wait for.
@@ -208,7 +208,7 @@ async def test_standby_takes_over_when_it_replays_the_recreated_role_only_at_pro
 async def test_standby_takes_over_when_the_hasys_role_is_unusable(env: Environment, statement: str) -> None:
     """The primary was lost before it could repair the role."""
     primary, sync_standby = env.primary, env.sync_standby
-    async with primary.sync_session() as client:
+    async with primary.connect() as client:
         await client.execute(statement)
     await primary.power_off()
     await env.promote(sync_standby)
@@ -241,13 +241,13 @@ async def test_service_runs_and_fails_over_without_the_postgres_database(
 
 async def _execute_as_admin(node: Node, statement: str) -> None:
     """Run a statement from another database, as an administrator would, and terminate all other client sessions."""
-    async with node.sync_session("template1") as client:
+    async with node.connect("template1") as client:
         await client.execute(statement)
         await client.execute(TERMINATE_BACKENDS + "'client backend'")
 
 
 async def _has_database(node: Node) -> bool:
-    async with node.sync_session("template1") as client:
+    async with node.connect("template1") as client:
         return bool(
             await client.fetchval("select count(*) from pg_database where datname = 'postgres' and datallowconn")
         )
@@ -263,7 +263,7 @@ async def test_server_that_accepts_no_connections_is_restarted_despite_live_sess
     await primary.restart_agent()
     await env.wait_for_sync_standby(primary)
     postmaster_pid = int((primary.data / "postmaster.pid").read_text().splitlines()[0])
-    async with primary.sync_session() as client:
+    async with primary.connect() as client:
         os.kill(postmaster_pid, signal.SIGSTOP)
         assert await client.fetchval("select 1") == 1
         await env.wait_until(lambda: ReplicaState.CRASHED in primary.states)
@@ -277,10 +277,10 @@ async def test_failing_archive_command_is_reported_before_the_disk_fills(env: En
     primary.cluster.config.write_text(f"{before}archive_command = '/bin/false'\n")
     await primary.query("select pg_reload_conf()")
     await primary.query("select pg_switch_wal()")
-    await env.wait_until(lambda: "archive_command fails" in primary.copy.status.message)
+    await env.wait_until(lambda: "archive_command fails" in primary.replica.status.message)
     primary.cluster.config.write_text(before)
     await primary.query("select pg_reload_conf()")
-    await env.wait_until(lambda: not primary.copy.status.message)
+    await env.wait_until(lambda: not primary.replica.status.message)
 
 
 async def test_config_error_is_reported_before_it_does_harm(env: Environment, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -292,10 +292,10 @@ async def test_config_error_is_reported_before_it_does_harm(env: Environment, mo
     for node in (env.primary, env.sync_standby):
         before = node.cluster.config.read_text()
         node.cluster.config.write_text(f"{before}work_memo = 4MB\n")
-        await env.wait_until(lambda node=node: "unrecognized configuration parameter" in node.copy.status.message)
-        assert f"line {len(before.splitlines()) + 1}:" in node.copy.status.message
+        await env.wait_until(lambda node=node: "unrecognized configuration parameter" in node.replica.status.message)
+        assert f"line {len(before.splitlines()) + 1}:" in node.replica.status.message
         node.cluster.config.write_text(before)
-        await env.wait_until(lambda node=node: not node.copy.status.message)
+        await env.wait_until(lambda node=node: not node.replica.status.message)
 
 
 @pytest.mark.deep
@@ -304,7 +304,7 @@ async def test_unmanaged_database_has_no_hasys_superuser() -> None:
         node = env.nodes[0]
         await env.promote(node)
         await node.stop()
-        await node.copy.unmanage(was_primary=True)
+        await node.replica.unmanage(was_primary=True)
         server = node.start_unmanaged()
         psql = [
             BIN_DIR / "psql",

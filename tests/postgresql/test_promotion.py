@@ -46,7 +46,7 @@ async def test_sync_standby_with_a_torn_wal_record_takes_over_without_it(env: En
     """During a transaction, a primary sends only full WAL pages, so the last record may continue on an unsent page."""
     primary, sync_standby = env.primary, env.sync_standby
     await primary.query("insert into r values (1)")
-    async with primary.sync_session() as client:
+    async with primary.connect() as client:
         with anyio.fail_after(60):
             while not await sync_standby.query_value(_HAS_TORN_RECORD_QUERY, await _flush_lsn(primary)):
                 await client.execute("begin; select pg_logical_emit_message(true, '', repeat('x', 100000))")
@@ -167,7 +167,7 @@ async def test_replica_with_rolled_back_data_is_not_promoted(env: Environment) -
     assert "set back" in str(sync_standby.exits[-1])
     shutil.rmtree(sync_standby.data)
     await sync_standby.start_primary()
-    await env.wait_until(lambda: "disk mounted" in sync_standby.copy.status.message)
+    await env.wait_until(lambda: "disk mounted" in sync_standby.replica.status.message)
     newer.rename(sync_standby.data)
     await env.promote(sync_standby)
     assert await sync_standby.rows() == [1]
@@ -179,7 +179,7 @@ async def test_switchover_during_a_large_transaction_keeps_committed_and_prepare
     """The large transaction is aborted. A client can commit the prepared one on the new primary."""
     primary, sync_standby = env.primary, env.sync_standby
     await primary.query("insert into r values (1)")
-    async with primary.sync_session() as client:
+    async with primary.connect() as client:
         await client.execute("begin; insert into r values (2); prepare transaction 'later'")
     large = BackgroundWrite(primary, 3, "insert into r select generate_series(100, 3000000)")
     await env.wait_until(lambda: bool(primary.send_signal(0, "INSERT")))

@@ -41,7 +41,7 @@ async def fail_over_after(env: Environment, *statements: str) -> Node:
     primary, sync_standby = env.primary, env.sync_standby
     with primary.paused("walsender"):
         primary.partitioned = True  # The primary cannot drop its synchronous standby.
-        async with primary.sync_session() as client:
+        async with primary.connect() as client:
             for statement in statements:
                 await client.execute(statement)
         await primary.power_off()
@@ -101,7 +101,7 @@ async def test_commits_lost_in_a_forced_failover_are_quarantined_on_every_replic
         )
         await primary.start_standby()
         await env.wait_until(lambda: primary.state is ReplicaState.BROKEN)
-        assert "cannot quarantine" in primary.copy.status.message
+        assert "cannot quarantine" in primary.replica.status.message
     for node in (sync_standby, primary):
         await rejoin(node)
         assert await node.rows() == []
@@ -124,7 +124,7 @@ async def test_diverged_standby_is_not_reported_as_following_while_the_primary_r
     monkeypatch.setattr(
         standby, "_STANDBY_STATUS_QUERY", standby._STANDBY_STATUS_QUERY.replace("r.status = 'streaming'", "true")
     )
-    sync_standby.disconnect()
+    sync_standby.clear_history()
     await rejoin(sync_standby)
     assert ReplicaState.REWINDING in sync_standby.states
     assert await sync_standby.rows() == []
@@ -142,7 +142,7 @@ async def _first_confirmed_position(primary: Node) -> int:
             if confirmed > 0 then return confirmed; end if;
           end loop;
         end $$"""
-    async with primary.sync_session() as connection:
+    async with primary.connect() as connection:
         await connection.execute("set synchronous_commit = local; set statement_timeout = '60s'")
         await connection.execute(function)
         return await connection.fetchval("select pg_temp.confirmed()")
@@ -158,7 +158,7 @@ async def test_the_wal_of_a_diverged_standby_does_not_count_as_confirmation(
     await primary.query("select pg_switch_wal()")
     await primary.query("insert into r values (0)")
     shared = await primary.query_value("select (pg_current_wal_flush_lsn() - '0/0')::bigint")
-    await env.wait_until(lambda: async_standby.copy.status.position >= shared)
+    await env.wait_until(lambda: async_standby.replica.status.position >= shared)
     await async_standby.power_off()
     await primary.query("insert into r select generate_series(1, 2000)")
     for node in (primary, sync_standby):
@@ -235,7 +235,7 @@ async def test_manually_promoted_standby_is_quarantined_once_when_the_clone_fail
     async_standby = env.async_standby
     await async_standby.detach()
     await async_standby.query("select pg_promote()")
-    async with async_standby.sync_session() as client:
+    async with async_standby.connect() as client:
         await client.execute("set synchronous_commit = local; insert into r values (7)")
     await async_standby.stop()
     tries = async_standby.directory / "tries"

@@ -225,7 +225,7 @@ async def test_standby_rejoins_after_another_tool_rewrote_the_access_rules(
     primary.cluster.hba.write_text("local all postgres trust\n")
     await primary.restart_agent()
     await env.wait_until(lambda: "hasys" in primary.cluster.hba.read_text())
-    async with primary.sync_session() as client:
+    async with primary.connect() as client:
         await client.execute("alter role hasys password 'another'")
     await async_standby.start_standby()
     await env.wait_until(lambda: async_standby.state in STREAMING)
@@ -274,7 +274,7 @@ async def test_machine_clone_that_was_used_independently_is_not_overwritten() ->
         await env.promote(first)
         await clone.start_standby()
         await env.wait_until(lambda: clone.state in (ReplicaState.BROKEN, *STREAMING))
-        assert "holds a table" in clone.copy.status.message
+        assert "holds a table" in clone.replica.status.message
 
 
 async def test_former_primary_rejoins_without_its_replication_slots(env: Environment) -> None:
@@ -331,7 +331,7 @@ async def test_replica_from_before_a_restore_does_not_mix_two_timeline_histories
         await first.query("insert into r values (1)")
         for node in env.nodes:
             await node.stop()
-            await node.copy.unmanage(was_primary=node is first)
+            await node.replica.unmanage(was_primary=node is first)
         shutil.rmtree(first.data)
         backup.rename(first.data)
         env.store.record = ReplicaRecord()

@@ -22,7 +22,7 @@ async def test_no_standby_becomes_synchronous_while_a_busy_checkpointer_lets_com
     await env.run_primary_alone()
     await primary.query("insert into r values (-1)")
     await env.wait_until(
-        lambda: primary.copy.status.position > env.store.record.floor, description="it looks for a partner"
+        lambda: primary.replica.status.position > env.store.record.floor, description="it looks for a partner"
     )
     with primary.paused("checkpointer"):
         await sync_standby.start_standby()
@@ -41,7 +41,7 @@ async def test_commit_whose_client_stopped_waiting_is_reported(
     monkeypatch.setattr(decisions, "STALL_TIMEOUT_SECONDS", 60)  # Do not drop the standby meanwhile.
     primary = env.primary
     with env.sync_standby.paused():
-        async with primary.sync_session() as client:
+        async with primary.connect() as client:
             with pytest.raises(TimeoutError):
                 await client.execute("insert into r values (1)", timeout=3)
             await client.execute("select")  # The cancellation has completed after this.
@@ -86,7 +86,7 @@ async def test_deposed_primary_acknowledges_no_commit_and_drops_no_standby(env: 
     primary.partitioned = False
     await env.wait_until(lambda: sync_standby.state is ReplicaState.PRIMARY)
     write = BackgroundWrite(primary, 1)
-    await env.wait_until(lambda: "does not run the group" in primary.copy.status.message)
+    await env.wait_until(lambda: "does not run the group" in primary.replica.status.message)
     assert write.confirmed is None
     assert env.store.record.primary == sync_standby.name
     await primary.power_off()
@@ -100,7 +100,7 @@ async def test_commits_wait_for_a_second_replica_as_soon_as_one_is_required(env:
     primary, async_standby = env.primary, env.async_standby
     await env.run_primary_alone()
     await primary.restart_agent(allow_alone=False)
-    await env.wait_until(lambda: "commits wait" in primary.copy.status.message)
+    await env.wait_until(lambda: "commits wait" in primary.replica.status.message)
     write = BackgroundWrite(primary, 1)
     await env.wait_until(lambda: bool(primary.send_signal(0, "waiting for")))
     await async_standby.start_standby()

@@ -55,7 +55,7 @@ async def test_application_defaults_and_old_standby_settings_do_not_prevent_a_sw
             file.write("work_mem 4 MB\n")
         await switch_over(env)
         assert await second.rows() == [1]
-        async with second.sync_session() as client:
+        async with second.connect() as client:
             assert await client.fetchval("show default_transaction_isolation") == "serializable"
 
 
@@ -74,7 +74,10 @@ async def test_a_removed_setting_that_needs_a_restart_is_no_syntax_error() -> No
         configure(first, "")
         assert await first.query_value("select count(*) from pg_file_settings where sourcefile is null") > 0
         await first.detach()
-        assert await config_errors.bypass_config_errors(first.copy._context.server, first.copy._context.settings) == ""
+        assert (
+            await config_errors.bypass_config_errors(first.replica._context.server, first.replica._context.settings)
+            == ""
+        )
 
 
 async def test_a_rejected_user_stays_rejected_and_other_clients_are_admitted(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -82,7 +85,7 @@ async def test_a_rejected_user_stays_rejected_and_other_clients_are_admitted(mon
         (node,) = env.nodes
         # With clients, hasys would listen on all addresses, which collides with the servers of parallel tests.
         monkeypatch.setattr("hasys.resources.postgresql.settings._WILDCARD_ADDRESSES", {node.host})
-        context = node.copy._context
+        context = node.replica._context
         context.settings = dataclasses.replace(context.settings, clients=lambda: ["127.0.0.0/8"])
         node.cluster.hba.write_text("host all blocked all reject\n")
         await env.promote(node)
@@ -142,10 +145,10 @@ async def test_slots_are_reported_before_a_switchover_and_recreated_or_lost_afte
         for name in ("backup", "retired"):
             await first.query("select from pg_create_physical_replication_slot($1, true)", name)
         await first.query("select from pg_create_logical_replication_slot('earlier', 'pgoutput')")
-        await env.wait_until(lambda: "slots earlier" in first.copy.status.message)
+        await env.wait_until(lambda: "slots earlier" in first.replica.status.message)
         await first.query("select from unnest(array['retired', 'earlier']) as name, pg_drop_replication_slot(name)")
         await first.query("select from pg_create_logical_replication_slot('changes', 'pgoutput')")
-        await env.wait_until(lambda: first.copy.status.message.endswith("logical replication slots changes"))
+        await env.wait_until(lambda: first.replica.status.message.endswith("logical replication slots changes"))
         assert not [reason for reason, _ in first.events if reason.startswith("Slots")]
         await switch_over(env)
         assert [event for event in second.events if event[0].startswith("Slots")] == [

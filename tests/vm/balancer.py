@@ -63,7 +63,8 @@ def create_driver(on_ready: Callable[[], None], address: str, port: str, *server
     drivers.append(
         LoadBalancerDriver(
             DriverContext(ResourceInstance("guest", "web", "balancer", 1), checkpoint, on_change, print_line),
-            balancer.spec, KernelIpvs(), lambda server: create_probe(balancer, server), RuntimeRecords(Path("/run/records")), excluded,
+            balancer.spec, KernelIpvs(), lambda server: create_probe(balancer, server),
+            RuntimeRecords(Path("/run/records")), excluded,
         )
     )  # fmt: skip
     return drivers[0]

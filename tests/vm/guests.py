@@ -143,8 +143,8 @@ def create_guest(
     if use_uml:
         return uml.Guest(IMAGE_DIR, name, taps, disks, memory, run_dir, shares, init, prepare_guest_process)
     return qemu.Guest(
-        IMAGE_DIR, name, run_dir, accelerator=accelerator(), taps=taps, disks=disks, shares=shares, memory=memory, init=init,
-        preexec=prepare_guest_process,
+        IMAGE_DIR, name, run_dir, accelerator=accelerator(), taps=taps, disks=disks, shares=shares, memory=memory,
+        init=init, preexec=prepare_guest_process,
     )  # fmt: skip
 
 
@@ -296,8 +296,8 @@ class VmEnv:
 
     def _create_guest(self, name: str, number: int) -> Any:
         return create_guest(
-            name, {f"tap-{name}": f"{NET}.{number}/24"}, self._create_disks(name), MEMORY_MIB, self.directory, self.INIT_PROGRAM,
-            use_uml=self.uses_uml,
+            name, {f"tap-{name}": f"{NET}.{number}/24"}, self._create_disks(name), MEMORY_MIB, self.directory,
+            self.INIT_PROGRAM, use_uml=self.uses_uml,
         )  # fmt: skip
 
     def _create_disks(self, name: str) -> list[str]:

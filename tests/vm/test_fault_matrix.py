@@ -130,8 +130,10 @@ def test_row_19_frozen_node_is_blocked_by_kernel_and_reset_by_watchdog(env: VmEn
     message = env.wait_for_event(
         "NodeWentDown", active, "web (epoch", f"its watchdog (watchdog {WATCHDOG_SECONDS}s) was armed"
     )
-    report(f"row 19: silent after {last_reply_at - fault_at:.1f} s, reset after {reset_at - fault_at:.1f} s, other node answers after "
-        f"{first_reply_at - fault_at:.1f} s; {message}")  # fmt: skip
+    report(
+        f"row 19: silent after {last_reply_at - fault_at:.1f} s, reset after {reset_at - fault_at:.1f} s,"
+        f" other node answers after {first_reply_at - fault_at:.1f} s; {message}"
+    )
     assert env.settle() == other, "the one that returns moves nothing"
 
 

@@ -150,7 +150,7 @@ class DirectorEnv(VmEnv):
         """Remove the rules, as a later agent would."""
         assert self.run_step(name, "balancer", "stop", VIP, str(PORT), *servers) == ("", 0)
 
-    def wait_for_event(self, name: str, text: str) -> None:  # type: ignore[override]
+    def wait_for_log(self, name: str, text: str) -> None:
         """Wait until the driver in a guest has logged this text."""
         until(lambda: text in self.sh(name, "cat /run/told"), SLOW_TIMEOUT, text, every=0.5)
 
@@ -203,13 +203,13 @@ def test_stopped_server_gets_no_clients_until_it_returns(env: DirectorEnv, serve
     s1_ports = [port for port, client in clients.items() if client.server == "s1"]
     assert s1_ports
     servers[0].stop()
-    env.wait_for_event("n1", f"ServerLeftOut {NET}.11 port {PORT} takes no connection")
+    env.wait_for_log("n1", f"ServerLeftOut {NET}.11 port {PORT} takes no connection")
     assert set(count_by_server()) == {"s2"}
     for port in s1_ports:
         clients[port].lose_power()
     assert {Client(port).server for port in s1_ports} == {"s2"}, "who always comes by the same port is a new client too"
     servers[0].start()
-    env.wait_for_event("n1", f"ServerTakenIn {NET}.11:{PORT}")
+    env.wait_for_log("n1", f"ServerTakenIn {NET}.11:{PORT}")
     assert set(count_by_server(CONNECTIONS)) == {"s1", "s2"}
 
 
@@ -226,7 +226,7 @@ def test_connections_survive_failover_while_one_server_is_down(env: DirectorEnv,
     """The new director excludes the dead server at once, without waiting for its own checks."""
     dead = servers[0]
     dead.stop()
-    env.wait_for_event("n2", f"ServerLeftOut {NET}.11 port {PORT} takes no connection")
+    env.wait_for_log("n2", f"ServerLeftOut {NET}.11 port {PORT} takes no connection")
     clients = [Client() for _ in range(CONNECTIONS)]
     rules = "add table ip off; add chain ip off in { type filter hook input priority 0; policy drop; }"
     run("ip", "netns", "exec", dead.netns, "nft", rules)

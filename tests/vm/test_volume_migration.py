@@ -28,7 +28,10 @@ pytestmark = [
 
 DATA_DIR = "/srv/data"
 ANSWERS = {"data": "volume", "device": "/dev/vdb", "resource": "r0", "folder": DATA_DIR}
-CREATE_DATA = f"mkdir -p {DATA_DIR}/db; chown 105:109 {DATA_DIR}; chmod 700 {DATA_DIR}; cd {DATA_DIR}; echo old >db/rows; ln -s db link"
+CREATE_DATA = (
+    f"mkdir -p {DATA_DIR}/db; chown 105:109 {DATA_DIR}; chmod 700 {DATA_DIR};"
+    f" cd {DATA_DIR}; echo old >db/rows; ln -s db link"
+)
 DESCRIBE_DATA = f"cat {DATA_DIR}/link/rows; stat -c '%u:%g %a' {DATA_DIR}; ls -A {DATA_DIR}"
 
 

@@ -121,8 +121,8 @@ class Guest:
         self._serial, guest_end = socket.socketpair()
         with guest_end, self._console.open("ab") as console:
             self.proc = subprocess.Popen(
-                [*self._command, f"ssl0=fd:{guest_end.fileno()},fd:{guest_end.fileno()}"], stdin=subprocess.DEVNULL, stdout=console,
-                stderr=console, pass_fds=[guest_end.fileno()], preexec_fn=self._preexec,
+                [*self._command, f"ssl0=fd:{guest_end.fileno()},fd:{guest_end.fileno()}"], stdin=subprocess.DEVNULL,
+                stdout=console, stderr=console, pass_fds=[guest_end.fileno()], preexec_fn=self._preexec,
             )  # fmt: skip
         threading.Thread(target=self._read_replies, args=(self._serial,), daemon=True).start()
         (kernel,) = until(self._children, 30, f"the kernel of {self.name}")

@@ -88,7 +88,8 @@ class World:
         """Run a hasys command on a member as its administrator, and log the outcome."""
         result = self._run(node, *argv, timeout=timeout, feed=feed)
         self.log(
-            f"    {node}# hasys {' '.join(argv)} -> {result.status}: {' '.join((result.err + result.out).split())[:500]}"
+            f"    {node}# hasys {' '.join(argv)} -> {result.status}:"
+            f" {' '.join((result.err + result.out).split())[:500]}"
         )
         return result
 

@@ -25,7 +25,10 @@ NOTES_GROUP = "notes"
 
 def note_manifest(name: str) -> str:
     """Return the manifest for one write to the store."""
-    return f"apiVersion: hasys/v1\nkind: Delay\nmetadata: {{name: {name}, group: {NOTES_GROUP}}}\nspec: {{duration: 1ms}}\n"
+    return (
+        f"apiVersion: hasys/v1\nkind: Delay\nmetadata: {{name: {name}, group: {NOTES_GROUP}}}\n"
+        "spec: {duration: 1ms}\n"
+    )
 
 
 @dataclass
