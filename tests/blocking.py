@@ -20,7 +20,7 @@ BLOCKING_CALLS = (
 SOCKET_CALLS = ("accept", "connect", "recv", "recvfrom", "sendall")
 """The socket methods that may block unless the socket is non-blocking."""
 WATCHED_PACKAGES = [
-    f"hasys.{part}" for part in ("api", "guard", "monitors", "reconciler", "resources", "store", "telemetry")
+    f"hasys.{part}" for part in ("api", "guard", "monitors", "reconciler", "resources", "store", "node.telemetry")
 ]
 
 

@@ -1,9 +1,9 @@
 """A fork server that starts hasys processes without the cost of starting Python.
 
-The server has imported everything but has not run anything. ``python -m tests.fork_server FD`` forks once for each request on
-the socket. A request contains the arguments, the environment, the machine to run in, and the descriptors for standard
-input, output and error. A forked process behaves as if it had been executed: it has its own session, command line,
-environment, signal handlers and descriptors.
+The server has imported everything but has not run anything. ``python -m tests.fork_server FD`` forks once for each
+request on the socket. A request contains the arguments, the environment, the machine to run in, and the descriptors for
+standard input, output and error. A forked process behaves as if it had been executed: it has its own session, command
+line, environment, signal handlers and descriptors.
 
 Lab machines boot in the same way. A process that exits there is restarted by a real exec, as in production, because the
 restart time is part of what the tests assert.
@@ -172,8 +172,8 @@ def preload() -> None:
     import hasys.node.certificate_renewal
     import hasys.node.pki
     import hasys.node.supervisor
-    import hasys.reconciler.main  # noqa: F401
-    import hasys.store.main
+    import hasys.reconciler.main
+    import hasys.store.main  # noqa: F401
 
     gc.collect()
     gc.freeze()  # The children share these pages.

@@ -13,7 +13,9 @@ import pytest
 
 ALLOWED_SKIPS = {
     "tests/browser/test_manual.py::*": "It writes the manual's screenshots, and only 'make pictures' asks for that.",
-    "tests/lab/test_etcd_separate_network.py::*two members-silently?": "Two members cannot tell which of them is cut off.",
+    "tests/lab/test_etcd_separate_network.py::*two members-silently?": (
+        "Two members cannot tell which of them is cut off."
+    ),
 }
 """The tests that may be skipped, as patterns of node ids, with the reasons."""
 

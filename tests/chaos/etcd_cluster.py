@@ -47,8 +47,8 @@ class EtcdCluster(StoreCluster):
         members = ",".join(f"{n}=http://{self.address(n)}:{PEER_PORT}" for n in NAMES)
         argv = [
             "etcd", "--name", name, "--data-dir", str(etcd_dir / "data"), "--listen-client-urls", client_url,
-            "--advertise-client-urls", client_url, "--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url,
-            "--initial-cluster", members, "--client-cert-auth", "--trusted-ca-file", str(etcd_dir / "ca.crt"),
+            "--advertise-client-urls", client_url, "--listen-peer-urls", peer_url, "--initial-advertise-peer-urls",
+            peer_url, "--initial-cluster", members, "--client-cert-auth", "--trusted-ca-file", str(etcd_dir / "ca.crt"),
             "--cert-file", str(etcd_dir / "node.crt"), "--key-file", str(etcd_dir / "node.key"), "--logger", "zap",
             "--log-outputs", str(etcd_dir / "log"), "--heartbeat-interval", "50", "--election-timeout", "500",
         ]  # fmt: skip

@@ -1,8 +1,8 @@
 """A small implementation of the Toxiproxy HTTP API, for machines on which Toxiproxy cannot be installed.
 
 It supports the toxics that our tests use (see ``tests.chaos.toxics``) and rejects all others.
-tests/chaos/test_fake_toxiproxy.py specifies the behavior that both servers must have, and also runs against the real server if
-``TOXIPROXY_ADDRESS`` (``HOST:PORT``) is set.
+tests/chaos/test_fake_toxiproxy.py specifies the behavior that both servers must have, and also runs against the real
+server if ``TOXIPROXY_ADDRESS`` (``HOST:PORT``) is set.
 
 Usage: ``python -m tests.chaos.fake_toxiproxy [HOST:PORT]``. The address is printed once the server is listening.
 """

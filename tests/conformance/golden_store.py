@@ -1,8 +1,8 @@
 """Golden files that hold what an earlier version stored, and that every later version must be able to read.
 
-``python -m tests.conformance.golden_store`` writes the files, and tests/conformance/test_stored_objects.py reads them. Run
-the command only after adding a field, an enum value or a kind to proto/, so that the addition is protected from then
-on. It refuses to run if anything that is already recorded would be lost.
+``python -m tests.conformance.golden_store`` writes the files, and tests/conformance/test_stored_objects.py reads them.
+Run the command only after adding a field, an enum value or a kind to proto/, so that the addition is protected from
+then on. It refuses to run if anything that is already recorded would be lost.
 """
 
 from __future__ import annotations

@@ -193,7 +193,7 @@ async def test_write_rejected_by_full_etcd_is_checked_for_having_been_applied(tm
             await etcd.txn(request, timeout=TIMEOUT)
         raise QuotaExceeded("etcdserver: mvcc: database space exceeded")
 
-    log = SimpleNamespace(names=KeyLayout("/test/"), snapshot_revision=0, txn=txn)
+    log = SimpleNamespace(keys=KeyLayout("/test/"), snapshot_revision=0, txn=txn)
     appender = Appender(log, SimpleNamespace(timing=waiting.RELAXED_TIMING))
     appender.propose(0.0, b"command", outcomes.append)
     (entry,) = appender.take_entries()
@@ -236,7 +236,7 @@ async def test_deleted_leader_key_is_recreated_in_later_term(harness: EtcdHarnes
     await put_group(member.engine, "before")
     term, config = member.engine.status().term, harness.server.config_for("n1")
     etcd = EtcdClient(config.servers, TlsFiles(config.ca, config.certificate, config.key))
-    await etcd.txn(pb.TxnRequest(success=[delete(member.engine._names.leader)]), timeout=TIMEOUT)
+    await etcd.txn(pb.TxnRequest(success=[delete(member.engine._keys.leader)]), timeout=TIMEOUT)
     await etcd.close()
     await wait_until(
         harness, lambda: all(other.engine.status().term > term + RECOVERY_JUMP for other in harness.members.values())

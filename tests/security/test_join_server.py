@@ -200,7 +200,7 @@ async def test_only_one_of_two_machines_with_same_token_joins(server: InvitedSer
     results = await asyncio.gather(
         *(fetch_files(server.token, make_handler(n)) for n in (0, 1)), return_exceptions=True
     )
-    assert sorted(type(result).__name__ for result in results) == ["NoneType", "Used"]
+    assert sorted(type(result).__name__ for result in results) == ["NoneType", "TokenUsed"]
 
 
 async def test_server_error_is_reported_to_joining_machine_and_token_stays_valid(

@@ -35,7 +35,10 @@ def test_log_record_stays_on_one_line_without_control_characters() -> None:
 
 
 def test_log_record_is_written_to_stderr_with_timestamp() -> None:
-    source = "import logging; from hasys.model.log_format import log_to_stderr as log; log(); logging.info('ready %s', 'n1\\nn2')"
+    source = (
+        "import logging; from hasys.model.log_format import log_to_stderr as log; log(); "
+        "logging.info('ready %s', 'n1\\nn2')"
+    )
     result = subprocess.run([sys.executable, "-c", source], capture_output=True, text=True, check=True)
     assert re.fullmatch(r"\d{4}-\d\d-\d\d [\d:,]+ INFO root: ready n1\\nn2\n", result.stderr), result.stderr
 

@@ -48,7 +48,7 @@ async def test_member_certificate_cannot_create_operation_for_another_node(api_c
 def test_every_maintenance_rpc_except_list_members_requires_administrator() -> None:
     for name, method in inspect.getmembers(maintenance.MaintenanceService, inspect.iscoroutinefunction):
         if not name.startswith("_") and name != "list_members":  # Any caller may list the members.
-            assert re.search(r"must_be_admin\(", inspect.getsource(method)), name
+            assert re.search(r"require_admin\(", inspect.getsource(method)), name
 
 
 @proves("T4")

@@ -92,7 +92,7 @@ def set_timeout(monkeypatch: pytest.MonkeyPatch) -> SetTimeout:
 
 @proves("T21")
 async def test_idle_connection_to_consensus_is_closed(raft_cluster: raft.Cluster, set_timeout: SetTimeout) -> None:
-    set_timeout("HANDSHAKE_TIMEOUT", 0.3)
+    set_timeout("HANDSHAKE_TIMEOUT_SECONDS", 0.3)
     port = raft_cluster.members[0].raft_port
     await expect_disconnect("127.0.0.1", port, tls=None, payload=b"", timeout=5.0)
     await expect_disconnect("127.0.0.1", port, tls=None, payload=b"\x16\x03\x01\x40\x00", timeout=5.0)
@@ -103,7 +103,7 @@ async def test_idle_connection_to_consensus_is_closed(raft_cluster: raft.Cluster
 async def test_member_that_never_sends_hello_is_disconnected(
     raft_cluster: raft.Cluster, set_timeout: SetTimeout, payload: bytes
 ) -> None:
-    set_timeout("GREETING_TIMEOUT", 0.3)
+    set_timeout("HELLO_TIMEOUT_SECONDS", 0.3)
     intruder = raft.client_tls_context(raft_cluster, raft_cluster.ca, "n2")
     await expect_disconnect("127.0.0.1", raft_cluster.members[0].raft_port, tls=intruder, payload=payload, timeout=5.0)
     assert (await raft_cluster.running["n1"].engine.propose(b"goes on", timeout=5)).index

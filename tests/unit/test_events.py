@@ -15,10 +15,12 @@ from hasys.model.events import CATALOG
 
 PACKAGE = Path(hasys.__file__).parent
 REASON_ARGUMENT_INDEX = {
-    "group_event": 1, "node_event": 1, "deleted_event": 9, "cluster_event": 0, "event": 0, "record": 0, "Record": 0,
-    "text": 0, "reason": 0,
+    "add_group_event": 1, "add_node_event": 1, "add_deleted_event": 9, "cluster_event": 0, "record_event": 0,
+    "format_message": 0, "get_reason": 0,
 }  # fmt: skip
 """The functions that take an event reason, each with the position of that argument."""
+CLIENT_PACKAGES = ("cli", "node", "workflows")
+"""The packages in which the name of a reason is no evidence that the event is recorded."""
 
 
 def parsed_sources() -> Iterator[tuple[Path, ast.Module]]:
@@ -72,7 +74,8 @@ def test_every_recorded_reason_is_declared() -> None:
 
 
 def test_every_declared_reason_is_recorded() -> None:
-    literals = {c for path, tree in parsed_sources() if "cli" not in path.parts for c in string_constants(tree)}
+    trees = [tree for path, tree in parsed_sources() if path.relative_to(PACKAGE).parts[0] not in CLIENT_PACKAGES]
+    literals = {c for tree in trees for c in string_constants(tree)}
     assert [name for name in CATALOG if name not in literals] == []
 
 

@@ -10,19 +10,20 @@ ROOT = Path(__file__).parents[2] / "hasys"
 LONG_RUNNING_PACKAGES = (
     "api",
     "config",
-    "disks",
     "guard",
     "lease",
+    "linux",
     "model",
     "monitors",
     "placement",
     "reconciler",
     "resources",
     "store",
+    "util",
 )
 STARTUP_IMPORTERS = {
     "__main__.py": "it chooses the entry point before any process runs",
-    "resources/load_balancer/ipvs.py": "pyroute2 is there since the agent has read its interfaces",
+    "resources/load_balancer/ipvs.py": "pyroute2 is already loaded, because the agent has read its interfaces",
     "resources/virtual_ip/links.py": "the agent reads its interfaces before anything else",
 }
 
@@ -41,6 +42,7 @@ def _lazy_imports(source: Path) -> set[str]:
 
 
 def test_store_guard_and_agent_have_no_lazy_imports() -> None:
+    assert all((ROOT / package).is_dir() for package in LONG_RUNNING_PACKAGES)
     sources = [
         *ROOT.glob("*.py"),
         *(source for package in LONG_RUNNING_PACKAGES for source in (ROOT / package).rglob("*.py")),

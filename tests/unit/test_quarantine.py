@@ -167,7 +167,7 @@ async def test_entry_emits_one_event_across_store_outages_and_agent_restarts(qua
         accepted.extend(request.events)
         return []
 
-    entry, cache = quarantine.register(ORIGIN, data), SimpleNamespace(synced=True, stale=False, history=0)
+    entry, cache = quarantine.register(ORIGIN, data), SimpleNamespace(synced=True, stale=False, cluster_generation=0)
     with pytest.raises(Unavailable):
         await QuarantineReporter("n1", quarantine, cache, report).report_new_entries()
     for _ in range(2):
@@ -182,14 +182,14 @@ async def test_entry_emits_one_event_across_store_outages_and_agent_restarts(qua
 @pytest.mark.parametrize("anyio_backend", ["asyncio"])
 async def test_event_is_emitted_again_after_another_site_takes_over(quarantine, data):
     """A returning site still accepts events for a few seconds before it abandons its log."""
-    accepted, cache = [], SimpleNamespace(synced=True, stale=False, history=0)
+    accepted, cache = [], SimpleNamespace(synced=True, stale=False, cluster_generation=0)
 
     async def report(request):
-        accepted.extend(cache.history for _ in request.events)
+        accepted.extend(cache.cluster_generation for _ in request.events)
         return []
 
     quarantine.register(ORIGIN, data)
     reporter = QuarantineReporter("n1", quarantine, cache, report)
-    for cache.history in (0, 0, 1, 1):
+    for cache.cluster_generation in (0, 0, 1, 1):
         await reporter.report_new_entries()
     assert accepted == [0, 1]

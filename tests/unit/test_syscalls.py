@@ -15,7 +15,7 @@ import pytest
 
 from hasys.linux import syscalls
 
-PACKAGE = Path(syscalls.__file__).parent
+PACKAGE = Path(__file__).parents[2] / "hasys"
 NEEDS_NEW_HEADERS = {"posix_spawn", "pidfd_open", "pidfd_send_signal", "P_PIDFD", "memfd_create", "TCP_NOTSENT_LOWAT"}
 """The names that are missing or incomplete in the ``os``, ``signal`` and ``socket`` modules of such a Python."""
 
