@@ -256,13 +256,14 @@ def test_c_constants_match_python() -> None:
     text = "".join(path.read_text() for path in sorted(directory.glob("*.[ch]")))
     kinds = {name.upper(): number for number, kind in wire._KINDS.items() for name in (kind.__name__,)}
     enumerators = ", ".join(f"{name} = {kinds[name]}" for name in ("WRITTEN", "FLUSH", "APPLIED", "FLUSHED"))
-    assert f"enum kind {{ {enumerators} }}" in text
-    for name, value in {"REGULAR": FILE_KIND, "RECORD": TLS_RECORD_BYTES, "TOGETHER": _REQUESTS_PER_ITERATION}.items():
+    assert f"enum frame_kind {{ {enumerators} }}" in text
+    constants = {"REGULAR_FILE": FILE_KIND, "TLS_RECORD": TLS_RECORD_BYTES, "MAX_BATCH": _REQUESTS_PER_ITERATION}
+    for name, value in constants.items():
         assert re.search(rf"#define {name} +{value}\b", text), name
     # Simulations change the constant at run time.
     (extent,) = re.findall(r"^EXTENT_BYTES = (.+)$", Path(interfaces.__file__).read_text(), re.MULTILINE)
-    assert f"#define EXTENT ({extent})" in text
-    assert f"#define BUFFER (({MAX_IO_BYTES >> 20} << 20) + {BUFFER_BYTES - MAX_IO_BYTES})" in text
+    assert f"#define EXTENT_BYTES ({extent})" in text
+    assert f"#define BUFFER_BYTES (({MAX_IO_BYTES >> 20} << 20) + {BUFFER_BYTES - MAX_IO_BYTES})" in text
 
 
 class FakeMount:

@@ -36,7 +36,7 @@ def send_keepalive(holder: LeaseHolder, now: float) -> KeepAlive:
 
 
 def grant_for(
-    keepalive: KeepAlive, *groups: tuple[str, int, int], term: int = 1, version: int = 1, **changes: object
+    keepalive: KeepAlive, /, *groups: tuple[str, int, int], term: int = 1, version: int = 1, **changes: object
 ) -> Grant:
     grant = Grant("c", "n2", term, "n1", keepalive.seq, keepalive.nonce, version, 0.05, TIMING.ttl, groups)
     return replace(grant, **changes)  # type: ignore[arg-type]

@@ -53,7 +53,7 @@ def test_include_is_appended_when_config_would_override_hasys_settings(settings,
         ("logical", 5, []),
     ],
 )
-def test_wal_level_and_senders_are_raised_to_allow_replication(settings, level, senders, expected):
+def test_settings_too_low_for_replication_are_raised(settings, level, senders, expected):
     """The settings must also stay at the next start, when PostgreSQL reports the values that hasys wrote."""
     settings.cluster.level, settings.cluster.senders = level, senders
     for _ in range(2):

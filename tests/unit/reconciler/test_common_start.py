@@ -30,9 +30,9 @@ class CommonStartHarness:
         self.causes: list[str] = []
 
     async def run(
-        self, command: CommandSpec, cgroup: Cgroup, pipe: Path, timeout: float, *, keep: bool = False
+        self, command: CommandSpec, cgroup: Cgroup, pipe: Path, timeout: float, *, keep_children: bool = False
     ) -> ScriptResult:
-        assert keep
+        assert keep_children
         self.commands.append(command)
         return ScriptResult(self.exit_codes.pop(0), timeout)
 

@@ -58,7 +58,7 @@ def example_resource(kind: str) -> Resource:
 def test_fence_undoes_resource_or_manual_says_what_remains(kind: str, tmp_path: Path) -> None:
     assert kind in AFTER_A_FENCE, f"what does a fence leave of a {kind}? {HINT}"
     targets, remains = AFTER_A_FENCE[kind]
-    replica: Any = SimpleNamespace(cgroup_path=tmp_path)
+    replica: Any = SimpleNamespace(cgroup=tmp_path)
     factory = DriverFactory(
         Cgroup(tmp_path), FakeAddresses([]), RuntimeRecords(tmp_path), OutputFiles(tmp_path), FakeMounts([]),
         Systemctl(), lambda resource: replica, lambda resource: replica,
