@@ -28,7 +28,7 @@ from hasys.drill.clone import CLONE_SUBDIR
 from hasys.model import cluster_level
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.replicas.directory.freeze import ReplicaChanged
+from hasys.reconciler.replicas.directory.worker import ReplicaChanged
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.drill_behavior import drill_obstacle
 from hasys.resources.postgresql import backup

@@ -50,8 +50,7 @@ from hasys.reconciler.readiness import StandbyReadiness
 from hasys.reconciler.reboot import RebootHandler
 from hasys.reconciler.remote_commands import CommandExecutor
 from hasys.reconciler.replicas import postgresql as postgres_replicas
-from hasys.reconciler.replicas.directory import context as directory_context
-from hasys.reconciler.replicas.directory.conversion import MIN_PEER_TIMEOUT_SECONDS, LocalNode
+from hasys.reconciler.replicas.directory.conversion import MIN_PEER_TIMEOUT_SECONDS, DirectoryContext, LocalNode
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
 from hasys.reconciler.replicas.interfaces import CompositeReplicaManager
 from hasys.reconciler.replicas.postgresql import PostgresReplicaManager, make_replica_factory
@@ -211,7 +210,7 @@ class Agent:
             )
         )
         self._directories = directories = DirectoryReplicaManager(
-            directory_context.DirectoryContext(
+            DirectoryContext(
                 LocalNode(
                     config.name,
                     config.cluster,

@@ -1,11 +1,12 @@
-"""Pure conversions between the messages of a directory worker and the objects of the store."""
+"""The context of a node's directory workers, and pure conversions between their messages and the store's objects."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from anyio.abc import TaskGroup
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.convert import seconds
@@ -16,6 +17,10 @@ from hasys.model import cluster_level
 from hasys.model.directory_replicas import Add, Begin, CopySet, Drop, GiveBack, Report, Settle
 from hasys.model.rates import parse_rate
 from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.reporter import Reporter
+from hasys.reconciler.store_client import StoreClient
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.postgresql.interfaces import ReplicaState as DatabaseState
 from hasys.resources.postgresql.interfaces import ReplicaStatus as DatabaseStatus
 from hasys.store.records import in_sync_set_message, replica_metadata_message
@@ -71,6 +76,33 @@ class LocalNode:
     def can_take_over(self) -> bool:
         """Whether each of the two nodes may continue without the other."""
         return self.policy in TAKEOVER_POLICIES
+
+
+@dataclass(frozen=True, slots=True)
+class DirectoryContext:
+    """The parts of the agent on which the directory workers depend."""
+
+    local: LocalNode
+    cache: ObjectCache
+    store: StoreClient
+    reporter: Reporter
+    tasks: TaskGroup
+    base_cgroup: Cgroup
+    outputs: OutputFiles
+    is_overridden: Callable[[str], bool]
+    """Returns whether this node holds a group without quorum, under a quorum override."""
+    has_won_arbiter: Callable[[str], bool]
+    """Returns whether that override was won on the arbiter disk of a two-node cluster."""
+    leader_uptime: Callable[[], float]
+    """Returns the number of seconds for which there has been a leader, or 0 if there is none."""
+    declare_alone: Callable[[str, bool], Awaitable[bool]]
+    """Declares whether this node continues without the other replica. See :class:`hasys.guard.protocol.GoesAlone`."""
+    on_sync_change: Callable[[], None]
+    """Called when a replica on this node becomes able or unable to serve."""
+
+    def has_leader(self) -> bool:
+        """Return whether the cluster has a leader."""
+        return self.leader_uptime() > 0
 
 
 def build_settings(

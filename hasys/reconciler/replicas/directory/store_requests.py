@@ -30,7 +30,7 @@ from hasys.model.directory_replicas import (
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.plan_builder import ref_of
 from hasys.reconciler.replicas.directory import conversion
-from hasys.reconciler.replicas.directory.context import DirectoryContext
+from hasys.reconciler.replicas.directory.conversion import DirectoryContext
 from hasys.store.records import in_sync_set_of, replica_metadata_of
 from hasys.util.files import ensure_private_directory, replace_file
 from hasys.v1 import api_pb2

@@ -8,33 +8,35 @@ become the primary or to stop, and forwards its requests to the store.
 from __future__ import annotations
 
 import logging
+import math
+import re
 import time
-from collections.abc import Callable, Mapping
-from contextlib import AbstractAsyncContextManager, suppress
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from pathlib import Path
 
 import anyio
 from anyio import to_thread
+from anyio.streams.memory import MemoryObjectReceiveStream, MemoryObjectSendStream
 
 from hasys.directories import control_protocol
-from hasys.directories.client import WorkerConnection, WorkerGone, connect
+from hasys.directories.client import WorkerConnection, WorkerGone, connect, worker_command
 from hasys.directories.control_protocol import Role, Settings, State
 from hasys.directories.fuse import mount
-from hasys.directories.storage import removal
+from hasys.directories.storage import bypass_detection, removal
 from hasys.directories.storage.local_replica import release_replica
 from hasys.model.directory_replicas import CopySet
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.plan_builder import ref_of
 from hasys.reconciler.replicas.directory import conversion
-from hasys.reconciler.replicas.directory.context import DirectoryContext
-from hasys.reconciler.replicas.directory.freeze import ReplicaFreezer
-from hasys.reconciler.replicas.directory.launcher import WORKER_NAME, start_worker
-from hasys.reconciler.replicas.directory.liveness import PROBE_AFTER_SECONDS, LivenessProbe
+from hasys.reconciler.replicas.directory.conversion import DirectoryContext
 from hasys.reconciler.replicas.directory.store_requests import StoreRequestHandler
-from hasys.reconciler.replicas.directory.verification import Verification
 from hasys.resources.application.cgroup import REPLICAS_DIR, Cgroup
+from hasys.resources.application.output_files import pipe_path
+from hasys.resources.application.process import CommandSpec, start
 from hasys.resources.driver import TemporaryError
 from hasys.resources.postgresql.interfaces import ReplicaStatus
+from hasys.resources.postgresql.replica import REPLICA_GROUP_PREFIX
 from hasys.resources.replicated_directory import mount_points
 from hasys.store.records import in_sync_set_of
 from hasys.v1 import objects_pb2 as pb
@@ -51,6 +53,151 @@ STOP_TIMEOUT_SECONDS = 60.0
 """The time that a worker has to bring the other replicas up to date after the unmount."""
 _REPORTED_EVENTS = frozenset({"FilesSetAside", "CopyOutdated", "ReplicaModified"})
 """The worker events that are recorded as cluster events."""
+PROBE_AFTER_SECONDS = 5.0
+"""The time without a message after which the worker is probed."""
+PROBE_TIMEOUT_SECONDS = 10.0
+"""The time that the worker has to respond to a probe."""
+_RESULT_PATTERN = re.compile(r"the copy on (\S+) (?:was compared|is out of step)")
+MAX_FREEZE_SECONDS = 0.5
+"""The longest time that a freeze may block the primary."""
+RESPONSE_TIMEOUT_SECONDS = 5.0
+"""The time that a freeze waits for the worker, which does not respond if its disk is slow or its version is older."""
+_RESPONSE_KINDS = ("Holds", "GoesOn")
+START_TIMEOUT_SECONDS = 10.0
+"""The time that a new worker may take to accept connections."""
+WORKER_NAME = "directories"
+"""The name of a worker's cgroup and output file, used in place of a resource name."""
+
+
+class LivenessProbe:
+    """Checks that a primary worker is responsive. A worker whose disk has stalled sends nothing."""
+
+    def __init__(self) -> None:
+        self._probed_at: float | None = None
+
+    def on_message(self) -> None:
+        """Record that the worker has sent a message."""
+        self._probed_at = None
+
+    async def check(self, connection: WorkerConnection, settings: Settings) -> str:
+        """Probe the worker, and return an error message if it has not responded in time, otherwise "".
+
+        The probe consists of the worker's current settings, to which the worker responds with its state.
+        """
+        now = anyio.current_time()
+        if self._probed_at is None:
+            self._probed_at = now
+            with suppress(WorkerGone):
+                await connection.send(settings)
+        waited = now - self._probed_at
+        return (
+            f"the disk of its directories has not answered for {waited:.0f} s"
+            if waited >= PROBE_TIMEOUT_SECONDS
+            else ""
+        )
+
+
+class Verification:
+    """One byte-by-byte comparison of replicas, from the request until the last result has arrived."""
+
+    def __init__(self, nodes: Collection[str]) -> None:
+        """Expect one result for the replica on each of ``nodes``."""
+        self._pending = set(nodes)
+        self._same: list[str] = []
+        self._different: list[str] = []
+
+    def on_message(self, text: str) -> None:
+        """Record the result in a message from the worker. Unrelated messages are ignored."""
+        match = _RESULT_PATTERN.match(text)
+        if match is not None and match[1] in self._pending:
+            self._pending.remove(match[1])
+            (self._same if "it is the same" in text else self._different).append(text)
+
+    @property
+    def is_done(self) -> bool:
+        """Whether every replica has been compared."""
+        return not self._pending
+
+    def result(self) -> tuple[bool, str]:
+        """Return whether all replicas are identical, and a report that lists the differences first."""
+        return not self._different, "\n".join((*self._different, *self._same))
+
+
+class ReplicaChanged(Refused):
+    """The replica changed during the freeze, so the clone may be inconsistent."""
+
+
+class ReplicaFreezer:
+    """Freezes the replica of one worker briefly, so that it can be cloned consistently."""
+
+    def __init__(self) -> None:
+        self._responses: MemoryObjectSendStream[control_protocol.Event] | None = None
+        """The stream on which a freeze in progress waits for the worker's responses."""
+
+    def on_message(self, message: control_protocol.Event) -> bool:
+        """Pass a message from the worker to the freeze in progress, and return whether it concerns freezing."""
+        if message.kind in _RESPONSE_KINDS and self._responses is not None:
+            self._responses.send_nowait(message)
+        return message.kind in _RESPONSE_KINDS
+
+    @asynccontextmanager
+    async def freeze(self, connection: WorkerConnection, age: float) -> AsyncIterator[float]:
+        """Keep the replica unchanged for the duration of the block, and yield ``age``, the data's age in seconds.
+
+        Raises :class:`ReplicaChanged` if the replica could not be frozen or did not stay frozen for long enough, and
+        ``Refused`` if the worker does not respond.
+        """
+        sender, receiver = anyio.create_memory_object_stream[control_protocol.Event](math.inf)
+        with sender, receiver:
+            self._responses = sender
+            try:
+                await connection.send(control_protocol.Hold(MAX_FREEZE_SECONDS))
+                if (response := await _receive(receiver)).kind != "Holds":
+                    raise ReplicaChanged(response.text)
+                try:
+                    yield age
+                finally:
+                    await connection.send(control_protocol.GoOn())
+                if reason := (await _receive(receiver)).text:
+                    raise ReplicaChanged(reason)
+            finally:
+                self._responses = None
+
+
+async def _receive(receiver: MemoryObjectReceiveStream[control_protocol.Event]) -> control_protocol.Event:
+    try:
+        with anyio.fail_after(RESPONSE_TIMEOUT_SECONDS):
+            return await receiver.receive()
+    except TimeoutError:
+        raise Refused("the worker of its directories does not answer") from None
+
+
+async def start_worker(
+    context: DirectoryContext, group: str, cgroup: Cgroup, paths: Mapping[str, Collection[str]]
+) -> None:
+    """Start a worker and return when it accepts connections.
+
+    ``paths`` maps each directory to its excluded paths. Raises ``TemporaryError``.
+    """
+    if cgroup.is_populated():
+        raise TemporaryError("an earlier worker still waits for the disk of the directories")
+    if writers := await to_thread.run_sync(bypass_detection.describe_writers, paths):
+        raise TemporaryError(writers)
+    try:
+        # The group's own output is removed whenever it leaves this node, but the worker keeps running.
+        log_file = context.outputs.ensure_file(f"{REPLICA_GROUP_PREFIX}{group}", WORKER_NAME)
+    except OSError as e:
+        raise TemporaryError(f"{context.outputs.directory}: {e.strerror}") from None
+    process = await start(CommandSpec(worker_command(context.local.run_dir, group)), cgroup, pipe_path(log_file))
+    context.tasks.start_soon(process.wait)
+    with anyio.move_on_after(START_TIMEOUT_SECONDS):
+        while not process.has_exited():
+            try:
+                async with connect(context.local.run_dir, group):
+                    return
+            except WorkerGone:
+                await anyio.sleep(0.05)
+    raise TemporaryError(f"the worker of the directories does not start: its output is in {log_file}")
 
 
 class WorkerSupervisor:
