@@ -8,10 +8,11 @@ something changes.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 import anyio
+from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.api.schema.lease_overrun import max_unmount_timeout
@@ -42,7 +43,6 @@ from hasys.reconciler.plan_builder import (
 from hasys.reconciler.release import GroupReleaser
 from hasys.reconciler.resource_runner import ResourceRunner
 from hasys.reconciler.work_queue import FORGET
-from hasys.reconciler.writeback import WriteBack
 from hasys.resources.driver import Driver, DriverContext, ResourceInstance, State, TemporaryError
 from hasys.resources.replicated_directory.driver import ReplicatedDirectoryDriver
 from hasys.util.group_state_files import GroupState
@@ -55,6 +55,35 @@ LEADERLESS_RETRY_SECONDS = 3.0
 """The time without a leader after which the agent itself restarts a group whose replicated directory failed."""
 RELEASE_RETRY_SECONDS = 0.1
 """The delay before a blocked release is retried."""
+
+
+class WriteBack:
+    """Flushes a group's disks once before a graceful stop.
+
+    The service is still running then, so the flush does not add to the downtime of a move.
+    """
+
+    def __init__(self, tasks: TaskGroup, wake: Callable[[], None]) -> None:
+        self._tasks = tasks
+        self._wake = wake
+        self._is_started = self._is_done = False
+
+    def poll(self, drivers: Iterable[Driver]) -> bool:
+        """Start the flush on the first call, and return whether it has finished."""
+        if not self._is_started:
+            self._is_started = True
+            disks = [driver for driver in drivers if driver.supports_flush]
+            self._is_done = not disks
+            if disks:
+                self._tasks.start_soon(self._flush, disks)
+        return self._is_done
+
+    async def _flush(self, disks: list[Driver]) -> None:
+        with anyio.move_on_after(max(driver.flush_timeout for driver in disks)):
+            for driver in disks:
+                await driver.flush()
+        self._is_done = True
+        self._wake()
 
 
 class GroupReconciler:

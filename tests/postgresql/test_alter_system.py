@@ -5,7 +5,7 @@ from __future__ import annotations
 import anyio
 import pytest
 
-from hasys.resources.postgresql import config_errors
+from hasys.resources.postgresql import config_maintenance
 from tests.postgresql.environment import BackgroundWrite, Environment, Node
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
@@ -60,7 +60,7 @@ async def test_standby_with_a_manual_primary_conninfo_can_become_synchronous(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As in replication tutorials, the setting has no ``application_name`` by which commits could wait for it."""
-    monkeypatch.setattr(config_errors, "CHECK_SECONDS", 0.3)
+    monkeypatch.setattr(config_maintenance, "CHECK_SECONDS", 0.3)
     primary, sync_standby, async_standby = env.primary, env.sync_standby, env.async_standby
     conninfo = str(await async_standby.query_value("show primary_conninfo")).replace(
         f"application_name={async_standby.name}", ""

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from hasys.resources.postgresql import config_errors, synchronous_replication
+from hasys.resources.postgresql import config_maintenance, synchronous_replication
 from hasys.resources.postgresql.interfaces import ReplicaState
 from tests.postgresql.environment import SKIP_REASON, BackgroundWrite, Environment, Node, create_environment
 
@@ -62,7 +62,7 @@ async def test_standby_takes_over_when_every_node_has_the_same_config_error(pair
 @pytest.mark.deep
 async def test_corrected_config_file_applies_at_once(pair: Environment, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(synchronous_replication, "ACCESS_CHECK_SECONDS", 0.2)
-    monkeypatch.setattr(config_errors, "CHECK_SECONDS", 0.2)
+    monkeypatch.setattr(config_maintenance, "CHECK_SECONDS", 0.2)
     first, second = pair.nodes
     with broken_config(first, second):
         for node in pair.nodes:

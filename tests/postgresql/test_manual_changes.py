@@ -13,7 +13,7 @@ import anyio
 import asyncpg
 import pytest
 
-from hasys.resources.postgresql import config_errors, connection_check, standby, synchronous_replication
+from hasys.resources.postgresql import config_maintenance, connection_check, standby, synchronous_replication
 from hasys.resources.postgresql.interfaces import ReplicaState
 from tests.postgresql.environment import BIN_DIR, PORT, Environment, Node, create_environment
 
@@ -286,7 +286,7 @@ async def test_failing_archive_command_is_reported_before_the_disk_fills(env: En
 async def test_config_error_is_reported_before_it_does_harm(env: Environment, monkeypatch: pytest.MonkeyPatch) -> None:
     """PostgreSQL would reject all further setting changes, so commits would keep waiting for a lost standby."""
     monkeypatch.setattr(synchronous_replication, "ACCESS_CHECK_SECONDS", 0.3)
-    monkeypatch.setattr(config_errors, "CHECK_SECONDS", 0.3)
+    monkeypatch.setattr(config_maintenance, "CHECK_SECONDS", 0.3)
     await env.primary.restart_agent()
     await env.wait_for_sync_standby(env.primary)
     for node in (env.primary, env.sync_standby):

@@ -10,7 +10,7 @@ import anyio
 import asyncpg
 import pytest
 
-from hasys.resources.postgresql import config_errors, shutdown, synchronous_replication
+from hasys.resources.postgresql import config_maintenance, shutdown, synchronous_replication
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.settings import scram_verifier
 from tests.postgresql.environment import BIN_DIR, PORT, SKIP_REASON, Environment, Node, create_environment
@@ -75,7 +75,9 @@ async def test_a_removed_setting_that_needs_a_restart_is_no_syntax_error() -> No
         assert await first.query_value("select count(*) from pg_file_settings where sourcefile is null") > 0
         await first.detach()
         assert (
-            await config_errors.bypass_config_errors(first.replica._context.server, first.replica._context.settings)
+            await config_maintenance.bypass_config_errors(
+                first.replica._context.server, first.replica._context.settings
+            )
             == ""
         )
 

@@ -9,9 +9,8 @@ from typing import Any
 import pytest
 
 from hasys.lease.effects import Effect, TokenDropped
-from hasys.lease.grantor import Grantor
+from hasys.lease.grantor import Grantor, GrantRecord
 from hasys.lease.holder import LeaseHolder
-from hasys.lease.possible_holders import GrantRecord
 from hasys.lease.rights import FreedBy
 from hasys.lease.wire import Grant
 from tests.proofs import proves

@@ -8,7 +8,7 @@ from typing import cast
 import pytest
 
 from hasys.store.log.transport import Transport
-from hasys.store.raft.engine_status import build_status
+from hasys.store.raft.engine import build_status
 from tests.proofs import proves
 from tests.sim.test_raft_members import core_of
 from tests.sim.test_sites import PRIMARY_SITE, start_two_sites

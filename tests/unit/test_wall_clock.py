@@ -61,7 +61,7 @@ ALLOWED_READERS = {
     "manager/notifications/dispatcher.py": "the times of notifications and the ends of silences",
     "monitors/inventory.py": "display of a machine's clock",
     "store/leader/cluster_view.py": "moves and ends of pauses that users scheduled for a time of day",
-    "store/leader/network_paths.py": "display of when a network went down",
+    "store/leader/reachability.py": "display of when a network went down",
     "store/write_hold.py": "whether the states that an operator supplies are recent",
     "store/etcd/retired_log.py": "the name of a retired log",
     "store/etcd/maintenance.py": "the remaining validity of a certificate",

@@ -1,4 +1,11 @@
-"""Periodically refresh the configuration of a running server."""
+"""Keep hasys's settings in effect on a running server: refresh them, undo overrides, and work around errors.
+
+An override comes from ``ALTER SYSTEM`` or from lines that follow hasys's file.
+
+While one line of the user's configuration files cannot be parsed, PostgreSQL reloads no configuration file at all,
+including those of hasys. A lost synchronous standby could then not be dropped, and commits would wait for it. Until the
+line is corrected, the server is therefore given its current values in place of the user's files.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +16,8 @@ from typing import NoReturn
 import anyio
 
 from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.server import PostgresServer
+from hasys.resources.postgresql.settings import ManagedConfig
 from hasys.resources.postgresql.sql import QueryFailed, Session
 
 log = logging.getLogger(__name__)
@@ -19,6 +28,25 @@ _USER_SSL_QUERY = """
 select setting from pg_file_settings where name = 'ssl' and sourcefile <> all($1::text[]) order by seqno desc limit 1
 """
 _TRUE_VALUES = ("on", "true", "yes", "1")
+_OVERRIDE_QUERY = """
+select coalesce(bool_or(source <> 'configuration file' or sourcefile <> all($1::text[])), false) from pg_settings
+where name = $2
+"""
+"""A query for whether a setting comes from outside the given files. It returns false if the source is not visible."""
+CHECK_SECONDS = 10.0
+"""The interval between checks for errors."""
+_FIRST_ERROR_QUERY = """
+select sourcefile || ', line ' || sourceline || ': ' || error from pg_file_settings
+where error is not null and error <> 'setting could not be applied' and sourcefile is not null order by seqno limit 1
+"""
+"""A query for the first error that blocks a reload.
+
+A value that is rejected or needs a restart does not block the other settings. A row without a file stands for a setting
+that was removed and keeps its value until a restart.
+"""
+_USER_SETTINGS_QUERY = (
+    "select name, setting from pg_settings where source = 'configuration file' and sourcefile <> all($1::text[])"
+)
 
 
 async def maintain_primary(context: ReplicaContext) -> NoReturn:
@@ -49,3 +77,49 @@ async def _refresh(context: ReplicaContext, session: Session, *, access: bool = 
             context.server.reload()
     except OSError as e:  # The server keeps its current settings, and the next call retries.
         log.warning("cannot refresh the settings of %s: %s", context.cluster.name, e)
+
+
+async def is_overridden(server: PostgresServer, settings: ManagedConfig, name: str) -> bool:
+    """Return whether a value from outside hasys's files is in effect. Raise ``QueryFailed`` on failure."""
+    return bool(await server.session.query_value(_OVERRIDE_QUERY, settings.managed_paths, name))
+
+
+async def restore_precedence(server: PostgresServer, settings: ManagedConfig) -> bool:
+    """Make hasys's settings take precedence in a running server, and return whether anything changed.
+
+    Raise ``QueryFailed`` on failure.
+    """
+    threads = server.cluster.threads
+    changed = await threads.run(settings.ensure_included_last)
+    for name in await threads.run(settings.altered_settings):
+        await server.session.query(f"alter system reset {name}")
+        changed = True
+    if changed:
+        server.reload()
+    return changed
+
+
+async def bypass_config_errors(server: PostgresServer, settings: ManagedConfig) -> str:
+    """Make sure that the server can reload hasys's settings. Return the error's location and advice, or "".
+
+    Raise ``QueryFailed`` on failure.
+    """
+    before = settings.read_main_file()
+    settings.write_main_file()
+    errors = await server.session.query(_FIRST_ERROR_QUERY)  # This parses the files again without applying them.
+    if errors:
+        settings.write_main_file(await _current_user_settings(server, settings))
+    if settings.read_main_file() != before:
+        server.reload()
+    return f"{errors[0][0]}: correct it: PostgreSQL keeps its old settings, and does not start again" if errors else ""
+
+
+async def _current_user_settings(server: PostgresServer, settings: ManagedConfig) -> dict[str, str]:
+    """Return the values that the user's files had when the server last loaded them."""
+    session = Session(server.cluster, server_defaults=True)
+    try:
+        await session.query("begin isolation level read committed")  # The user's default may not work on a standby.
+        rows = await session.query(_USER_SETTINGS_QUERY, settings.managed_paths)
+    finally:
+        session.close()
+    return {row["name"]: row["setting"] for row in rows}

@@ -17,17 +17,14 @@ from hasys.resources.application.service import StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import adoption, control_data, unlogged
 from hasys.resources.postgresql.authentication import ensure_login, repair_access
-from hasys.resources.postgresql.config_errors import bypass_config_errors
-from hasys.resources.postgresql.config_maintenance import maintain_primary
+from hasys.resources.postgresql.config_maintenance import bypass_config_errors, maintain_primary, restore_precedence
 from hasys.resources.postgresql.connection_check import wait_until_unreachable
 from hasys.resources.postgresql.control_data import MarkerKind, parse_history
-from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
+from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, apply_with_retry
 from hasys.resources.postgresql.replica_context import ReplicaContext
-from hasys.resources.postgresql.setting_overrides import restore_precedence
 from hasys.resources.postgresql.settings import ROLE, scram_verifier
 from hasys.resources.postgresql.sql import QueryFailed
 from hasys.resources.postgresql.standby_limits import insufficient_limits
-from hasys.resources.postgresql.store_updates import apply_with_retry
 from hasys.resources.postgresql.synchronous_replication import SyncReplication
 from hasys.resources.postgresql.synchronous_standbys import SyncStandbyNames
 from hasys.resources.postgresql.torn_wal import is_torn

@@ -15,7 +15,7 @@ from hasys.resources.application.service import StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import (
     archive,
-    config_errors,
+    config_maintenance,
     control_data,
     data_directories,
     preservation,
@@ -23,7 +23,7 @@ from hasys.resources.postgresql import (
     unlogged,
     upstream,
 )
-from hasys.resources.postgresql.config_maintenance import refresh_standby
+from hasys.resources.postgresql.config_maintenance import is_overridden, refresh_standby, restore_precedence
 from hasys.resources.postgresql.control_data import MarkerKind, ReplicaMarker
 from hasys.resources.postgresql.decisions import (
     RejoinMethod,
@@ -37,7 +37,6 @@ from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, Repl
 from hasys.resources.postgresql.locales import find_missing_locale
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import find_postmasters
-from hasys.resources.postgresql.setting_overrides import is_overridden, restore_precedence
 from hasys.resources.postgresql.sql import QueryFailed
 from hasys.resources.postgresql.standby_limits import insufficient_limits
 from hasys.resources.postgresql.upstream import Upstream, UpstreamUnavailable
@@ -341,7 +340,7 @@ class StandbyRole:
                 await context.server.stop(STOP_TIMEOUT_SECONDS)
                 return
             self._set_primary(peer)
-            self._config_checked_at = -config_errors.CHECK_SECONDS  # An error may block the reload.
+            self._config_checked_at = -config_maintenance.CHECK_SECONDS  # An error may block the reload.
         if not await context.server.wait_until_ready(self._on_recovery, RECHECK_SECONDS):
             await self._check_recovery(peer)
             self._streamed_at = anyio.current_time()  # Nothing can stream yet.
@@ -362,12 +361,12 @@ class StandbyRole:
             return
         self._paused = row["paused"]
         now, receiver = anyio.current_time(), row["receiver"] or 0
-        if now >= self._config_checked_at + config_errors.CHECK_SECONDS:
+        if now >= self._config_checked_at + config_maintenance.CHECK_SECONDS:
             await context.server.verify_sessions()
             if await is_overridden(context.server, context.settings, "primary_conninfo"):
                 await restore_precedence(context.server, context.settings)
             self._config_error, self._config_checked_at = (
-                await config_errors.bypass_config_errors(context.server, context.settings),
+                await config_maintenance.bypass_config_errors(context.server, context.settings),
                 now,
             )
             await refresh_standby(context)

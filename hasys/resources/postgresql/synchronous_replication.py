@@ -15,7 +15,7 @@ import anyio
 from hasys.model.database_replicas import Pair
 from hasys.model.errors import Refused
 from hasys.resources.postgresql.authentication import ACCESS_DENIED_SQLSTATES, repair_access
-from hasys.resources.postgresql.config_errors import bypass_config_errors
+from hasys.resources.postgresql.config_maintenance import bypass_config_errors, restore_precedence
 from hasys.resources.postgresql.decisions import (
     MAX_LAG_SECONDS,
     AckStall,
@@ -25,13 +25,11 @@ from hasys.resources.postgresql.decisions import (
     track_stall,
     unacknowledged_commits,
 )
-from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
+from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, apply_with_retry
 from hasys.resources.postgresql.replica_context import ReplicaContext
-from hasys.resources.postgresql.setting_overrides import restore_precedence
 from hasys.resources.postgresql.settings import BLOCK_COMMITS
 from hasys.resources.postgresql.slots import SlotTracker
 from hasys.resources.postgresql.sql import QueryFailed
-from hasys.resources.postgresql.store_updates import apply_with_retry
 from hasys.resources.postgresql.synchronous_standbys import PrimarySnapshot, SyncStandbyNames
 from hasys.resources.postgresql.upstream import RELEASE_REQUEST_PREFIX
 

@@ -12,10 +12,9 @@ from dataclasses import dataclass
 
 import anyio
 
-from hasys.resources.postgresql.config_errors import bypass_config_errors
+from hasys.resources.postgresql.config_maintenance import bypass_config_errors, is_overridden, restore_precedence
 from hasys.resources.postgresql.decisions import StandbyInfo, have_senders_reloaded
 from hasys.resources.postgresql.server import PostgresServer
-from hasys.resources.postgresql.setting_overrides import is_overridden, restore_precedence
 from hasys.resources.postgresql.settings import BLOCK_COMMITS, ManagedConfig
 from hasys.resources.postgresql.sql import QueryFailed
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 
@@ -18,7 +19,7 @@ from hasys.config import Member
 from hasys.lease.connectivity_probe import NetworkPath, ProbeRequest
 from hasys.model.networks import LARGE_PACKETS_LOST, LARGE_PACKETS_SUFFIX, UDP_PORT_SUFFIX
 from hasys.store.interfaces import EngineStatus, ReconfigurableEngine
-from hasys.store.leader.network_paths import LostPaths
+from hasys.v1 import api_pb2 as api
 
 log = logging.getLogger(__name__)
 
@@ -39,6 +40,8 @@ MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 5.0, 320.0
 
 The backoff doubles each time, so that a flapping network cannot keep the leadership moving.
 """
+REPORT_DELAY_SECONDS = 1.0
+"""Time for which a path must be lost before it is reported, because single packets get lost."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,6 +219,38 @@ def decode_reports(data: bytes, received_at: float) -> PathReports:
         }
     except (ValueError, TypeError):
         return {}
+
+
+class LostPaths:
+    """The network paths on which the probes of guards fail, which show users which network is down.
+
+    Every member tracks them, so that a new leader knows since when each has been lost.
+    """
+
+    def __init__(self, wall_clock: Callable[[], float] = time.time) -> None:
+        self._wall_clock = wall_clock
+        self._since: dict[tuple[str, NetworkPath], tuple[float, int]] = {}
+        """For each guard's node and path, when the path was first lost, on the monotonic and the wall clock."""
+        self.reported: frozenset[tuple[str, NetworkPath]] = frozenset()
+        """The paths that have been lost long enough to be reported."""
+
+    def update(self, reports: PathReports, now: float) -> None:
+        """Update the lost paths from the current report of each guard, given by node."""
+        if not self._since and not any(report.lost for report in reports.values()):  # the common case
+            return
+        present = {(node, path) for node, report in reports.items() for path in report.lost}
+        wall = int(self._wall_clock())
+        self._since = {key: self._since.get(key, (now, wall)) for key in present}
+        self.reported = frozenset(key for key, (since, _) in self._since.items() if now - since >= REPORT_DELAY_SECONDS)
+
+    def from_node(self, node: str) -> Iterable[api.WayView]:
+        """Yield the lost paths from a node. The loss of large packets is left out where small packets are lost too."""
+        lost = sorted(path for name, path in self.reported if name == node)
+        for path in lost:
+            if not path.large or path._replace(large=False) not in lost:
+                view = api.WayView(node=path.store, network=path.network, large=path.large)
+                view.since.seconds = self._since[node, path][1]
+                yield view
 
 
 class ReachabilityMonitor:

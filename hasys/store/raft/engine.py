@@ -19,6 +19,7 @@ from hasys.config import Member, NodeConfig
 from hasys.model.errors import Refused, Unavailable, Unknown
 from hasys.model.timing import Timing, format_seconds
 from hasys.store.interfaces import ApplyResult, EngineStatus, LeadershipProof, StateMachine
+from hasys.store.leader.reachability import merge_faults
 from hasys.store.log.connections import TlsContexts
 from hasys.store.log.files import LogDirectory
 from hasys.store.log.listeners import Listeners, wait_for_call
@@ -28,7 +29,6 @@ from hasys.store.log.shutdown_reasons import DiskFailed, YieldToSite
 from hasys.store.log.timer import DeadlineTimer
 from hasys.store.log.transport import Transport, TransportCallbacks
 from hasys.store.raft.core import RaftCore
-from hasys.store.raft.engine_status import build_status
 from hasys.store.raft.journal import OpenedJournal, WriteJob, open_journal
 from hasys.store.sites.takeover_check import TakeoverCheck
 from hasys.v1 import raft_pb2 as pb
@@ -420,3 +420,44 @@ class RaftEngine:
 def _call_threadsafe(loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) -> None:
     if not loop.is_closed():
         loop.call_soon_threadsafe(callback)
+
+
+def build_status(
+    core: RaftCore, transport: Transport, path_faults: Mapping[str, Sequence[str]], now: float
+) -> EngineStatus:
+    """Return the engine's status. ``path_faults`` holds, for each member, the faults detected outside the engine."""
+    # The core's clock advances only with events, and a member that cannot lead has none while its peers are
+    # unreachable.
+    silence = core.elections.time_since_leader() + max(0.0, now - core.now)
+    return EngineStatus(
+        role=core.role,
+        leader=core.leader,
+        term=core.term,
+        commit_index=core.commit_index,
+        applied_index=core.applied_index,
+        voters=core.voters,
+        connected=tuple(p.name for p in transport.peers.values() if p.is_reachable),
+        quorum=core.leader is not None and core.elections.has_live_leader(),
+        message=core.non_voting_reason() or _removal_message(transport),
+        unreachable={
+            name: merge_faults(unreachable, path_faults.get(name, ()))
+            for name, unreachable in transport.unreachable_addresses().items()
+        },
+        levels=transport.levels(),
+        is_member=core.name in core.membership.names
+        and (not transport.rejected_by or core.elections.has_live_leader()),
+        responsive=core.responsive_peers(now),
+        peer_connectivity={peer: frozenset(report.reached) for peer, (_, report) in core.follower_reports().items()},
+        peer_reports={peer: (at, report.told) for peer, (at, report) in core.follower_reports().items()},
+        certificate_errors={p.name: p.certificate_error for p in transport.peers.values() if p.certificate_error},
+        awaited_remote=core.competitors.awaited_members() if core.is_leader else (),
+        generation=core.membership.generation,
+        competitor=core.competitors.competitor(),
+        generations_behind=core.competitors.generations_behind,
+        leaderless_seconds=0.0 if core.elections.has_live_leader() else min(silence, now - core.admission.started_at),
+    )
+
+
+def _removal_message(transport: Transport) -> str:
+    peers = sorted(transport.rejected_by)
+    return f"is no member any more, as {', '.join(peers)} says" if peers else ""

@@ -12,10 +12,10 @@ from hasys.config import Member
 from hasys.lease.connectivity_probe import NetworkPath, ProbeRequest
 from hasys.model.networks import LARGE_PACKETS_LOST
 from hasys.store.interfaces import EngineStatus, ReconfigurableEngine
-from hasys.store.leader.network_paths import LostPaths
 from hasys.store.leader.reachability import (
     FAULT_DELAY_SECONDS,
     REPORT_MAX_AGE_SECONDS,
+    LostPaths,
     PathReport,
     ProbeTracker,
     ReachabilityMonitor,
