@@ -28,8 +28,13 @@ class CheckpointManager:
         send: Callable[[TruncateLog | MergeSegment], None],
         on_failed: Callable[[str], None],
         on_progress: Callable[[], None],
+        retained_segments: Callable[[], AbstractSet[bytes]],
     ) -> None:
-        """Create the manager. ``on_progress`` is called when a checkpoint has become durable on some replica."""
+        """Create the manager.
+
+        ``on_progress`` is called when a checkpoint has become durable on some replica. ``retained_segments`` returns
+        the names of the checkpoints at which an asynchronous replica may currently be.
+        """
         self.cover = IntentCache(b"")
         """The records that the newest log segment already contains."""
         self.dirty = True
@@ -45,8 +50,7 @@ class CheckpointManager:
         """The names of the log segments that this primary has opened, oldest first."""
         self.latest = Checkpoint(b"", b"")
         """The most recently opened checkpoint."""
-        self.retained_segments: Callable[[], AbstractSet[bytes]] = frozenset
-        """Returns the names of the checkpoints at which an asynchronous replica may currently be."""
+        self._retained_segments = retained_segments
         self._durable_by_node: dict[str, bytes] = {}
         """The newest durable checkpoint of each node that has reported one."""
         self._running_syncs = 0
@@ -109,7 +113,7 @@ class CheckpointManager:
         Otherwise the log would grow by one segment at every checkpoint while a node is away.
         """
         newest = set(self._durable_by_node.values())
-        retained = newest | self.retained_segments()
+        retained = newest | self._retained_segments()
         last = max(self._segment_names.index(name) for name in newest)
         for name in [name for name in self._segment_names[:last] if name not in retained]:
             self._replica.log.merge(name)

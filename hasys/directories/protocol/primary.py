@@ -15,12 +15,10 @@ from hasys.directories.protocol import intent_cache
 from hasys.directories.protocol.async_sender import AsyncSender, SenderContext
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.changes import Attributes, AttributesChanged, Change, ObjectId, Written
-from hasys.directories.protocol.checkpoints import CheckpointManager
 from hasys.directories.protocol.environment import Callback, InSyncStore, Link, LocalReplica, Spool
 from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.directories.protocol.interfaces import BLOCK_BYTES, Touched
 from hasys.directories.protocol.messages import Applied, Flush, Flushed, IntentRecords, PutObject, ToPrimary
-from hasys.directories.protocol.object_ids import IdGenerator
 from hasys.directories.protocol.peer import Peer, PeerState, ReplicationLimits
 from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.protocol.replica_set import ReplicaSet
@@ -67,19 +65,18 @@ class Primary:
         self.in_sync_set = InSyncSet(replica, store, self._on_set_changed, self.on_failed)
         self._replicas = ReplicaSet(
             replica,
+            frozenset(nodes),
             self.in_sync_set,
             self.stream,
             self.pending,
             self.limits,
+            random_bytes,
             on_event,
+            self.on_failed,
             self._is_app_waiting,
             self._advance,
         )
-        self.checkpoints = self._replicas.checkpoints = CheckpointManager(
-            replica, frozenset(nodes), random_bytes, self.stream.send, self.on_failed, self._replicas.update_required
-        )
-        self.checkpoints.retained_segments = self._replicas.retained_segments
-        self._id_generator = self._replicas.id_generator = IdGenerator(0, bytes(4))
+        self.checkpoints = self._replicas.checkpoints
         self._held: list[tuple[Sequence[Touched], Callback]] = []
         """Changes that are held back because they would force a resync of a replica that may still reconnect as
         identical.
@@ -120,10 +117,7 @@ class Primary:
         self.in_sync_set.begin(record, epoch, begin, partial(self._on_started, on_started))
 
     def _on_started(self, on_started: Callback) -> None:
-        self._id_generator = self._replicas.id_generator = IdGenerator(
-            self.in_sync_set.start_generation, self._random_bytes(4)
-        )
-        self.checkpoints.begin()
+        self._replicas.begin()
         self._on_set_changed()
         on_started()
 
@@ -265,7 +259,7 @@ class Primary:
 
     def new_id(self) -> ObjectId:
         """Return the ID for an object that is about to be created."""
-        return self._id_generator.next()
+        return self._replicas.id_generator.next()
 
     def before_change(self, touched: Sequence[Touched], proceed: Callback) -> None:
         """Call ``proceed`` once the write-intent log durably covers the touched parts."""

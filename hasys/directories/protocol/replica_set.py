@@ -19,7 +19,6 @@ from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.directories.protocol.object_ids import IdGenerator
 from hasys.directories.protocol.peer import Peer, PeerState, ReplicationLimits
 from hasys.directories.protocol.pending_writes import PendingWrites
-from hasys.directories.protocol.remote_checkpoints import RemoteCheckpoints
 from hasys.directories.protocol.resync_queue import LISTING_SIZE, LISTING_SIZE_UNDER_LOAD
 from hasys.directories.protocol.resync_sender import ResyncSender
 from hasys.directories.protocol.verification import VERIFIED_SUFFIX, Verifier
@@ -61,33 +60,40 @@ class ReplicaSet:
     def __init__(
         self,
         replica: LocalReplica,
+        nodes: frozenset[str],
         in_sync_set: InSyncSet,
         stream: ChangeStream,
         pending: PendingWrites,
         limits: ReplicationLimits,
+        random_bytes: Callable[[int], bytes],
         on_event: Callable[[str], None],
+        on_failed: Callable[[str], None],
         is_app_waiting: Callable[[], bool],
         on_required_updated: Callable[[], None],
     ) -> None:
         """Create the set without any connected replica.
 
-        ``is_app_waiting`` returns whether the application has outstanding requests. ``on_required_updated`` is called
-        after the required replicas have been recomputed.
+        ``nodes`` are all nodes of the group. ``on_failed`` is called if a checkpoint cannot be flushed to the local
+        disk. ``is_app_waiting`` returns whether the application has outstanding requests. ``on_required_updated`` is
+        called after the required replicas have been recomputed.
         """
         self.peers: dict[str, Peer] = {}
         self.missing: frozenset[str] = frozenset()
         """The required nodes that currently cannot acknowledge writes."""
-        self.checkpoints: CheckpointManager
-        self.id_generator: IdGenerator
+        self.checkpoints = CheckpointManager(
+            replica, nodes, random_bytes, stream.send, on_failed, self.update_required, self._retained_segments
+        )
+        self.id_generator = IdGenerator(0, bytes(4))
+        """A placeholder until :meth:`begin`."""
         self.now = 0.0
         self.async_senders: dict[str, AsyncSender] = {}
         """The senders for asynchronous replicas, by node. These replicas are not members of the in-sync set."""
-        self._remote_checkpoints = RemoteCheckpoints(self.async_senders, replica.log, stream)
         self._replica = replica
         self._in_sync_set = in_sync_set
         self._stream = stream
         self._pending = pending
         self.limits = limits
+        self._random_bytes = random_bytes
         self._on_event = on_event
         self._is_app_waiting = is_app_waiting
         self._on_required_updated = on_required_updated
@@ -98,6 +104,11 @@ class ReplicaSet:
         """The reason why each replica was dropped, until it receives changes again."""
         self._mismatches: dict[str, dict[IntentRecord, None]] = {}
         """The mismatches that verifications have found, by node. Only a resync clears them; a checkpoint does not."""
+
+    def begin(self) -> None:
+        """Start the object IDs and the checkpoints, once this node has become the primary."""
+        self.id_generator = IdGenerator(self._in_sync_set.start_generation, self._random_bytes(4))
+        self.checkpoints.begin()
 
     # ---- connections
 
@@ -206,7 +217,7 @@ class ReplicaSet:
                 if peer.state == PeerState.FINALIZING and name == peer.final_checkpoint:
                     peer.state = PeerState.READY
                     self._mismatches.pop(peer.node, None)
-                    self._remote_checkpoints.name(peer)
+                    self._send_retained_names(peer)
                     self.reconcile_membership()
             case messages.ApplyFailed():
                 self._on_apply_failed(peer, message)
@@ -360,7 +371,7 @@ class ReplicaSet:
         """Make a resynced replica required, and send it the final checkpoint that it has to acknowledge."""
         self._stream.located.clear()
         peer.required_from, peer.state = self._stream.number + 1, PeerState.FINALIZING
-        self._remote_checkpoints.send_segments(peer)
+        self._send_retained_segments(peer)
         self.update_required()
         peer.final_checkpoint = self.checkpoint(peer)
 
@@ -405,14 +416,44 @@ class ReplicaSet:
         if not self.checkpoints.is_syncing:
             self.checkpoint()
 
-    def retained_segments(self) -> frozenset[bytes]:
-        """Return the names of the log segments that asynchronous replicas still need."""
-        return self._remote_checkpoints.retained_segments()
-
     def is_durable(self, name: bytes) -> bool:
         """Return whether the named checkpoint is durable on all in-sync replicas."""
         nodes = {self._replica.node, *self._in_sync_set.needed()}
         return not self._pending.blocked and all(self.checkpoints.is_durable_on(node, name) for node in nodes)
+
+    # ---- checkpoints of asynchronous replicas
+
+    def _retained_segments(self) -> frozenset[bytes]:
+        """Return the names of the log segments that asynchronous replicas still need.
+
+        Every in-sync replica needs these segments, because any of them can become the next primary and must then resume
+        incremental replication.
+        """
+        return frozenset(
+            checkpoint.name for sender in self.async_senders.values() for checkpoint in sender.possible_checkpoints()
+        )
+
+    def _remote_checkpoints(self) -> list[Checkpoint]:
+        """Return the checkpoints of asynchronous replicas that are durable in the local log."""
+        local_names = {checkpoint.name for checkpoint in self._replica.log.durable_checkpoints()}
+        return [
+            checkpoint
+            for sender in self.async_senders.values()
+            for checkpoint in sender.possible_checkpoints()
+            if checkpoint.name in local_names
+        ]
+
+    def _send_retained_segments(self, peer: Peer) -> None:
+        """Send the retained log segments to a replica whose resync is about to finish."""
+        for checkpoint in self._remote_checkpoints():
+            self._stream.send_to(peer, messages.OpenSegment(checkpoint))
+            for records in messages.chunk_records(tuple(self._replica.log.records_since(checkpoint.name))):
+                self._stream.send_to(peer, records)
+
+    def _send_retained_names(self, peer: Peer) -> None:
+        """Send the names of the retained segments to a resynced replica, which then marks them as durable."""
+        if checkpoints := self._remote_checkpoints():
+            self._stream.send_to(peer, messages.SegmentsDurable(tuple(checkpoint.name for checkpoint in checkpoints)))
 
     # ---- in-sync set
 
