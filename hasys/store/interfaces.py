@@ -5,7 +5,7 @@ They expose nothing of Raft except the leadership proof that a grant needs (see 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -27,6 +27,30 @@ class StateMachine(Protocol):
 
     def restore(self, index: int, data: bytes) -> None:
         """Replace the state with a snapshot that was taken after entry ``index``."""
+
+
+@dataclass(frozen=True, slots=True)
+class EngineCallbacks:
+    """The calls from an engine to the other components of its process. The defaults suit an engine without them."""
+
+    on_write_latency: Callable[[float], None] = lambda seconds: None
+    """Called with the duration of each write in seconds."""
+    get_path_faults: Callable[[], Mapping[str, Sequence[str]]] = dict
+    """Returns, for each member, the network faults that were detected outside the engine."""
+    get_report: Callable[[], bytes] = bytes
+    """Returns the report that other components of this process send to the leader with each heartbeat response."""
+    is_low_priority: Callable[[], bool] = lambda: False
+    """Returns whether other members should lead in preference to this one."""
+    has_successor: Callable[[], bool] = lambda: False
+    """Returns whether the log names a successor at another site. Only Raft uses it: an etcd cluster has one site."""
+    is_leader_stranded: Callable[[str, Set[str]], bool] = lambda leader, unreachable: False
+    """Returns whether the leader has a failed link, unlike this member, and has no other member on its side.
+
+    Only the etcd engine uses it.
+    """
+
+
+NO_CALLBACKS = EngineCallbacks()
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,6 +30,7 @@ from hasys.model.log_format import log_to_stderr
 from hasys.model.timing import Timing, format_seconds
 from hasys.store import bootstrap
 from hasys.store.etcd.engine import EtcdEngine
+from hasys.store.interfaces import EngineCallbacks
 from hasys.store.leader.assignments import AssignmentCache
 from hasys.store.leader.controllers import Controllers
 from hasys.store.leader.lease_server import LeaseServer
@@ -69,7 +70,7 @@ class Store:
         self.config = config
         self.machine = ClusterStateMachine()
         self._timing, _ = bootstrap.current_timing(config, self.machine)
-        self.engine = _create_engine(config, self._timing, self.machine)
+        self.engine = _create_engine(config, self._timing, self.machine, self._engine_callbacks())
         self.assigned = AssignmentCache(self.machine, self._watchdog_timeout, self.engine.awaited_remote_members)
         self.leases = LeaseServer(config, self.engine, self.assigned, self._timing)
         self._clock = asyncio.get_running_loop().time
@@ -77,14 +78,6 @@ class Store:
         self.controllers = Controllers(config, self.machine, self.engine, self.leases, metrics.get)
         self.status = StatusBuilder(
             config, self.machine, self.engine, self.leases, self.assigned, self.controllers, self._clock, metrics
-        )
-        self.engine.on_write_latency = self.status.commits.record
-        reachability = self.leases.probes
-        self.engine.has_successor = lambda: bool(self.machine.successor)
-        self.engine.get_report = lambda: reachability.encode_reports(self._clock())
-        self.engine.is_low_priority = lambda: (
-            config.me.site != self.machine.primary_site
-            or (not config.me.runs_groups and reachability.is_isolated(self._clock()))
         )
         self.hub = WatchHub(self.machine)
         self.directory = MemberDirectory(config, self.machine, self.engine)
@@ -94,11 +87,11 @@ class Store:
         )  # fmt: skip
         self.controllers.set_authorizer(self.api.denial_reason)
         self.leadership = ReachabilityMonitor(
-            config.name, self.engine, reachability, lambda: self.directory.members, may_transfer=not config.policy,
+            config.name, self.engine, self.leases.probes, lambda: self.directory.members,
+            may_transfer=not config.policy,
             get_serving=lambda: {group.node for group in self.assigned().groups.values()},
             get_primary_site=lambda: self.machine.primary_site,
         )  # fmt: skip
-        self.engine.get_path_faults = lambda: self.leadership.faults
         self.status.get_lost_paths = lambda node: self.leadership.lost_paths.from_node(node)
         self.directory.subscribe(self._on_members_change)
         self.engine.on_change(self.assigned.check_awaited_members)
@@ -128,6 +121,24 @@ class Store:
         await asyncio.Event().wait()
 
     # ------------------------------------------------------------ notifications between components
+    def _engine_callbacks(self) -> EngineCallbacks:
+        """Return the engine's callbacks.
+
+        They use components that are created after the engine, so no constructor may make the engine call them.
+        """
+        config, machine = self.config, self.machine
+        return EngineCallbacks(
+            on_write_latency=lambda seconds: self.status.commits.record(seconds),
+            get_path_faults=lambda: self.leadership.faults,
+            get_report=lambda: self.leases.probes.encode_reports(self._clock()),
+            is_low_priority=lambda: (
+                config.me.site != machine.primary_site
+                or (not config.me.runs_groups and self.leases.probes.is_isolated(self._clock()))
+            ),
+            has_successor=lambda: bool(machine.successor),
+            is_leader_stranded=lambda leader, unreachable: is_stranded(machine, leader, config.name, unreachable),
+        )
+
     def _on_lease_change(self) -> None:
         self._update_watchdogs()
         self.controllers.wake()
@@ -185,13 +196,20 @@ class Store:
             self.assigned.invalidate()
 
 
-def _create_engine(config: NodeConfig, timing: Timing, machine: ClusterStateMachine) -> RaftEngine | EtcdEngine:
+def _create_engine(
+    config: NodeConfig, timing: Timing, machine: ClusterStateMachine, callbacks: EngineCallbacks
+) -> RaftEngine | EtcdEngine:
     """Create the consensus engine that node.yaml selects."""
     if config.etcd is not None:
-        engine = EtcdEngine(config, timing, machine)
-        engine.is_leader_stranded = lambda leader, unreachable: is_stranded(machine, leader, config.name, unreachable)
-        return engine
-    return RaftEngine(config, timing, machine, data_dir=config.data_dir, prepare=generations.run_pending_transition)
+        return EtcdEngine(config, timing, machine, callbacks=callbacks)
+    return RaftEngine(
+        config,
+        timing,
+        machine,
+        data_dir=config.data_dir,
+        prepare=generations.run_pending_transition,
+        callbacks=callbacks,
+    )
 
 
 async def serve(config: NodeConfig, stop: asyncio.Event) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
-from collections.abc import Callable, Mapping, Sequence, Set
+from collections.abc import Callable
 from contextlib import suppress
 
 from hasys.config import Member, NodeConfig
@@ -32,7 +32,14 @@ from hasys.store.etcd.membership import EtcdMembership
 from hasys.store.etcd.peer_monitor import PeerMonitor, quorum_critical_members, server_errors
 from hasys.store.etcd.retired_log import retire_local_log
 from hasys.store.etcd.v3 import rpc_pb2 as pb
-from hasys.store.interfaces import ApplyResult, EngineStatus, LeadershipProof, StateMachine
+from hasys.store.interfaces import (
+    NO_CALLBACKS,
+    ApplyResult,
+    EngineCallbacks,
+    EngineStatus,
+    LeadershipProof,
+    StateMachine,
+)
 from hasys.store.leader.reachability import merge_faults
 from hasys.store.log.listeners import Listeners
 from hasys.store.log.membership import Membership
@@ -47,16 +54,20 @@ class EtcdEngine:
     Use it in one event loop only. :meth:`run` serves until it is cancelled.
     """
 
-    def __init__(self, config: NodeConfig, timing: Timing, machine: StateMachine) -> None:
+    def __init__(
+        self, config: NodeConfig, timing: Timing, machine: StateMachine, *, callbacks: EngineCallbacks = NO_CALLBACKS
+    ) -> None:
         assert config.etcd is not None, "node.yaml names an etcd"
         settings, self.name, self._config, self._machine = config.etcd, config.name, config, machine
         self._etcd = EtcdClient(settings.servers, TlsFiles(settings.ca, settings.certificate, settings.key))
         self._keys = KeyLayout(settings.space)
         self._election = Election(config.name, timing, lambda: secrets.token_hex(8))
-        callbacks = LogCallbacks(
+        self._election.is_low_priority = callbacks.is_low_priority
+        self._callbacks = callbacks
+        log_callbacks = LogCallbacks(
             lambda name, results: self._appender.on_applied(name, results), self._on_members_key, self._on_log_progress
         )
-        self._log = EtcdLog(self._etcd, self._keys, machine, self._election, callbacks)
+        self._log = EtcdLog(self._etcd, self._keys, machine, self._election, log_callbacks)
         self.replay = self._log.replay
         self._appender: Appender = Appender(self._log, self._election)
         self._proposed = asyncio.Event()
@@ -73,21 +84,11 @@ class EtcdEngine:
         self._keys_deleted = False
         self._progress = asyncio.Event()
         """Set and then replaced whenever an entry is applied or the leader changes."""
-        self.on_write_latency: Callable[[float], None] = lambda seconds: None
-        """Called with the duration of each write in seconds."""
-        self.get_path_faults: Callable[[], Mapping[str, Sequence[str]]] = dict
-        """Returns, for each member, the network faults that were detected outside the engine."""
-        self.get_report: Callable[[], bytes] = lambda: b""
-        """Returns the report that other components of this process send to the leader."""
-        self.has_successor: Callable[[], bool] = lambda: False
-        """Always false, because a cluster that uses etcd has only one site."""
-        self._peers = PeerMonitor(config, lambda: self.get_report(), self._on_change)
+        self._peers = PeerMonitor(config, callbacks.get_report, self._on_change)
         self.membership = EtcdMembership(config.name, config.stores)
         self._on_members: Listeners[[]] = Listeners()
         self._election.is_unreachable = lambda name: name not in self.live_voters()
         self._election.is_partitioned = self._is_leader_partitioned
-        self.is_leader_stranded: Callable[[str, Set[str]], bool] = lambda leader, unreachable: False
-        """Returns whether the leader has a failed link, unlike this member, and has no other member on its side."""
 
     # ------------------------------------------------------------ engine interface
     async def run(self) -> None:
@@ -108,7 +109,7 @@ class EtcdEngine:
     async def propose(self, command: bytes, *, timeout: float) -> ApplyResult:
         started = asyncio.get_running_loop().time()
         applied = await self._proposals.propose(command, timeout)
-        self.on_write_latency(asyncio.get_running_loop().time() - started)
+        self._callbacks.on_write_latency(asyncio.get_running_loop().time() - started)
         return applied
 
     async def _append_loop(self, tasks: asyncio.TaskGroup) -> None:
@@ -153,7 +154,7 @@ class EtcdEngine:
         election, now = self._election, asyncio.get_running_loop().time()
         has_leader, peers = election.has_leader(now), self._peers
         is_leader = election.is_leader and has_leader
-        transport, faults = peers.transport, self.get_path_faults()
+        transport, faults = peers.transport, self._callbacks.get_path_faults()
         unreachable = transport.unreachable_addresses() if transport is not None else {}
         return EngineStatus(
             role="Leader" if is_leader else "Follower",
@@ -274,15 +275,6 @@ class EtcdEngine:
             self._on_members()
 
     # ------------------------------------------------------------ methods outside the engine interface
-    @property
-    def is_low_priority(self) -> Callable[[], bool]:
-        """The predicate that returns whether other members should lead in preference to this one."""
-        return self._election.is_low_priority
-
-    @is_low_priority.setter
-    def is_low_priority(self, predicate: Callable[[], bool]) -> None:
-        self._election.is_low_priority = predicate
-
     def set_timing(self, timing: Timing) -> None:
         self._election.set_timing(asyncio.get_running_loop().time(), timing)
         self._election_wakeup.set()
@@ -340,7 +332,7 @@ class EtcdEngine:
         all_members = {member.name for member in self.membership.current.members}
         if not partition or self._election.is_low_priority():
             return False
-        return 2 * len(partition) > len(all_members) or self.is_leader_stranded(
+        return 2 * len(partition) > len(all_members) or self._callbacks.is_leader_stranded(
             leader, all_members - partition - {leader}
         )
 

@@ -18,7 +18,14 @@ from typing import TypeVar
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import Refused, Unavailable, Unknown
 from hasys.model.timing import Timing, format_seconds
-from hasys.store.interfaces import ApplyResult, EngineStatus, LeadershipProof, StateMachine
+from hasys.store.interfaces import (
+    NO_CALLBACKS,
+    ApplyResult,
+    EngineCallbacks,
+    EngineStatus,
+    LeadershipProof,
+    StateMachine,
+)
 from hasys.store.leader.reachability import merge_faults
 from hasys.store.log.connections import TlsContexts
 from hasys.store.log.files import LogDirectory
@@ -52,6 +59,7 @@ class RaftEngine:
         *,
         data_dir: Path,
         prepare: Callable[[LogDirectory], StartupInfo] = lambda directory: StartupInfo(),
+        callbacks: EngineCallbacks = NO_CALLBACKS,
     ) -> None:
         """``prepare`` runs on the locked data directory before the journal is read."""
         if not config.me.has_store:
@@ -62,14 +70,11 @@ class RaftEngine:
         self._data_dir = data_dir
         self._takeover_check = TakeoverCheck(config.takeover_check_file)
         self._prepare = prepare
+        self._callbacks = callbacks
         self._core: RaftCore | None = None
         self._transport: Transport | None = None
         self._disk_thread = concurrent.futures.ThreadPoolExecutor(1, thread_name_prefix="journal")
         self._proposals = ProposalQueue(self._schedule_advance)
-        self.on_write_latency: Callable[[float], None] = lambda seconds: None
-        """Called with the duration of each write in seconds."""
-        self.get_path_faults: Callable[[], Mapping[str, Sequence[str]]] = dict
-        """Returns, for each member, the network faults that were detected outside the engine."""
         self._advance_scheduled = False
         self._cached_proof: tuple[LeadershipProof | None, ...] = ()
         """The leadership proof as of the last event. An empty tuple means that it must be recomputed."""
@@ -83,15 +88,6 @@ class RaftEngine:
         self._missing_voters: tuple[str, ...] = ()
         self._members: Membership | None = None
         self._on_members: Listeners[[]] = Listeners()
-        self.get_report: Callable[[], bytes] = lambda: b""
-        """Returns the report that other components of this process send to the leader with each heartbeat response."""
-        self.is_low_priority: Callable[[], bool] = lambda: False
-        self.has_successor: Callable[[], bool] = lambda: False
-        """Two predicates that the owner sets.
-
-        ``is_low_priority`` returns whether other members should lead in preference to this one. ``has_successor``
-        returns whether the log names a successor at another site.
-        """
 
     # ------------------------------------------------------------ engine interface
     async def run(self) -> None:
@@ -117,7 +113,7 @@ class RaftEngine:
     async def propose(self, command: bytes, *, timeout: float) -> ApplyResult:
         started = asyncio.get_running_loop().time()
         applied = await self._proposals.propose(command, timeout)
-        self.on_write_latency(asyncio.get_running_loop().time() - started)
+        self._callbacks.on_write_latency(asyncio.get_running_loop().time() - started)
         return applied
 
     async def confirm_leadership(self, *, timeout: float) -> None:
@@ -148,7 +144,7 @@ class RaftEngine:
         if core is None or transport is None:
             voters = core.voters if core is not None else tuple(v.name for v in self._config.voters)
             return EngineStatus("Follower", None, 0, 0, 0, voters, (), quorum=False, message="starting")
-        return build_status(core, transport, self.get_path_faults(), asyncio.get_running_loop().time())
+        return build_status(core, transport, self._callbacks.get_path_faults(), asyncio.get_running_loop().time())
 
     def awaited_remote_members(self) -> tuple[str, ...]:
         """Return ``EngineStatus.awaited_remote`` without building the whole status."""
@@ -304,9 +300,9 @@ class RaftEngine:
                 on_other_generation=self._on_other_generation,
             ),
         )
-        core.get_report = lambda: pb.Sight(reached=transport.writable_peers(), told=self.get_report())
-        core.elections.is_low_priority = lambda: self.is_low_priority()
-        core.competitors.has_successor = lambda: self.has_successor()
+        core.get_report = lambda: pb.Sight(reached=transport.writable_peers(), told=self._callbacks.get_report())
+        core.elections.is_low_priority = self._callbacks.is_low_priority
+        core.competitors.has_successor = self._callbacks.has_successor
         self._core, self._transport, self._members, self._cached_proof = core, transport, None, ()
         self._sync_peers(core, transport)
         check_task = loop.create_task(self._takeover_check.run(lambda: core.competitors.check_age))
