@@ -30,6 +30,7 @@ from hasys.guard.state import GuardState
 from hasys.guard.state_file import PersistentState, StoredPlan
 from hasys.guard.store_probe import StoreProber
 from hasys.guard.two_node_takeover import TwoNodeTakeover
+from hasys.guard.watchdog import WatchdogCallbacks
 from hasys.lease import effects as lease
 from hasys.lease.arbiter_locks import ArbiterLocks
 from hasys.lease.connectivity_probe import MAGIC, ProbeReply
@@ -83,9 +84,6 @@ class Guard:
         self._timer: Timer | None = None
         self._clone_detector: CloneDetector | None = None
         self._last_datagram, self._node_problem = b"", ""
-        deps.watchdog.is_holding = lambda: bool(self.persistent.held)
-        deps.watchdog.is_fencing = lambda: bool(self.fences.jobs)
-        deps.watchdog.on_lost = lambda reason: self.apply(holder.give_up_all(reason))
 
     @property
     def persistent(self) -> PersistentState:
@@ -108,7 +106,13 @@ class Guard:
             if not stored.permitted:
                 plan = stored.plan
                 self.apply(self.deps.holder.register_plan(plan.group, plan.epoch, plan.version, self.now())[1])
-        self.deps.watchdog.start()
+        self.deps.watchdog.start(
+            WatchdogCallbacks(
+                is_holding=lambda: bool(self.persistent.held),
+                is_fencing=lambda: bool(self.fences.jobs),
+                on_lost=lambda reason: self.apply(self.deps.holder.give_up_all(reason)),
+            )
+        )
         self.tick()
         self._reconcile()
         self._ping_agent()

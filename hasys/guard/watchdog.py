@@ -22,6 +22,7 @@ import struct
 import subprocess
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.config import WatchdogConfig
@@ -133,12 +134,20 @@ def read_sysfs_value(device: Path, attribute: str) -> int:
     return int(value) if value.isdecimal() else 0
 
 
-class WatchdogManager:
-    """Arms and pets the watchdog, and reports its state.
+@dataclass(frozen=True, slots=True)
+class WatchdogCallbacks:
+    """The calls from the watchdog to the guard."""
 
-    ``is_holding`` returns whether anything of a group may exist on this node, and ``is_fencing`` whether a fence is
-    running.
-    """
+    is_holding: Callable[[], bool] = lambda: False
+    """Returns whether anything of a group may exist on this node."""
+    is_fencing: Callable[[], bool] = lambda: False
+    """Returns whether a fence is running."""
+    on_lost: Callable[[str], None] = lambda reason: None
+    """Called when the watchdog is required but unavailable, so that nothing may be held."""
+
+
+class WatchdogManager:
+    """Arms and pets the watchdog, and reports its state."""
 
     def __init__(
         self,
@@ -149,10 +158,8 @@ class WatchdogManager:
         inherited_fd: int | None = None,
     ) -> None:
         """``max_lag`` is half a lease, in seconds. ``inherited_fd`` is the open descriptor of the previous guard."""
-        self.is_holding: Callable[[], bool] = lambda: False
-        self.is_fencing: Callable[[], bool] = lambda: False
-        self.on_lost: Callable[[str], None] = lambda reason: None
-        """Called when the watchdog is required but unavailable, so that nothing may be held."""
+        self._callbacks = WatchdogCallbacks()
+        """A placeholder until :meth:`start`. No device is open before then."""
         self.skipped_pets = 0
         """The number of pets that were skipped because the guard woke too late."""
         self._settings, self._loop, self._max_lag, self._open, self._inherited_fd = (
@@ -190,8 +197,9 @@ class WatchdogManager:
             return ""
         return f"watchdog required: {self.error}"
 
-    def start(self) -> None:
+    def start(self, callbacks: WatchdogCallbacks) -> None:
         """Arm the watchdog or adopt it from the previous guard, and start the timer."""
+        self._callbacks = callbacks
         if self._settings.mode != "off":
             self._tick()
         elif self._inherited_fd is not None:
@@ -200,7 +208,7 @@ class WatchdogManager:
 
     def on_grant(self) -> None:
         """Pet the watchdog after a fresh grant that covers every held group."""
-        if not self.is_fencing():
+        if not self._callbacks.is_fencing():
             self._pet()
 
     def stop(self) -> str:
@@ -208,7 +216,7 @@ class WatchdogManager:
         device, self._device = self._device, None
         if device is None:
             return ""
-        if self.is_holding() or self.is_fencing():
+        if self._callbacks.is_holding() or self._callbacks.is_fencing():
             return (
                 "the watchdog stays armed, for something is held: it resets this machine within "
                 f"{device.timeout:g} s unless another guard goes on"
@@ -222,7 +230,7 @@ class WatchdogManager:
     def _tick(self) -> None:
         if self._device is None:
             self._arm()
-        if not self.is_holding() and not self.is_fencing():
+        if not self._callbacks.is_holding() and not self._callbacks.is_fencing():
             self._pet()
         delay = IDLE_PET_SECONDS if self._device is not None else ARM_RETRY_SECONDS
         self._loop.call_at(self._loop.now() + delay, self._tick)
@@ -230,7 +238,9 @@ class WatchdogManager:
     def _arm(self) -> None:
         name, inherited_fd, self._inherited_fd = self._settings.device, self._inherited_fd, None
         try:
-            device = self._open(self._settings, inherited_fd, held=self.is_holding() or self.is_fencing())
+            device = self._open(
+                self._settings, inherited_fd, held=self._callbacks.is_holding() or self._callbacks.is_fencing()
+            )
         except OSError as e:
             hint = ": another program has it, 'hasys doctor' names it" if e.errno == errno.EBUSY else ""
             self._mark_unavailable(f"{name}: {e.strerror or e}{hint}")
@@ -262,4 +272,4 @@ class WatchdogManager:
     def _mark_unavailable(self, reason: str) -> None:
         self.error = reason
         if self.refusal:
-            self.on_lost(self.refusal)
+            self._callbacks.on_lost(self.refusal)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from hasys.config import WatchdogConfig
 from hasys.guard.event_loop import EventLoop
-from hasys.guard.watchdog import WatchdogManager
+from hasys.guard.watchdog import WatchdogCallbacks, WatchdogManager
 from hasys.linux.sd_notify import READY, Notifier, inherited_fds
 from hasys.node.supervisor import RoleSpec, Supervisor, SupervisorConfig
 
@@ -27,8 +27,7 @@ def run_guard(directory: Path) -> None:
     keeper = WatchdogManager(
         WatchdogConfig("required", timeout=WATCHDOG_SECONDS), loop, 1.0, inherited_fd=inherited_fds().get("watchdog")
     )
-    keeper.is_holding = lambda: True
-    keeper.start()
+    keeper.start(WatchdogCallbacks(is_holding=lambda: True))
     Notifier.from_environment().send(READY, watchdog=keeper.descriptor)
     with (directory / "deaths").open("a") as file:
         file.write("x" if keeper.timeout else "-")
