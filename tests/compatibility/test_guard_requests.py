@@ -1,0 +1,60 @@
+"""Check that the requests to the guard are the same bytes as in commit 72836f7e.
+
+During an upgrade, an agent talks to a guard of another version. Never regenerate ``tests/data/guard/requests.jsonl``:
+add a line for a new request or field.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import get_args
+
+from hasys.guard import json_fields, protocol
+from hasys.guard.plan_entries import Address, AddressEntry, CgroupEntry, FuseEntry, MountEntry, RelayEntry, SharedEntry
+from hasys.model.networks import FaultLevel, InterfaceFault
+
+GOLDEN = (Path(__file__).parents[1] / "data" / "guard" / "requests.jsonl").read_bytes().splitlines(keepends=True)
+FAULT = InterfaceFault("eth0", FaultLevel.SILENT, "interface eth0 is silent", ("n2",), True)
+ENTRIES = (
+    AddressEntry("eth0", "192.0.2.10", "ip"),
+    CgroupEntry("/sys/fs/cgroup/hasys/web", "app"),
+    MountEntry("/dev/sdb", "/srv/web", "disk", "8:16", 2),
+    FuseEntry("/srv/files", "files"),
+    SharedEntry("eth0", "192.0.2.11", "farm", 6, True, True),
+    RelayEntry("eth0", "192.0.2.12", "relay", True),
+)
+REQUESTS: list[protocol.Request] = [
+    protocol.Hello(7, "/hasys/agent"),
+    protocol.Hello(7, "/hasys/agent", (FAULT,)),
+    protocol.Gate((Address("eth0", "192.0.2.10"),)),
+    protocol.Stores((protocol.StoreEndpoint("n1", ("192.0.2.1", "198.51.100.1"), 7413),), 17),
+    protocol.Plan("web", 3, 41, ENTRIES, 2.5),
+    protocol.Networks((FAULT,)),
+    protocol.Standby({"web": protocol.StandbyGroup(4, 1.5)}),
+    protocol.Permit("web", 3),
+    protocol.Release("web", 3),
+    protocol.Status(),
+    protocol.Alive(),
+    protocol.Swear("web", 5, "root: n2 is off"),
+    protocol.Forswear("web", "root: n2 is back"),
+    protocol.Told(8),
+    protocol.Noted(9),
+    protocol.Serving("web", 3, True),
+    protocol.GoesAlone("web", True),
+]
+"""The request on each line of the golden file. Its ID is the line number."""
+
+
+def test_every_request_has_a_golden_line() -> None:
+    assert {type(request) for request in REQUESTS} == set(get_args(protocol.Request))
+
+
+def test_requests_encode_to_golden_lines() -> None:
+    encoded = [
+        json_fields.encode({"id": id, **protocol.request_to_json(request)}) for id, request in enumerate(REQUESTS, 1)
+    ]
+    assert encoded == GOLDEN
+
+
+def test_golden_lines_parse_to_requests() -> None:
+    assert [protocol.parse_request(line) for line in GOLDEN] == list(enumerate(REQUESTS, 1))
