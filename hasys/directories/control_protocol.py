@@ -3,7 +3,7 @@
 The worker listens. The agent connects and sends :class:`Settings` first. If the agent dies, the worker keeps serving
 and the next agent reconnects. The worker uses only the newest connection.
 
-The names of the message classes and of their fields are the wire format, and must not change.
+The field names and each class's ``WIRE_NAME``, or else its own name, are the wire format and must not change.
 """
 
 from __future__ import annotations
@@ -105,6 +105,8 @@ class Write:
     A worker does this only once. :class:`State` reports when the directories are mounted.
     """
 
+    WIRE_NAME = "Write"
+
     copies: CopySet
     """The in-sync set according to the store."""
     epoch: int
@@ -128,6 +130,8 @@ class Answer:
     The other fields correspond to those of :class:`hasys.directories.protocol.environment.StoreResponse`.
     """
 
+    WIRE_NAME = "Answer"
+
     number: int
     copies: CopySet | None = None
     refused: str = ""
@@ -141,6 +145,8 @@ class End:
     A primary whose directory is still in use reports that instead.
     """
 
+    WIRE_NAME = "End"
+
     to: str = ""
     """The node at another site to which the group moves. Its replica gets a final batch and is then in sync."""
 
@@ -148,6 +154,8 @@ class End:
 @dataclass(frozen=True, slots=True)
 class Compare:
     """Tells the primary to verify all other in-sync replicas now."""
+
+    WIRE_NAME = "Compare"
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,12 +166,16 @@ class Hold:
     text of ``GoesOn`` says why.
     """
 
+    WIRE_NAME = "Hold"
+
     seconds: float
 
 
 @dataclass(frozen=True, slots=True)
 class GoOn:
     """Ends a :class:`Hold`."""
+
+    WIRE_NAME = "GoOn"
 
 
 # ---- from the worker
@@ -184,6 +196,8 @@ class Role(StrEnum):
 @dataclass(frozen=True, slots=True)
 class Standing:
     """The status of another node's replica, as the primary sees it."""
+
+    WIRE_NAME = "Standing"
 
     in_step: bool = False
     since: float = 0.0
@@ -237,6 +251,8 @@ class State:
 @dataclass(frozen=True, slots=True)
 class Ask:
     """The primary's request to the store to change this generation of the in-sync set."""
+
+    WIRE_NAME = "Ask"
 
     number: int
     change: Change

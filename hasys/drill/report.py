@@ -1,6 +1,6 @@
 """The messages that drill processes send to the agent, as one JSON object per line.
 
-The names of the message classes and their fields are part of that format.
+The field names and each class's ``WIRE_NAME``, or else its own name, are part of that format.
 """
 
 from __future__ import annotations
@@ -45,12 +45,16 @@ class Cloned:
 class Trouble:
     """The process has failed. ``text`` is a one-line error message for the user."""
 
+    WIRE_NAME = "Trouble"
+
     text: str
 
 
 @dataclass(frozen=True, slots=True)
 class Over:
     """The drill has finished, and all steps have been reported."""
+
+    WIRE_NAME = "Over"
 
     took: float
     """The seconds from the first step until the result of the last monitor."""

@@ -211,7 +211,7 @@ class GuardClient:
                 await self._send(id, request)
                 reply = await future
         except TimeoutError:
-            operation = type(request).__name__.lower()
+            operation = protocol.op_of(request)
             raise TimedOut(f"guard: no answer to {operation} within {self._timeout:g} s: is it stopped?") from None
         except ConnectionError:
             raise GuardUnavailable("guard: connection lost") from None

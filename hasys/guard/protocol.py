@@ -4,7 +4,7 @@ Both sides use this module, so each can read what the other writes. It does no I
 before it is parsed. Anything that is not exactly one of these requests is refused with a one-line error and has no
 effect.
 
-The lowercased name of a request class is its ``op`` on the wire, and its field names are the JSON keys.
+``_REQUEST_TYPES`` gives each request class its ``op`` on the wire. The field names of a class are the JSON keys.
 """
 
 from __future__ import annotations
@@ -215,6 +215,11 @@ def parse_request(line: bytes) -> tuple[int, Request]:
         raise BadMessage(str(e), id) from None
 
 
+def op_of(request: Request) -> str:
+    """Return the name of a request on the wire."""
+    return _OPS[type(request)]
+
+
 def request_to_json(request: Request) -> dict[str, Any]:
     """Return the JSON fields of a request, without its ID."""
     if isinstance(request, Plan):
@@ -228,7 +233,7 @@ def request_to_json(request: Request) -> dict[str, Any]:
         case Standby(groups):
             by = ((group, by.epoch, math.ceil(by.outlives * 1000)) for group, by in groups.items())
             values["groups"] = [{"group": g, "epoch": e, "outlives_ms": ms} for g, e, ms in by]
-    return {"op": type(request).__name__.lower(), **values}
+    return {"op": op_of(request), **values}
 
 
 def plan_to_json(plan: Plan) -> dict[str, Any]:
@@ -327,12 +332,25 @@ def _parse_fault(raw: Mapping[str, Any], where: str) -> InterfaceFault:
 
 
 _REQUEST_TYPES: Mapping[str, type[Request]] = {
-    kind.__name__.lower(): kind
-    for kind in (
-        Hello, Gate, Stores, Plan, Networks, Standby, Permit, Release, Status, Alive, Swear, Forswear, Told, Noted,
-        Serving, GoesAlone,
-    )
-}  # fmt: skip
+    "hello": Hello,
+    "gate": Gate,
+    "stores": Stores,
+    "plan": Plan,
+    "networks": Networks,
+    "standby": Standby,
+    "permit": Permit,
+    "release": Release,
+    "status": Status,
+    "alive": Alive,
+    "swear": Swear,
+    "forswear": Forswear,
+    "told": Told,
+    "noted": Noted,
+    "serving": Serving,
+    "goesalone": GoesAlone,
+}
+"""The request class for each ``op``. The keys are the wire format and must not change."""
+_OPS = {kind: op for op, kind in _REQUEST_TYPES.items()}
 _FIELD_PARSERS: Mapping[str, Callable[[Mapping[str, Any], str], Any]] = {
     "group": json_fields.get_name, "epoch": json_fields.get_number, "serial": json_fields.get_number,
     "cause": json_fields.get_text, "pid": json_fields.get_number,

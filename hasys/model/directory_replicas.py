@@ -116,6 +116,8 @@ class CopySet:
 class Notes:
     """The metadata of a replica, stored on the replica's own file system. Without metadata there is no replica."""
 
+    WIRE_NAME = "Notes"
+
     identity: str = ""
     """The identity of the directories that are replicated."""
     copies: CopySet = field(default_factory=CopySet)

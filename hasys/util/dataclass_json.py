@@ -1,7 +1,7 @@
 """Serialize dataclasses as JSON, and parse them with type checks that name the offending field.
 
 A missing field gets its default and an unknown field is ignored, so the two ends may run different versions. The names
-of classes and fields are part of the format.
+of fields are part of the format. So is the name of a class, unless the class sets ``WIRE_NAME``.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 from hasys.model.errors import HasysError
 
 _TYPE_KEY = "is"
-"""The key that holds the class name, which selects one of several dataclasses."""
+"""The key that holds the wire name of the class, which selects one of several dataclasses."""
 
 
 class DecodeError(HasysError):
@@ -37,9 +37,13 @@ def decode(hint: Any, line: bytes | bytearray | memoryview) -> Any:
     return _decode_value(hint, raw, "")
 
 
+def _wire_name(cls: Any) -> str:
+    return str(getattr(cls, "WIRE_NAME", cls.__name__))
+
+
 def _to_json(value: Any) -> Any:
     if is_dataclass(value) and not isinstance(value, type):
-        return {_TYPE_KEY: type(value).__name__, **{f.name: _to_json(getattr(value, f.name)) for f in fields(value)}}
+        return {_TYPE_KEY: _wire_name(type(value)), **{f.name: _to_json(getattr(value, f.name)) for f in fields(value)}}
     if isinstance(value, Mapping):
         return {key: _to_json(item) for key, item in value.items()}
     if isinstance(value, tuple | list):
@@ -76,9 +80,7 @@ def _decode_union(hints: tuple[Any, ...], raw: Any, path: str) -> Any:
         return None
     type_name = raw.get(_TYPE_KEY) if isinstance(raw, dict) else None
     candidates = [
-        hint
-        for hint in hints
-        if hint is not NoneType and (not is_dataclass(hint) or getattr(hint, "__name__", "") == type_name)
+        hint for hint in hints if hint is not NoneType and (not is_dataclass(hint) or _wire_name(hint) == type_name)
     ]
     if not candidates:
         raise DecodeError(f"{path or 'the line'}: {ascii(type_name)[:80]} is unknown")

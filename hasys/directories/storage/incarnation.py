@@ -33,7 +33,9 @@ _STATX_BTIME, _BTIME_OFFSET, _TIME = 0x800, 80, Struct("=qI")
 
 @dataclass(frozen=True, slots=True)
 class _Known:
-    """The contents of the state file. The class name and the field names are stored in it."""
+    """The contents of the state file. The field names are stored in it."""
+
+    WIRE_NAME = "_Known"
 
     name: str = ""
     """The name of the current incarnation, or empty if it has ended."""

@@ -43,8 +43,10 @@ _INCOMING_SPOOL = "round"
 class Known:
     """Records on the node's own disk that a replica exists, because an unmounted disk looks like an empty one.
 
-    The class name and the field names are stored in the file.
+    The field names are stored in the file.
     """
+
+    WIRE_NAME = "Known"
 
     path: str = ""
     """The directory that holds the replica metadata. Empty if an earlier version wrote the file."""
@@ -56,8 +58,10 @@ class Known:
 class AtSite:
     """Records on the node's own disk how far a replica lags. ``hasys site recover`` uses it to report the data loss.
 
-    The class name and the field names are stored in the file.
+    The field names are stored in the file.
     """
+
+    WIRE_NAME = "AtSite"
 
     until: int = 0
     """The time at which the primary had this replica's state, in seconds since the epoch, or 0 if it is unknown."""
