@@ -24,10 +24,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.drill import namespaces
-from hasys.drill.report import Cloned, Over, Trouble
+from hasys.drill.report import Cloned, Over, Trouble, send
 from hasys.linux import syscalls
 from hasys.model.errors import HasysError
-from hasys.util import dataclass_json
 
 MIN_FREE_FRACTION = 0.05
 """The drill is aborted if less than this fraction of the memory, or of a directory's disk, is free."""
@@ -50,10 +49,10 @@ def main() -> int:
     try:
         return {"clone": _clone, "play": _run_sandbox, "inside": _run_steps, "remove": _remove}[args.do](args)
     except (HasysError, OSError) as e:
-        _send(Trouble(_format_error(e)))
+        send(Trouble(_format_error(e)))
     except Exception as e:  # The agent shows the message, and the traceback goes to the log.
         traceback.print_exc()
-        _send(Trouble(f"internal error: {type(e).__name__}: {e}"))
+        send(Trouble(f"internal error: {type(e).__name__}: {e}"))
     return 1
 
 
@@ -65,7 +64,7 @@ def _clone(args: argparse.Namespace) -> int:
     sandbox.restrict_view(args.directories, args.folder)
     clones = [DirectoryClone(path, args.last.split(",") if args.last else ()) for path in args.directories]
     for _ in sys.stdin:
-        _send(Cloned(sum(clone.run_pass() for clone in clones)))
+        send(Cloned(sum(clone.run_pass() for clone in clones)))
     return 0
 
 
@@ -183,7 +182,7 @@ def _run_init(args: argparse.Namespace, objects_fd: int, request_fd: int, reply_
             continue
         status = os.waitstatus_to_exitcode(reaped[1])
     except (HasysError, OSError) as e:
-        _send(Trouble(_format_error(e)))
+        send(Trouble(_format_error(e)))
     finally:
         os._exit(status if status >= 0 else 1)
 
@@ -197,7 +196,7 @@ def _run_steps(args: argparse.Namespace) -> int:
     os.lseek(0, 0, os.SEEK_SET)
     with open(0, "rb", closefd=False) as file:
         listing = api_pb2.ListResponse.FromString(file.read())
-    _send(Over(anyio.run(run_drill, args.node, args.groups.split(","), listing.objects, args.systemd)))
+    send(Over(anyio.run(run_drill, args.node, args.groups.split(","), listing.objects, args.systemd)))
     return 0
 
 
@@ -205,11 +204,6 @@ def _format_error(error: HasysError | OSError) -> str:
     """Describe an error in one line."""
     prefix = f"{error.filename}: " if isinstance(error, OSError) and error.filename else ""
     return f"{prefix}{error.strerror}" if isinstance(error, OSError) and error.strerror else str(error)
-
-
-def _send(message: Cloned | Over | Trouble) -> None:
-    sys.stdout.buffer.write(dataclass_json.encode(message) + b"\n")
-    sys.stdout.buffer.flush()
 
 
 if __name__ == "__main__":

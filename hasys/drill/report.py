@@ -5,9 +5,12 @@ The field names and each class's ``WIRE_NAME``, or else its own name, are part o
 
 from __future__ import annotations
 
+import sys
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import TypeAlias
+
+from hasys.util import dataclass_json
 
 
 class Outcome(StrEnum):
@@ -61,3 +64,9 @@ class Over:
 
 
 DrillMessage: TypeAlias = Step | Cloned | Trouble | Over
+
+
+def send(message: DrillMessage) -> None:
+    """Send a message to the agent."""
+    sys.stdout.buffer.write(dataclass_json.encode(message) + b"\n")
+    sys.stdout.buffer.flush()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -14,7 +13,7 @@ from hasys.api.schema import kinds
 from hasys.api.schema.addresses import applies_to_node
 from hasys.api.schema.convert import seconds
 from hasys.api.schema.kinds import Resource, kind_name
-from hasys.drill.report import DrillMessage, Outcome, Step
+from hasys.drill.report import Outcome, Step, send
 from hasys.drill.systemd import SandboxSystemctl
 from hasys.linux import netlink
 from hasys.model.error_output import best_error_line
@@ -35,7 +34,6 @@ from hasys.resources.driver import DriverContext, ResourceCondition, ResourceIns
 from hasys.resources.runtime_records import RuntimeRecords
 from hasys.resources.spec_defaults import address_of
 from hasys.resources.systemd_unit.systemctl import Systemctl
-from hasys.util import dataclass_json
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
@@ -251,9 +249,3 @@ def _virtual_ips(resources: Mapping[str, Mapping[str, Resource]], node: str) -> 
 
 async def _always_permitted() -> None:
     """Permit every action immediately, because nothing in the sandbox is visible outside it."""
-
-
-def send(message: DrillMessage) -> None:
-    """Send a message to the agent."""
-    sys.stdout.buffer.write(dataclass_json.encode(message) + b"\n")
-    sys.stdout.buffer.flush()

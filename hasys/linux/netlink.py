@@ -39,7 +39,7 @@ _SOL_NETLINK, _GET_STRICT_CHK, _SO_ATTACH_FILTER = 270, 12, 26
 
 HEADER = struct.Struct("=IHHII")  # length, type, flags, sequence, port
 _IFADDR = struct.Struct("=BBBBI")  # family, prefix length, flags, scope, index
-_IFINFO = struct.Struct("=BxHiII")  # family, type, index, flags, change
+IFINFO = struct.Struct("=BxHiII")  # family, type, index, flags, change
 _CACHEINFO = struct.Struct("=IIII")  # preferred, valid (seconds), created, updated (1/100 s since boot)
 INFINITE_LIFETIME = 0xFFFFFFFF
 RECEIVE_BYTES = 256 * 1024
@@ -182,9 +182,9 @@ class RouteNetlink(Netlink):
 
     def links(self) -> list[Link]:
         links, masters = [], dict[int, int]()
-        for body in self.dump(RTM_GETLINK, _IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
-            _, hardware, index, flags, _ = _IFINFO.unpack_from(body)
-            attrs = dict(attributes(body[_IFINFO.size :]))
+        for body in self.dump(RTM_GETLINK, IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
+            _, hardware, index, flags, _ = IFINFO.unpack_from(body)
+            attrs = dict(attributes(body[IFINFO.size :]))
             name = attrs.get(IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace")
             mac, broadcast = attrs.get(IFLA_ADDRESS, b""), attrs.get(IFLA_BROADCAST, b"")
             up, carrier = bool(flags & IFF_UP), bool(flags & IFF_LOWER_UP)
@@ -240,7 +240,7 @@ def add_address_request(index: int, address: str, prefix: int, *, deprecated: bo
 
 def link_up_request(index: int) -> Request:
     """Return a request that sets an interface up."""
-    return Request(RTM_SETLINK, 0, _IFINFO.pack(socket.AF_UNSPEC, 0, index, IFF_UP, IFF_UP))
+    return Request(RTM_SETLINK, 0, IFINFO.pack(socket.AF_UNSPEC, 0, index, IFF_UP, IFF_UP))
 
 
 def delete_address_request(index: int, address: str, prefix: int) -> Request:
@@ -258,7 +258,7 @@ def promote_requests(interfaces: Iterable[int]) -> list[Request]:
     """
     setting = attribute(IPV4_DEVCONF_PROMOTE_SECONDARIES, struct.pack("=I", 1))
     spec = attribute(IFLA_AF_SPEC, attribute(socket.AF_INET, attribute(IFLA_INET_CONF, setting)))
-    headers = [_IFINFO.pack(socket.AF_UNSPEC, 0, index, 0, 0) for index in sorted({*interfaces})]
+    headers = [IFINFO.pack(socket.AF_UNSPEC, 0, index, 0, 0) for index in sorted({*interfaces})]
     return [Request(RTM_SETLINK, 0, header + spec) for header in headers]
 
 

@@ -10,7 +10,11 @@ _ECHO = struct.Struct("!BBHHHQ")
 def checksum(data: bytes) -> int:
     """Return the Internet checksum of the data (RFC 1071)."""
     data += bytes(len(data) % 2)
-    total: int = sum(struct.unpack(f"!{len(data) // 2}H", data))
+    return _complement(sum(struct.unpack(f"!{len(data) // 2}H", data)))
+
+
+def _complement(total: int) -> int:
+    """Fold the carries of a sum of 16-bit words, and return its one's complement."""
     while total >> 16:
         total = (total & 0xFFFF) + (total >> 16)
     return ~total & 0xFFFF
@@ -26,6 +30,4 @@ def build_echo_request(icmp_type: int, identifier: int, sequence: int, pseudo_he
         (icmp_type << 8) + identifier + 2 * (sequence & 0xFFFF) + (sequence >> 16 & 0xFFFF) + (sequence >> 32 & 0xFFFF)
     )
     total += (sequence >> 48) + pseudo_header_sum
-    while total >> 16:
-        total = (total & 0xFFFF) + (total >> 16)
-    return _ECHO.pack(icmp_type, 0, ~total & 0xFFFF, identifier, sequence & 0xFFFF, sequence)
+    return _ECHO.pack(icmp_type, 0, _complement(total), identifier, sequence & 0xFFFF, sequence)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from hasys.monitors.agent_state import AgentState
@@ -79,9 +79,3 @@ def combine_errors(rule: int, errors: Mapping[str, str]) -> CheckResult:
     messages = [text for text in errors.values() if text]
     passed = not messages if rule == mpb.All else len(messages) < len(errors)
     return CheckResult("" if passed else "; ".join(messages))
-
-
-def format_short_list(items: Iterable[str]) -> str:
-    """Join items as ``a, b and 3 more``, so that a message stays short however many there are."""
-    names = list(items)
-    return ", ".join(names[:5]) + (f" and {len(names) - 5} more" if len(names) > 5 else "")

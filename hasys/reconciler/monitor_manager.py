@@ -114,7 +114,7 @@ class MonitorManager:
             elif (group, name) not in self._running:
                 self._start(monitor, desired[name])
             else:
-                self._report_current(monitor, desired[name])  # The cache may have been relisted.
+                self._report_current(monitor)  # The cache may have been relisted.
 
     async def run(self) -> None:
         """Send live metrics to the leader until cancelled."""
@@ -223,7 +223,7 @@ class MonitorManager:
             took = anyio.current_time() - running.since
             self._deps.reporter.record_event("FirstAnswer", ref, epoch, "", took)
 
-    def _report_current(self, monitor: pb.Monitor, key: tuple[str, int, int]) -> None:
+    def _report_current(self, monitor: pb.Monitor) -> None:
         ref = Ref("Monitor", monitor.metadata.group, monitor.metadata.name)
         running = self._running[ref.group, ref.name]
         self._report_verdict(ref, running)

@@ -29,6 +29,10 @@ LEADER_POLL_SECONDS = 1.0
 LOCAL_POLL_SECONDS = 0.1
 """The interval at which the client checks whether the local server is back while another one serves a stream."""
 LEADER_KEY = "hasys-leader"
+"""The trailing metadata key for the leader's addresses, as comma-separated ``IP:PORT``.
+
+Clients use it to skip the hop.
+"""
 _RETRYABLE_CODES = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.UNKNOWN, grpc.StatusCode.CANCELLED)
 """The status codes after which a retry may succeed.
 

@@ -13,18 +13,13 @@ from typing import Any
 import grpc
 
 from hasys.api.client.auth import REQUEST_ID_KEY, Caller, get_request_id
+from hasys.api.client.rpc_caller import LEADER_KEY
 from hasys.api.client.tls import CHANNEL_OPTIONS, MAX_CALLS_PER_CONNECTION, TlsIdentity
 from hasys.api.schema.errors import FAULTS, NO_MAJORITY, NOTHING_CHANGED
 from hasys.config import Member, NodeConfig, endpoint
 from hasys.model.errors import NoMajority, Unavailable
 from hasys.store.interfaces import ConsensusEngine, site_recovery_hint
 from hasys.util import cancellation
-
-LEADER_KEY = "hasys-leader"
-"""The trailing metadata key for the leader's addresses, as comma-separated ``IP:PORT``.
-
-Clients use it to skip the hop.
-"""
 
 ELECTION_WAIT_SECONDS = 0.7
 """How long a call waits for a leader before it is rejected. This covers an election with the default profile."""

@@ -28,26 +28,13 @@ _MAX_EVENTS = 64
 """The maximum number of epoll events that one iteration handles."""
 
 
-class Timer:
-    """A scheduled callback that can be cancelled."""
-
-    __slots__ = ("callback",)
-
-    def __init__(self, callback: Callback) -> None:
-        self.callback: Callback | None = callback
-
-    def cancel(self) -> None:
-        """Prevent the callback from running."""
-        self.callback = None
-
-
 class EventLoop:
     """An epoll-based event loop with a thread pool. Only :meth:`call_soon` may be called from other threads."""
 
     def __init__(self, max_threads: int = 32) -> None:
         self._epoll = select.epoll()
         self._handlers: dict[int, Callable[[int], None]] = {}
-        self._timers: list[tuple[float, int, Timer]] = []
+        self._timers: list[tuple[float, int, Callback]] = []
         self._timer_sequence = count()
         self._callbacks: deque[Callback] = deque()
         self._wakeup_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
@@ -79,11 +66,9 @@ class EventLoop:
         if self._handlers.pop(fd, None) is not None:
             self._epoll.unregister(fd)
 
-    def call_later(self, seconds: float, callback: Callback) -> Timer:
+    def call_later(self, seconds: float, callback: Callback) -> None:
         """Schedule a callback to run once after a delay in seconds."""
-        timer = Timer(callback)
-        heapq.heappush(self._timers, (time.monotonic() + seconds, next(self._timer_sequence), timer))
-        return timer
+        heapq.heappush(self._timers, (time.monotonic() + seconds, next(self._timer_sequence), callback))
 
     def call_soon(self, callback: Callback) -> None:
         """Schedule a callback for this iteration or the next. Any thread may call this."""
@@ -177,6 +162,5 @@ class EventLoop:
     def _run_due_timers(self) -> None:
         now = time.monotonic()
         while self._timers and self._timers[0][0] <= now:
-            timer = heapq.heappop(self._timers)[2]
-            if timer.callback is not None:
-                timer.callback()
+            _, _, callback = heapq.heappop(self._timers)
+            callback()

@@ -11,7 +11,7 @@ from pathlib import Path
 from hasys.directories.fuse.protocol import MAX_IO_BYTES
 from hasys.model import mounts
 
-_NOSUID, _NODEV, _NOEXEC, _NOATIME = 2, 4, 8, 1024
+_NOSUID, _NODEV, _NOEXEC = 2, 4, 8
 _FORCE, _DETACH, _NOFOLLOW = 1, 2, 8
 _FS_TYPE = "fuse.hasys"
 DEVICE = "/dev/fuse"
@@ -31,7 +31,7 @@ def mount(path: str, covered_fd: int, name: str) -> int:
         f"fd={device},rootmode=40000,user_id=0,group_id=0,allow_other,default_permissions,max_read={MAX_IO_BYTES}"
     ).encode()
     try:
-        _call_libc("mount", name.encode(), os.fsencode(path), _FS_TYPE.encode(), ctypes.c_ulong(flags), options)
+        call_libc("mount", name.encode(), os.fsencode(path), _FS_TYPE.encode(), ctypes.c_ulong(flags), options)
     except OSError:
         os.close(device)
         raise
@@ -49,7 +49,7 @@ def open_device() -> int:
 
 def unmount(path: str) -> None:
     """Unmount a file system. Raises ``OSError`` with EBUSY while a program is using it."""
-    _call_libc("umount2", os.fsencode(path), _NOFOLLOW)
+    call_libc("umount2", os.fsencode(path), _NOFOLLOW)
 
 
 def abort_connection(path: str) -> None:
@@ -77,8 +77,8 @@ def _force(path: str, flags: int) -> None:
     try:
         fdinfo = Path(f"/proc/self/fdinfo/{top}").read_text("ascii")
         mount_id = int(fdinfo.partition("mnt_id:")[2].split()[0])
-        if any(entry.id == mount_id and entry.type == _FS_TYPE for entry in _mount_table()):
-            _call_libc("umount2", f"/proc/self/fd/{top}".encode(), _FORCE | flags)
+        if any(entry.id == mount_id and entry.type == _FS_TYPE for entry in mount_table()):
+            call_libc("umount2", f"/proc/self/fd/{top}".encode(), _FORCE | flags)
     except OSError as e:
         if e.errno not in (errno.EINVAL, errno.EBUSY):  # another process was faster, or the mount stays as intended
             raise
@@ -88,7 +88,7 @@ def _force(path: str, flags: int) -> None:
 
 def mount_points(inside: str = "/") -> list[str]:
     """Return the mount points of hasys file systems at or below ``inside``, deepest first."""
-    return [entry.point for entry in mounts.mounts_under(_mount_table(), inside) if entry.type == _FS_TYPE]
+    return [entry.point for entry in mounts.mounts_under(mount_table(), inside) if entry.type == _FS_TYPE]
 
 
 def raise_read_ahead(path: str) -> None:
@@ -96,17 +96,21 @@ def raise_read_ahead(path: str) -> None:
 
     Call this only after the reply to INIT.
     """
-    entry = mounts.mount_at(_mount_table(), path)
+    entry = mounts.mount_at(mount_table(), path)
     if entry is not None and entry.type == _FS_TYPE:
         with suppress(OSError):  # not permitted in some containers; reads are then slower
             Path(f"/sys/class/bdi/{entry.device}/read_ahead_kb").write_text(str(MAX_IO_BYTES >> 10), "ascii")
 
 
-def _mount_table() -> tuple[mounts.Mount, ...]:
+def mount_table() -> tuple[mounts.Mount, ...]:
+    """Return the mounts of this process's mount namespace."""
     return mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape"))
 
 
-def _call_libc(function: str, *arguments: object) -> None:
+def call_libc(function: str, *arguments: object) -> int:
+    """Call a function of the C library and return its result. Raises ``OSError`` if that is negative."""
     libc = ctypes.CDLL(None, use_errno=True)
-    if libc[function](*arguments) < 0:
+    result: int = libc[function](*arguments)
+    if result < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result

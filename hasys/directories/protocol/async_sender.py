@@ -207,12 +207,10 @@ class AsyncSender:
         self._base = self._peer = self._batch_started_at = None
         self.replicated_until = self._clean_at = 0
 
-    def on_durable(self, name: bytes) -> bool:
-        """Complete the current batch if the named checkpoint belongs to it, and return whether it does."""
-        if self._commit is None or self._commit.checkpoint.name != name:
-            return False
-        self._complete_batch(self._commit)
-        return True
+    def on_durable(self, name: bytes) -> None:
+        """Complete the current batch if the named checkpoint belongs to it."""
+        if self._commit is not None and self._commit.checkpoint.name == name:
+            self._complete_batch(self._commit)
 
     def _complete_batch(self, commit: CommitBatch) -> None:
         self._base, self._max_id, self.replicated_until = commit.checkpoint, commit.checkpoint.max_id, commit.time

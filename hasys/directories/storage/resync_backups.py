@@ -102,14 +102,13 @@ class StagingDirectory:
         return f"/proc/self/fd/{_fd(self._tree.root)}/{METADATA_NAME.decode()}/{name}"
 
     @staticmethod
-    def _delete(paths: Sequence[str]) -> bool:
+    def _delete(paths: Sequence[str]) -> None:
         for path in paths:
             with suppress(OSError):
                 os.unlink(path)
                 continue
             with suppress(OSError):
                 remove_tree(path)
-        return True
 
     def _open(self) -> None:
         root = _fd(self._tree.root)

@@ -12,7 +12,6 @@ import os
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
 from struct import pack
 
 from hasys.directories.fuse import mount as fuse
@@ -40,7 +39,7 @@ def mount_view(path: str, hidden: bool) -> None:
     if _own_mount(path) is None:
         # Other mount namespaces receive a new mount but no remount, so it must be read-only before it is attached.
         with _clone(path, readonly=True) as tree:
-            _call_libc("syscall", _MOVE_MOUNT, tree, b"", _AT_FDCWD, os.fsencode(path), _FROM_DESCRIPTOR)
+            fuse.call_libc("syscall", _MOVE_MOUNT, tree, b"", _AT_FDCWD, os.fsencode(path), _FROM_DESCRIPTOR)
     if hidden:
         _mount(_SOURCE, path, "tmpfs", _READONLY | _NOSUID | _NODEV | _NOEXEC, "size=4k,mode=755")
 
@@ -58,7 +57,7 @@ def is_protected(path: str) -> bool:
 
 def file_system_type(path: str) -> str:
     """Return the type of the file system that is seen at the path."""
-    containing = [m for m in reversed(_mount_table()) if f"{path}/".startswith(f"{m.point.rstrip('/')}/")]
+    containing = [m for m in reversed(fuse.mount_table()) if f"{path}/".startswith(f"{m.point.rstrip('/')}/")]
     return max(containing, key=lambda m: len(m.point)).type if containing else ""
 
 
@@ -97,11 +96,11 @@ def open_past_view(path: str) -> tuple[int, int]:
 @contextmanager
 def _clone(path: str, *, readonly: bool) -> Iterator[int]:
     """Yield the descriptor of a bind mount of the path that is not attached anywhere."""
-    tree = _call_libc("syscall", _OPEN_TREE, _AT_FDCWD, os.fsencode(path), _CLONE | os.O_CLOEXEC)
+    tree = fuse.call_libc("syscall", _OPEN_TREE, _AT_FDCWD, os.fsencode(path), _CLONE | os.O_CLOEXEC)
     try:
         to_set, to_clear = (_READONLY, 0) if readonly else (0, _READONLY)
         attributes = pack("=4Q", to_set, to_clear, 0, 0)  # struct mount_attr
-        _call_libc("syscall", _MOUNT_SETATTR, tree, b"", _EMPTY_PATH, attributes, ctypes.c_size_t(len(attributes)))
+        fuse.call_libc("syscall", _MOUNT_SETATTR, tree, b"", _EMPTY_PATH, attributes, ctypes.c_size_t(len(attributes)))
         yield tree
     finally:
         os.close(tree)
@@ -126,7 +125,7 @@ def unmount(path: str, fail_if_busy: bool = False, keep_view: bool = False) -> N
         elif top.type.startswith("fuse"):
             fuse.force_unmount(path)
         else:
-            _call_libc("umount2", path.encode(), _DETACH | _NOFOLLOW)
+            fuse.call_libc("umount2", path.encode(), _DETACH | _NOFOLLOW)
 
 
 def unmount_in_namespace(path: str) -> None:
@@ -137,7 +136,7 @@ def unmount_in_namespace(path: str) -> None:
     for _ in range(16):
         if _own_mount(path) is None:
             return
-        _call_libc("umount2", os.fsencode(path), _DETACH | _NOFOLLOW)
+        fuse.call_libc("umount2", os.fsencode(path), _DETACH | _NOFOLLOW)
 
 
 def check_replicable(path: str) -> None:
@@ -148,9 +147,9 @@ def check_replicable(path: str) -> None:
         raise Refused(f"{path}: {e.strerror}: make the directory, or mount its disk, on this node too") from None
     if not stat.S_ISDIR(status.st_mode):
         raise Refused(f"{path} is no directory (a link is none): name the directory itself")
-    if (top := mounts.mount_at(_mount_table(), path)) is not None and top.type in ("tmpfs", "ramfs"):
+    if (top := mounts.mount_at(fuse.mount_table(), path)) is not None and top.type in ("tmpfs", "ramfs"):
         raise Refused(f"{path} lies in memory ({top.type}), and is empty after a reboot: mount a disk there")
-    inside = [m.point for m in _mount_table() if m.point.startswith(path.rstrip("/") + "/")]
+    inside = [m.point for m in fuse.mount_table() if m.point.startswith(path.rstrip("/") + "/")]
     if inside:
         raise Refused(f"{inside[0]} is mounted inside {path}: give it an object of its own, and exclude nothing for it")
 
@@ -161,7 +160,7 @@ def _own_mount(path: str, include_writable: bool = False) -> Mount | None:
     The view is recognized as a bind mount of the directory onto itself. With ``include_writable``, it is also
     recognized after it has been made writable.
     """
-    table = _mount_table()
+    table = fuse.mount_table()
     top = mounts.mount_at(table, path)
     if top is None or top.type == "fuse.hasys" or (top.type, top.source) == ("tmpfs", _SOURCE):
         return top
@@ -172,17 +171,5 @@ def _own_mount(path: str, include_writable: bool = False) -> Mount | None:
     return top if top.root == own_root else None
 
 
-def _mount_table() -> tuple[Mount, ...]:
-    return mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape"))
-
-
 def _mount(source: str, path: str, type: str, flags: int, options: str) -> None:
-    _call_libc("mount", source.encode(), os.fsencode(path), type.encode(), ctypes.c_ulong(flags), options.encode())
-
-
-def _call_libc(function: str, *arguments: object) -> int:
-    libc = ctypes.CDLL(None, use_errno=True)
-    result: int = libc[function](*arguments)
-    if result < 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return result
+    fuse.call_libc("mount", source.encode(), os.fsencode(path), type.encode(), ctypes.c_ulong(flags), options.encode())

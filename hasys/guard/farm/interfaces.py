@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.linux.netlink import (
+    IFINFO,
     IFLA_AF_SPEC,
     IFLA_IFNAME,
     IFLA_INET_CONF,
@@ -36,7 +37,6 @@ node ignore the farm's traffic when the hasys rules are missing, so that it does
 """
 IPV6_SETTING_PATH = "/proc/sys/net/ipv6/conf/{}/drop_unicast_in_l2_multicast"
 _SIOCADDMULTI, _SIOCDELMULTI = 0x8931, 0x8932
-_IFINFO = struct.Struct("=BxHiII")  # family, type, index, flags, change
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,8 +105,8 @@ class FarmInterfaces:
     def _read_settings(self) -> dict[str, tuple[int, dict[int, int]]]:
         """Return the index and the IPv4 settings, keyed by number, of each interface."""
         result = {}
-        for body in self._route.dump(RTM_GETLINK, _IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
-            attrs = dict(attributes(body[_IFINFO.size :]))
+        for body in self._route.dump(RTM_GETLINK, IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
+            attrs = dict(attributes(body[IFINFO.size :]))
             families = dict(attributes(attrs.get(IFLA_AF_SPEC, b"")))
             values = dict(attributes(families.get(socket.AF_INET, b""))).get(IFLA_INET_CONF, b"")
             settings = {
@@ -114,7 +114,7 @@ class FarmInterfaces:
             }
             if settings:
                 result[attrs[IFLA_IFNAME].rstrip(b"\0").decode(errors="replace")] = (
-                    _IFINFO.unpack_from(body)[2],
+                    IFINFO.unpack_from(body)[2],
                     settings,
                 )
         return result
@@ -123,7 +123,7 @@ class FarmInterfaces:
         """Change the settings through netlink, because /proc/sys may be read-only."""
         values = b"".join(attribute(number, struct.pack("=I", value)) for number, value in settings.items())
         spec = attribute(IFLA_AF_SPEC, attribute(socket.AF_INET, attribute(IFLA_INET_CONF, values)))
-        (code,) = self._route.change([Request(RTM_SETLINK, 0, _IFINFO.pack(socket.AF_UNSPEC, 0, index, 0, 0) + spec)])
+        (code,) = self._route.change([Request(RTM_SETLINK, 0, IFINFO.pack(socket.AF_UNSPEC, 0, index, 0, 0) + spec)])
         if code:
             raise OSError(code, "settings of an interface that carries a farm")
 

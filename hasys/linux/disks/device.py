@@ -21,7 +21,6 @@ UNIQUE_WWID_PREFIXES = ("naa.", "eui.", "nvme.", "uuid.")
 """The prefixes of a globally unique ``wwid``. Other values are built from model names."""
 _UNCLAIMED_ERRNOS = frozenset({errno.EMEDIUMTYPE, errno.ENOMEDIUM, errno.EROFS, errno.EIO})
 """The errors that a driver returns only after it found no other claim: DRBD Secondary, empty drive, broken disk."""
-_NOT_THERE = frozenset({errno.ENXIO, errno.ENODEV, errno.ENOENT})
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from hasys.api.schema.failover_timeline import LEAD_SECONDS, Timeline
 from hasys.manager.history.event_store import TimeSpan
 from hasys.manager.history.moves import group_timelines, is_caused_by_failure, is_move_start, outage_range
-from hasys.manager.history.observations import reconcile
+from hasys.manager.history.observations import event_time, reconcile
 from hasys.manager.history.restarts import INTERRUPTED, RESTORED, UP_REASONS, drop_ineffective_events
 from hasys.manager.history.split_brain import drop_masked_outages
 from hasys.manager.outages.tracker import GroupState, Period
@@ -86,12 +86,12 @@ def compute_availability(
     - ``current_epoch`` is the group's current epoch, or 0 if that is unknown.
     """
     events = drop_masked_outages(drop_ineffective_events(events, _is_transition), _is_transition, current_epoch)
-    begin = min([span.begin, *(_event_time(event) for event in events[:1])])
+    begin = min([span.begin, *(event_time(event) for event in events[:1])])
     intervals: list[Interval] = []
     timelines = {timeline.epoch: timeline for timeline in group_timelines(events)}
     segments = list(_split_at_gaps(TimeSpan(begin, span.end), gaps))
     for segment in segments:
-        segment_events = [event for event in events if segment.begin <= _event_time(event) < segment.end]
+        segment_events = [event for event in events if segment.begin <= event_time(event) < segment.end]
         initial = intervals[-1].serving if intervals else None
         if not any(map(_is_transition, segment_events)) and segment is segments[-1] and serving_now is not None:
             initial = serving_now
@@ -157,10 +157,10 @@ def compute_absences(events: Iterable[pb.Event], span: TimeSpan) -> list[Interva
     for event in events:
         if event.reason in NODE_DOWN_REASONS:
             absence = absence or Interval(
-                _event_time(event), span.end, False, event.cause, event.reason != NODE_DOWN_REASONS[0]
+                event_time(event), span.end, False, event.cause, event.reason != NODE_DOWN_REASONS[0]
             )
         elif absence is not None:
-            result.append(replace(absence, end=_event_time(event)))
+            result.append(replace(absence, end=event_time(event)))
             absence = None
     return [
         replace(interval, begin=max(interval.begin, span.begin))
@@ -184,7 +184,7 @@ def _intervals_from_events(
         current = Interval(time, segment.end, serving, cause, planned)
 
     for event in transitions:
-        time = _event_time(event)
+        time = event_time(event)
         if event.reason in UP_REASONS or event.reason == "OathAdopted":
             if not current.serving:
                 switch(time, serving=True)
@@ -219,7 +219,7 @@ def _state_before(event: pb.Event) -> bool | None:
 
 def _failure_start(events: Sequence[pb.Event], failed_at: int) -> int:
     """Return the time of the first resource failure that led to the group's failure at ``failed_at``."""
-    times = (_event_time(event) for event in events if event.reason == "ResourceFailed")
+    times = (event_time(event) for event in events if event.reason == "ResourceFailed")
     return min((time for time in times if failed_at - LEAD_SECONDS * 1e6 <= time <= failed_at), default=failed_at)
 
 
@@ -239,7 +239,3 @@ def _split_at_gaps(span: TimeSpan, gaps: Iterable[tuple[int, int]]) -> Iterable[
         begin = max(begin, gap_end)
     if begin < span.end:
         yield TimeSpan(begin, span.end)
-
-
-def _event_time(event: pb.Event) -> int:
-    return int(event.time.ToMicroseconds())

@@ -52,11 +52,11 @@ def _trim_to_graceful_stop(episode: list[Period], events: Sequence[pb.Event]) ->
     changes = [
         item
         for item in events
-        if item.reason in _CHANGE_REASONS and begin <= _event_time(item) <= begin + MAX_REPORT_LAG_MICROS
+        if item.reason in _CHANGE_REASONS and begin <= event_time(item) <= begin + MAX_REPORT_LAG_MICROS
     ][:2]
     if [item.reason for item in changes] not in _GRACEFUL_STOPS:
         return episode
-    stopped = _event_time(changes[1])
+    stopped = event_time(changes[1])
     remaining = (replace(item, begin=max(item.begin, stopped)) if item.provisional else item for item in episode)
     return [period for period in remaining if period.begin <= period.end]
 
@@ -66,10 +66,10 @@ def _end_at_restart(episode: list[Period], events: Sequence[pb.Event]) -> list[P
     first, last = episode[0], episode[-1]
     if not last.epoch:
         return episode
-    reports = [_event_time(item) for item in events if item.reason in SERVING_REASONS and item.epoch == last.epoch]
+    reports = [event_time(item) for item in events if item.reason in SERVING_REASONS and item.epoch == last.epoch]
     candidates = [time for time in reports if first.begin <= time <= last.end + MAX_REPORT_LAG_MICROS]
     # A report that precedes another permit describes a start that did not last, for example because of a reboot.
-    permits = (_event_time(item) for item in events if item.reason == "GroupPermitted" and item.epoch == last.epoch)
+    permits = (event_time(item) for item in events if item.reason == "GroupPermitted" and item.epoch == last.epoch)
     permitted = max((time for time in permits if time <= last.end), default=0)
     reported = next((time for time in (*(time for time in candidates if time > permitted), *candidates)), None)
     if reported is None:
@@ -77,7 +77,7 @@ def _end_at_restart(episode: list[Period], events: Sequence[pb.Event]) -> list[P
     # A group that finishes starting without a majority is reported as running only when the majority is back. The
     # events of its resources arrive just as late, but they carry the true times.
     previous = max((time for time in reports if time < reported), default=0)
-    resources = (_event_time(item) for item in events if item.reason == "ResourceStarted" and item.epoch == last.epoch)
+    resources = (event_time(item) for item in events if item.reason == "ResourceStarted" and item.epoch == last.epoch)
     started = max((time for time in resources if previous < time <= reported), default=reported)
     adjusted = [replace(item, end=started if item is last else min(item.end, started)) for item in episode]
     if reported < last.end - MAX_REPORT_LAG_MICROS:
@@ -89,5 +89,6 @@ def _end_at_restart(episode: list[Period], events: Sequence[pb.Event]) -> list[P
     return [period for period in (*adjusted, Period(started, reported, GroupState.UP)) if period.begin < period.end]
 
 
-def _event_time(event: pb.Event) -> int:
+def event_time(event: pb.Event) -> int:
+    """Return the time of an event in microseconds since 1970."""
     return int(event.time.ToMicroseconds())

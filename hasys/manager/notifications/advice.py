@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import cache
 from importlib.resources import files
 
+from hasys.manager.history.search_terms import event_group
 from hasys.manager.notifications import observed_events
 from hasys.v1 import objects_pb2 as objects
 
@@ -17,7 +18,7 @@ def advice_for(event: objects.Event) -> str:
 
 def fill_placeholders(text: str, event: objects.Event) -> str:
     """Replace GROUP and NODE in the commands of ``text`` with the event's group and node."""
-    group = event.regarding.name if event.regarding.kind == "Group" else event.regarding.group
+    group = event_group(event)
     return text.replace(" GROUP", f" {group or 'GROUP'}").replace(" NODE", f" {event.node or 'NODE'}")
 
 

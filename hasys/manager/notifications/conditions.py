@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from hasys.manager.clusters import WatchedCluster
 from hasys.manager.notifications import observed_events
 from hasys.manager.outages.probe import describe_held
-from hasys.manager.outages.tracker import UNREACHABLE, GroupState, Reachability, TrackedGroup, is_serving
+from hasys.manager.outages.tracker import NO_MAJORITY, UNREACHABLE, GroupState, Reachability, TrackedGroup, is_serving
 from hasys.model.events import Severity
 from hasys.model.records import NodeState, Phase
 from hasys.v1 import objects_pb2 as objects
@@ -147,7 +147,7 @@ def _subject_condition(
     if cluster.outages.reachability is Reachability.UNREACHABLE:
         return Condition(observed_events.GROUP_UNKNOWN, text, UNREACHABLE)
     reason = observed_events.GROUP_DOWN if group.state is GroupState.DOWN else observed_events.GROUP_UNKNOWN
-    return Condition(reason, text, "the cluster has no majority")
+    return Condition(reason, text, NO_MAJORITY)
 
 
 def _condition_with_majority(

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from hasys.manager.history.search_terms import event_group
 from hasys.manager.notifications import observed_events
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.events import Severity
@@ -214,7 +215,7 @@ def completed_failover(incident: pb.Incident) -> objects.Event | None:
 
 def event_subject(event: objects.Event) -> tuple[str, str]:
     """Return the group and the node that an event concerns. At most one is set, and neither for a cluster event."""
-    group = event.regarding.name if event.regarding.kind == "Group" else event.regarding.group
+    group = event_group(event)
     if group:
         return group, ""
     return "", event.regarding.name if event.regarding.kind == "Node" else event.node

@@ -34,7 +34,7 @@ SETTLE_SECONDS = 3.0
 """How long a new leader must show an old epoch as running. At first, a new leader repeats the stored phase."""
 _HALF_SAMPLE_MICROS = 500_000
 """Half the interval between two status samples. The midpoint is the best estimate for the time of a failure."""
-_SERVING_PHASES = (Phase.RUNNING, Phase.DEGRADED)
+SERVING_PHASES = (Phase.RUNNING, Phase.DEGRADED)
 
 NO_MAJORITY = "the cluster has no majority"
 UNREACHABLE = "the cluster is unreachable"
@@ -103,7 +103,7 @@ class TrackedGroup:
 
 def is_serving(view: api.GroupView) -> bool:
     """Return whether a status with a majority shows that clients can use the group."""
-    return view.phase in _SERVING_PHASES and (bool(view.active) or not view.nodes)
+    return view.phase in SERVING_PHASES and (bool(view.active) or not view.nodes)
 
 
 class OutageTracker:
@@ -360,7 +360,7 @@ class OutageTracker:
             self._close_episode(name, group)
         elif not is_serving(view) or (view.epoch == group.epoch and not leased):
             self._settling_since.pop(name, None)
-            group.restarting = group.restarting or view.phase not in _SERVING_PHASES
+            group.restarting = group.restarting or view.phase not in SERVING_PHASES
             if not is_serving(view):
                 self._enter_state(
                     group, GroupState.DOWN, self._to_cluster_micros(self._now), view.reason or NO_MAJORITY

@@ -23,11 +23,11 @@ from hasys.manager.live_updates import GroupFilter
 from hasys.manager.notifications.advice import advice_for
 from hasys.manager.notifications.rules import check_time_zone, get_time_zone
 from hasys.manager.outages.log import OutageLog
+from hasys.manager.outages.tracker import SERVING_PHASES
 from hasys.manager.redaction import Redactor
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.events import Severity
-from hasys.model.records import Phase
 
 DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE = 100, 1_000
 """The number of events in one response."""
@@ -40,8 +40,6 @@ _BAR_WIDTHS = tuple(
     _MICROS_PER_SECOND * s for s in (1, 5, 15, 60, 300, 900, 3600, 10_800, 21_600, 43_200, 86_400, 604_800, 2_592_000)
 )
 _MONTH_PATTERN = re.compile(r"(20\d\d)-(0[1-9]|1[0-2])")
-SERVING_PHASES = (Phase.RUNNING.value, Phase.DEGRADED.value)
-"""The phases in which clients can use a group."""
 
 
 class Past:

@@ -21,9 +21,6 @@ from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, Repl
 from hasys.resources.postgresql.replica import PostgresReplica
 from hasys.v1 import objects_pb2 as pb
 
-OPENED = "opened"
-"""The name in a group's runtime records that marks its replica as promoted on this node."""
-
 
 class ReplicaHandle(Protocol):
     """The agent's handle for the local replica, which follows the primary until the driver takes control."""

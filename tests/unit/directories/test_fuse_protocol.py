@@ -122,8 +122,6 @@ def test_event_loop_runs_descriptors_timers_and_threads() -> None:
     reader, writer = os.pipe()
     loop.watch(reader, lambda _: results.append(os.read(reader, 1)))
     loop.call_later(30, lambda: results.append(b"never"))
-    timer = loop.call_later(0, lambda: results.append(b"cancelled"))
-    timer.cancel()
 
     def on_done(result: bytes) -> None:
         results.append(result)

@@ -15,7 +15,7 @@ from hasys.linux.disks import device
 from hasys.linux.netlink import Link
 from hasys.model.errors import HasysError
 from hasys.monitors import host_metrics, load, ping, routes, traffic
-from hasys.monitors.base import CheckResult, combine_errors, format_short_list
+from hasys.monitors.base import CheckResult, combine_errors
 from hasys.monitors.commands import CommandResult
 from hasys.monitors.group import GroupCheck
 from hasys.monitors.hasys_processes import HasysCheck
@@ -628,8 +628,7 @@ async def test_hasys_check_reports_failed_hasys_processes() -> None:
 # ---------------------------------------------------------------- error messages
 
 
-def test_errors_are_combined_for_any_and_all_and_long_lists_are_shortened() -> None:
+def test_errors_are_combined_for_any_and_all() -> None:
     assert combine_errors(mpb.Any, {"a": "bad", "b": ""}).ok
     assert combine_errors(mpb.Any, {"a": "bad", "b": "worse"}).error == "bad; worse"
     assert combine_errors(mpb.All, {"a": "bad", "b": ""}).error == "bad"
-    assert format_short_list("abcdefg") == "a, b, c, d, e and 2 more"
