@@ -21,10 +21,15 @@ from hasys.lab.records import Pacer, Recorder, be_punctual
 from hasys.lab.shell import in_netns
 from hasys.model import icmp
 
-checksum, echo_request = icmp.checksum, icmp.build_echo_request  # re-exported for compatibility
+checksum = icmp.checksum  # re-exported for compatibility
 
 _HTTP_TIMEOUT_SECONDS = 1.0
 """The time after which an unanswered GET request is abandoned."""
+
+
+def echo_request(kind: int, ident: int, number: int, beside: int = 0) -> bytes:
+    """Call :func:`hasys.model.icmp.build_echo_request`. The parameter names are part of the public interface."""
+    return icmp.build_echo_request(kind, ident, number, beside)
 
 
 def reach(netns: str, address: str, timeout: float) -> bool:
