@@ -6,19 +6,22 @@ scripts of the old version do the same.
 
 from __future__ import annotations
 
-import ast
 import importlib
-import inspect
 import subprocess
 import sys
+from collections.abc import Sequence
+from pathlib import Path
 
 import pytest
 
 
-def run_module(*argv: str) -> str:
-    result = subprocess.run(
-        [sys.executable, "-P", "-m", *argv], capture_output=True, text=True, timeout=60, check=False
-    )
+def run_python_module(*argv: str, pass_fds: Sequence[int] = ()) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-P", "-m", *argv]
+    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, pass_fds=pass_fds)
+
+
+def module_output(*argv: str) -> str:
+    result = run_python_module(*argv)
     assert result.returncode == 0, result.stderr
     return result.stdout
 
@@ -31,29 +34,47 @@ def run_module(*argv: str) -> str:
         ("hasys.guard.unmount", "device point --number --seq --opened --kill"),
         ("hasys.cli.tell", "inventory monitor log"),
         ("hasys.cli.tell log", "--follow"),
+        ("hasys.node.diagnostics_helper", "inventory monitor log"),
+        ("hasys.node.diagnostics_helper log", "--follow"),
         ("hasys renew", ""),
     ],
 )
 def test_module_starts_and_accepts_its_arguments(command: str, accepted: str) -> None:
-    usage = run_module(*command.split(), "--help")
+    usage = module_output(*command.split(), "--help")
     assert usage.lower().startswith("usage:")
     assert [argument for argument in accepted.split() if argument not in usage] == []
 
 
-def test_certificate_module_prints_key_and_certificate() -> None:
-    output = run_module("hasys.postgresql.certificate")
+@pytest.mark.parametrize("name", ["hasys.postgresql.certificate", "hasys.resources.postgresql.certificate"])
+def test_certificate_module_prints_key_and_certificate(name: str) -> None:
+    output = module_output(name)
     assert "BEGIN PRIVATE KEY" in output
     assert "BEGIN CERTIFICATE" in output
 
 
-@pytest.mark.parametrize("name", ["hasys.disks.size", "hasys.cli.door"])
-def test_module_that_needs_device_or_socket_is_executable(name: str) -> None:
-    body = ast.parse(inspect.getsource(importlib.import_module(name))).body
-    assert "__name__ == '__main__'" in [ast.unparse(node.test) for node in body if isinstance(node, ast.If)]
+@pytest.mark.parametrize("name", ["hasys.disks.size", "hasys.linux.disks.rescan"])
+def test_rescan_module_prints_size_and_reports_no_change(name: str, tmp_path: Path) -> None:
+    result = run_python_module(name, str(tmp_path / "missing-device"))
+    assert (result.returncode, result.stdout, result.stderr) == (1, "0\n", "")
+
+
+@pytest.mark.parametrize("name", ["hasys.cli.door", "hasys.node.join_server"])
+def test_join_server_module_starts_and_logs_missing_cluster_directory(name: str, tmp_path: Path) -> None:
+    cluster_dir = tmp_path / "missing-cluster"
+    with (tmp_path / "lock").open("w") as lock:
+        result = run_python_module(name, str(cluster_dir), str(lock.fileno()), pass_fds=[lock.fileno()])
+    assert result.returncode == 0, result.stderr
+    assert str(cluster_dir) in result.stderr
 
 
 @pytest.mark.parametrize(
-    ("module", "function"), [("hasys.cli.main", "main"), ("hasys.cli.witness", "main"), ("hasys.cli.renew", "renew")]
+    ("module", "function"),
+    [
+        ("hasys.cli.main", "main"),
+        ("hasys.cli.witness", "main"),
+        ("hasys.cli.renew", "renew"),
+        ("hasys.cli.commands.renew", "renew"),
+    ],
 )
 def test_entry_point_can_be_imported(module: str, function: str) -> None:
     assert callable(getattr(importlib.import_module(module), function))
