@@ -150,9 +150,8 @@ def test_data_files_are_patterns_so_that_pip_can_build_fresh_clone() -> None:
 
 def test_standalone_client_is_importable_and_contains_no_node_code(tmp_path: Path) -> None:
     client.copy_modules(tmp_path)
-    code = "import hasys.api.client as c; from hasys.api.client import watching; print(c.__file__)"
+    code = "import hasys.api.client as c; from hasys.api.client import resumable_watch; print(c.__file__)"
     result = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, check=False)
     assert result.stdout.startswith(str(tmp_path)), result.stderr
-    assert not [
-        path for part in ("store", "guard", "reconciler", "cli") for path in (tmp_path / "hasys" / part).glob("*")
-    ]
+    node_packages = ("store", "guard", "reconciler", "cli", "node", "workflows")
+    assert not [path for part in node_packages for path in (tmp_path / "hasys" / part).glob("*")]
