@@ -101,7 +101,7 @@ def test_steady_calls_are_batched_in_order_and_each_gets_its_result():
 
     server = run_scenario(0, scenario)
     assert server.batches == [*[1] * MAX_UNBATCHED_CALLS, MAX_BATCH_CALLS, MAX_BATCH_CALLS]
-    assert [number for number, *_ in server.begun] == list(range(count))
+    assert [number for number, *_ in server.started] == list(range(count))
 
 
 def test_batch_starts_soon_after_last_call_arrives():
@@ -147,5 +147,5 @@ def test_cancelled_call_is_not_served_and_ended_calls_no_longer_count():
         await server.send_calls(MAX_UNBATCHED_CALLS, 0)
 
     server = run_scenario(0, scenario)
-    assert -(MAX_UNBATCHED_CALLS + 1) not in [number for number, *_ in server.begun]
+    assert -(MAX_UNBATCHED_CALLS + 1) not in [number for number, *_ in server.started]
     assert server.waits[-MAX_UNBATCHED_CALLS:] == [0] * MAX_UNBATCHED_CALLS

@@ -111,7 +111,7 @@ async def test_last_usable_administrator_cannot_be_removed(accounts):
     for change in (accounts.delete("kim"), accounts.put(User("kim")), accounts.put(User("kim", True, locked=True))):
         with pytest.raises(Conflict, match="nobody who can administer"):
             await change
-    assert [user.name for user in await accounts.people() if user.administrator] == ["kim", "lee"]
+    assert [user.name for user in await accounts.list_users() if user.administrator] == ["kim", "lee"]
 
 
 async def test_login_accepts_nfd_form_of_user_name(accounts):

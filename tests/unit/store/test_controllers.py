@@ -409,7 +409,7 @@ async def test_two_node_status_shows_policy_and_no_failover_bound() -> None:
         loop = asyncio.get_running_loop()
 
         class TokenModeControllers:
-            read = env.controllers.read_changes
+            read_changes = env.controllers.read_changes
 
             def view(self, now: float) -> ClusterView | None:
                 cluster_view = env.controllers.view(now)
