@@ -168,7 +168,9 @@ def grantor_factory(
 
     def make_grantor(*args: object, **kwargs: object) -> Grantor:
         grantor = Grantor(*args, **kwargs)  # type: ignore[arg-type]
-        grantor._farms = CustomFarmGrantor(lambda: grantor._earlier_expiry(0.0), grantor._fenced_boots, by_time=True)
+        grantor._farms = CustomFarmGrantor(
+            lambda: grantor._earlier_expiry(0.0), grantor._fenced_boots, frees_on_expiry=True
+        )
         return grantor
 
     return make_grantor
