@@ -169,7 +169,7 @@ def drop_caches(nodes: Sequence[environment.Node]) -> None:
 def compare_replicas(node: environment.Node) -> None:
     """Request a full comparison and wait until the worker reports that the replicas are identical."""
     node.events.clear()
-    node.send(control_protocol.Compare())
+    node.send(control_protocol.Verify())
     environment.wait_until(lambda: "was compared: it is the same" in node.event_log(), "it was compared", node)
 
 

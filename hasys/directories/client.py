@@ -13,7 +13,7 @@ from pathlib import Path
 import anyio
 from anyio.abc import SocketStream
 
-from hasys.directories.control_protocol import Lines, ToAgent, ToWorker, control_socket, encode_line
+from hasys.directories.control_protocol import MessageDecoder, ToAgent, ToWorker, control_socket, encode_line
 from hasys.model.errors import Unavailable
 from hasys.util.dataclass_json import DecodeError
 
@@ -21,7 +21,7 @@ from hasys.util.dataclass_json import DecodeError
 def worker_command(run_dir: Path, group: str) -> tuple[str, ...]:
     """Return the command that starts a group's worker.
 
-    The worker exits after ``End``, or when it stops being the primary.
+    The worker exits after ``Stop``, or when it stops being the primary.
     """
     return (sys.executable, "-m", "hasys.directories", "--run-dir", str(run_dir), "--group", group)
 
@@ -47,7 +47,7 @@ class WorkerConnection:
 
     async def heard(self) -> AsyncIterator[ToAgent]:
         """Yield the worker's messages. Raises :class:`WorkerGone` when the connection ends."""
-        decoder = Lines(ToAgent)
+        decoder = MessageDecoder(ToAgent)
         while True:
             try:
                 decoded = decoder.feed(await self._stream.receive())

@@ -14,7 +14,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, TypeAlias
 
-from hasys.model.directory_replicas import Change, CopySet, Notes
+from hasys.model.directory_replicas import Change, CopySet, ReplicaMetadata
 from hasys.util import dataclass_json
 
 MAX_LINE_BYTES = 1 << 20
@@ -99,7 +99,7 @@ class Settings:
 
 
 @dataclass(frozen=True, slots=True)
-class Write:
+class Promote:
     """Tells the worker to become the primary, because the guard permits the start.
 
     A worker does this only once. :class:`State` reports when the directories are mounted.
@@ -118,14 +118,14 @@ class Write:
     won: bool = False
     """See :attr:`hasys.model.directory_replicas.Begin.won`."""
 
-    def is_refused(self, node: str, metadata: Notes | None) -> bool:
+    def is_refused(self, node: str, metadata: ReplicaMetadata | None) -> bool:
         """Return whether the replica was modified outside hasys and no user has chosen it in spite of that."""
         return metadata is not None and metadata.modified and not (self.on_oath or self.copies.is_chosen(node))
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
-    """The response to the :class:`Ask` with this number.
+class StoreReply:
+    """The response to the :class:`StoreRequest` with this number.
 
     The other fields correspond to those of :class:`hasys.directories.protocol.environment.StoreResponse`.
     """
@@ -139,7 +139,7 @@ class Answer:
 
 
 @dataclass(frozen=True, slots=True)
-class End:
+class Stop:
     """Tells the worker to unmount, bring the other replicas up to date, and exit.
 
     A primary whose directory is still in use reports that instead.
@@ -152,14 +152,14 @@ class End:
 
 
 @dataclass(frozen=True, slots=True)
-class Compare:
+class Verify:
     """Tells the primary to verify all other in-sync replicas now."""
 
     WIRE_NAME = "Compare"
 
 
 @dataclass(frozen=True, slots=True)
-class Hold:
+class Freeze:
     """Tells a secondary replica to apply no changes until the agent's next message, or for at most ``seconds``.
 
     The worker replies with the :class:`Event` ``Holds``, and later with ``GoesOn``. If the hold ended too early, the
@@ -172,8 +172,8 @@ class Hold:
 
 
 @dataclass(frozen=True, slots=True)
-class GoOn:
-    """Ends a :class:`Hold`."""
+class Thaw:
+    """Ends a :class:`Freeze`."""
 
     WIRE_NAME = "GoOn"
 
@@ -194,7 +194,7 @@ class Role(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
+class PeerStatus:
     """The status of another node's replica, as the primary sees it."""
 
     WIRE_NAME = "Standing"
@@ -235,12 +235,12 @@ class State:
 
     Empty if there is no replica.
     """
-    notes: Notes | None = None
+    notes: ReplicaMetadata | None = None
     trouble: str = ""
     """The reason why the replica cannot be used, as one line that includes the remedy."""
     copies: CopySet | None = None
     """The in-sync set, if this worker is the primary."""
-    nodes: Mapping[str, Standing] = field(default_factory=dict)
+    nodes: Mapping[str, PeerStatus] = field(default_factory=dict)
     """The primary's view of the other replicas."""
     directories: tuple[Directory, ...] = ()
     """The directories that this worker holds. If the settings have others, the next worker uses those."""
@@ -249,7 +249,7 @@ class State:
 
 
 @dataclass(frozen=True, slots=True)
-class Ask:
+class StoreRequest:
     """The primary's request to the store to change this generation of the in-sync set."""
 
     WIRE_NAME = "Ask"
@@ -269,8 +269,8 @@ class Event:
     node: str = ""
 
 
-ToWorker: TypeAlias = Settings | Write | Answer | End | Compare | Hold | GoOn
-ToAgent: TypeAlias = State | Ask | Event
+ToWorker: TypeAlias = Settings | Promote | StoreReply | Stop | Verify | Freeze | Thaw
+ToAgent: TypeAlias = State | StoreRequest | Event
 
 
 def encode_line(message: ToWorker | ToAgent) -> bytes:
@@ -278,7 +278,7 @@ def encode_line(message: ToWorker | ToAgent) -> bytes:
     return dataclass_json.encode(message) + b"\n"
 
 
-class Lines:
+class MessageDecoder:
     """Splits the byte stream from one side into messages."""
 
     def __init__(self, kind: Any) -> None:

@@ -24,7 +24,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.drill import namespaces
-from hasys.drill.report import Cloned, Over, Trouble, send
+from hasys.drill.report import Cloned, Failure, Finished, send
 from hasys.linux import syscalls
 from hasys.model.errors import HasysError
 
@@ -49,10 +49,10 @@ def main() -> int:
     try:
         return {"clone": _clone, "play": _run_sandbox, "inside": _run_steps, "remove": _remove}[args.do](args)
     except (HasysError, OSError) as e:
-        send(Trouble(_format_error(e)))
+        send(Failure(_format_error(e)))
     except Exception as e:  # The agent shows the message, and the traceback goes to the log.
         traceback.print_exc()
-        send(Trouble(f"internal error: {type(e).__name__}: {e}"))
+        send(Failure(f"internal error: {type(e).__name__}: {e}"))
     return 1
 
 
@@ -182,7 +182,7 @@ def _run_init(args: argparse.Namespace, objects_fd: int, request_fd: int, reply_
             continue
         status = os.waitstatus_to_exitcode(reaped[1])
     except (HasysError, OSError) as e:
-        send(Trouble(_format_error(e)))
+        send(Failure(_format_error(e)))
     finally:
         os._exit(status if status >= 0 else 1)
 
@@ -196,7 +196,7 @@ def _run_steps(args: argparse.Namespace) -> int:
     os.lseek(0, 0, os.SEEK_SET)
     with open(0, "rb", closefd=False) as file:
         listing = api_pb2.ListResponse.FromString(file.read())
-    send(Over(anyio.run(run_drill, args.node, args.groups.split(","), listing.objects, args.systemd)))
+    send(Finished(anyio.run(run_drill, args.node, args.groups.split(","), listing.objects, args.systemd)))
     return 0
 
 

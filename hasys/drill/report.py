@@ -45,7 +45,7 @@ class Cloned:
 
 
 @dataclass(frozen=True, slots=True)
-class Trouble:
+class Failure:
     """The process has failed. ``text`` is a one-line error message for the user."""
 
     WIRE_NAME = "Trouble"
@@ -54,7 +54,7 @@ class Trouble:
 
 
 @dataclass(frozen=True, slots=True)
-class Over:
+class Finished:
     """The drill has finished, and all steps have been reported."""
 
     WIRE_NAME = "Over"
@@ -63,7 +63,7 @@ class Over:
     """The seconds from the first step until the result of the last monitor."""
 
 
-DrillMessage: TypeAlias = Step | Cloned | Trouble | Over
+DrillMessage: TypeAlias = Step | Cloned | Failure | Finished
 
 
 def send(message: DrillMessage) -> None:

@@ -188,14 +188,14 @@ class GuardClient:
 
         Only root may call this. Raise ``Refused`` while a leader answers.
         """
-        return int((await self._request(protocol.Swear(group, epoch, cause)))["epoch"])
+        return int((await self._request(protocol.StartOverride(group, epoch, cause)))["epoch"])
 
     async def set_standalone(self, group: str, standalone: bool) -> bool:
-        """Send :class:`hasys.guard.protocol.GoesAlone`, and return whether the peer can see the flag yet.
+        """Send :class:`hasys.guard.protocol.DeclareAlone`, and return whether the peer can see the flag yet.
 
         Raise ``Refused`` while the flag cannot be written to the arbiter disk.
         """
-        return bool((await self._request(protocol.GoesAlone(group, standalone)))["said"])
+        return bool((await self._request(protocol.DeclareAlone(group, standalone)))["said"])
 
     async def status(self) -> dict[str, Any]:
         return _with_override_defaults(await self._request(protocol.Status()))

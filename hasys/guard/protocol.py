@@ -45,7 +45,7 @@ class Hello:
 
 
 @dataclass(frozen=True, slots=True)
-class Gate:
+class FilterAddresses:
     """Set the addresses to filter: those of every group for which this node is a candidate, even as a Standby.
 
     The addresses in plans stay filtered as well. The guard replies once the kernel has the addresses.
@@ -122,7 +122,7 @@ class Alive:
 
 
 @dataclass(frozen=True, slots=True)
-class Swear:
+class StartOverride:
     """Start a quorum override, which holds the group without a majority (docs/decisions/0005).
 
     Only root may send it.
@@ -136,7 +136,7 @@ class Swear:
 
 
 @dataclass(frozen=True, slots=True)
-class Forswear:
+class EndOverride:
     """End the quorum override of a group. Only root may send it."""
 
     group: str
@@ -144,14 +144,14 @@ class Forswear:
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class AckOverrideReports:
     """Acknowledge that the store has received every quorum override report up to this serial number."""
 
     serial: int
 
 
 @dataclass(frozen=True, slots=True)
-class Noted:
+class AckFenceReports:
     """Acknowledge that the store has received every fence report up to this serial number."""
 
     serial: int
@@ -177,7 +177,7 @@ class Standby:
 
 
 @dataclass(frozen=True, slots=True)
-class GoesAlone:
+class DeclareAlone:
     """Set whether this node continues without the peer's replica of a group's data (two-node clusters only).
 
     The reply says whether the peer can know this yet. No write may be acknowledged before it can.
@@ -198,8 +198,8 @@ class Serving:
 
 
 Request: TypeAlias = (
-    Hello | Gate | Stores | Plan | Permit | Release | Status | Networks | Alive | Swear | Forswear | Told | Noted |
-    Standby | Serving | GoesAlone
+    Hello | FilterAddresses | Stores | Plan | Permit | Release | Status | Networks | Alive | StartOverride |
+    EndOverride | AckOverrideReports | AckFenceReports | Standby | Serving | DeclareAlone
 )  # fmt: skip
 
 
@@ -333,7 +333,7 @@ def _parse_fault(raw: Mapping[str, Any], where: str) -> InterfaceFault:
 
 _REQUEST_TYPES: Mapping[str, type[Request]] = {
     "hello": Hello,
-    "gate": Gate,
+    "gate": FilterAddresses,
     "stores": Stores,
     "plan": Plan,
     "networks": Networks,
@@ -342,12 +342,12 @@ _REQUEST_TYPES: Mapping[str, type[Request]] = {
     "release": Release,
     "status": Status,
     "alive": Alive,
-    "swear": Swear,
-    "forswear": Forswear,
-    "told": Told,
-    "noted": Noted,
+    "swear": StartOverride,
+    "forswear": EndOverride,
+    "told": AckOverrideReports,
+    "noted": AckFenceReports,
     "serving": Serving,
-    "goesalone": GoesAlone,
+    "goesalone": DeclareAlone,
 }
 """The request class for each ``op``. The keys are the wire format and must not change."""
 _OPS = {kind: op for op, kind in _REQUEST_TYPES.items()}

@@ -64,7 +64,7 @@ class RequestHandler:
         """Authorize and execute a request. Return the fields of the reply, or None if it needs no reply."""
         if connection is self._channel.agent:
             self._guard.agent_seen_at = self._guard.now()
-        elif isinstance(request, protocol.Swear | protocol.Forswear):
+        elif isinstance(request, protocol.StartOverride | protocol.EndOverride):
             if connection.uid != 0:
                 raise RequestError("only root may swear")
         elif not isinstance(request, protocol.Hello | protocol.Status):
@@ -81,7 +81,7 @@ class RequestHandler:
         match request:
             case protocol.Hello():
                 return self._hello(connection, request)
-            case protocol.Gate(addresses):
+            case protocol.FilterAddresses(addresses):
                 guard.set_filtered_addresses(frozenset(addresses))
             case protocol.Stores(stores, level):
                 guard.set_stores(stores, level)
@@ -98,19 +98,19 @@ class RequestHandler:
                 guard.set_network_faults(faults)
             case protocol.Status():
                 return self.status()
-            case protocol.Swear(group, epoch, cause):
+            case protocol.StartOverride(group, epoch, cause):
                 return {"epoch": guard.start_override(group, epoch, cause)}
-            case protocol.Forswear(group, cause):
+            case protocol.EndOverride(group, cause):
                 guard.end_override(group, cause)
             case protocol.Standby(groups):
                 guard.takeover.standbys = groups
-            case protocol.GoesAlone(group, standalone):
+            case protocol.DeclareAlone(group, standalone):
                 return {"said": guard.arbiter is None or guard.arbiter.set_standalone(group, standalone)}
             case protocol.Serving(group, epoch, ready):
                 guard.set_ready(group, epoch, ready=ready)
-            case protocol.Told(serial):
+            case protocol.AckOverrideReports(serial):
                 guard.acknowledge_reports(OverrideReport, serial)
-            case protocol.Noted(serial):
+            case protocol.AckFenceReports(serial):
                 guard.acknowledge_reports(FenceReport, serial)
             case protocol.Alive():
                 return None

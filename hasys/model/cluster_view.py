@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
-from hasys.model.directory_replicas import Notes
+from hasys.model.directory_replicas import ReplicaMetadata
 from hasys.model.monitor_findings import Finding, MonitorAction
 from hasys.model.networks import InterfaceFault, LostNetworks
 from hasys.model.operation_requests import Operation as Operation
@@ -211,7 +211,7 @@ class DirectoryReplica:
 
     incarnation: str = ""
     """Empty if the replica is unusable."""
-    notes: Notes | None = None
+    notes: ReplicaMetadata | None = None
     """The replica metadata, or None if there is no replica yet."""
     has_files: bool = False
     """Whether the directories contain files although there is no replica yet."""

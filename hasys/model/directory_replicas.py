@@ -93,7 +93,7 @@ class CopySet:
         any_unreachable = any(other not in incarnations for other in self.members if other != node)
         return replace(self, permitted=node, lossy=any_unreachable, generation=self.generation + 1)
 
-    def give_back(self, metadata: Notes | None) -> GiveBack:
+    def give_back(self, metadata: ReplicaMetadata | None) -> GiveBack:
         """Return the change that the primary requests when it has stopped writing.
 
         ``metadata`` belongs to the primary's replica. If it is older than this record, the primary has not acknowledged
@@ -113,7 +113,7 @@ class CopySet:
 
 
 @dataclass(frozen=True, slots=True)
-class Notes:
+class ReplicaMetadata:
     """The metadata of a replica, stored on the replica's own file system. Without metadata there is no replica."""
 
     WIRE_NAME = "Notes"
@@ -277,7 +277,7 @@ def apply_offline(record: CopySet, change: Change, node: str, epoch: int) -> Cop
     return replace(updated, generation=generation, begun=generation if isinstance(change, Begin) else updated.begun)
 
 
-def initial_set(metadata: Mapping[str, Notes | None], first: str = "") -> CopySet:
+def initial_set(metadata: Mapping[str, ReplicaMetadata | None], first: str = "") -> CopySet:
     """Derive the in-sync set of a group for which the store has no record.
 
     ``metadata`` must cover *all* nodes of the group, with None for a node that has no replica yet. ``first`` names the
@@ -305,7 +305,7 @@ def initial_set(metadata: Mapping[str, Notes | None], first: str = "") -> CopySe
     return replace(newest_sets[0], generation=highest_generation + 1, permitted="", lossy=False, kept=False)
 
 
-def _first_after_deletion(metadata: Mapping[str, Notes | None], last: CopySet, first: str) -> str:
+def _first_after_deletion(metadata: Mapping[str, ReplicaMetadata | None], last: CopySet, first: str) -> str:
     """Choose the replica for a group that is created again, or return "" if its last set is still valid."""
     modified = {node: meta for node, meta in metadata.items() if meta is not None and meta.modified}
     if not first:
@@ -331,7 +331,7 @@ def _first_after_deletion(metadata: Mapping[str, Notes | None], last: CopySet, f
     return first
 
 
-def resolve_divergence(record: CopySet, metadata: Iterable[Notes]) -> CopySet:
+def resolve_divergence(record: CopySet, metadata: Iterable[ReplicaMetadata]) -> CopySet:
     """Return the current in-sync set for two nodes of which each may continue without the other.
 
     This is the counterpart of :func:`merge_offline_changes`. Call it only while no node writes and the metadata of all
@@ -345,7 +345,7 @@ def resolve_divergence(record: CopySet, metadata: Iterable[Notes]) -> CopySet:
     return replace(chosen, generation=max(copies.generation for copies in newer) + 1 + OFFLINE_GENERATION_STEP)
 
 
-def merge_offline_changes(record: CopySet, metadata: Iterable[Notes]) -> CopySet:
+def merge_offline_changes(record: CopySet, metadata: Iterable[ReplicaMetadata]) -> CopySet:
     """Return the record, or a newer in-sync set found in the metadata of a replica.
 
     A newer set exists if a primary continued without the store and died before it could report. Call this before a

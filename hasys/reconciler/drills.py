@@ -255,7 +255,7 @@ class DrillCoordinator:
             async for message in _read_messages(process):
                 if isinstance(message, report.Step):
                     drill.report.steps.append(_to_proto_step(message))
-                elif isinstance(message, report.Over):
+                elif isinstance(message, report.Finished):
                     drill.report.took.CopyFrom(duration(round(message.took, 3)))
         if not drill.report.HasField("took"):
             raise Refused(self._interrupted_message)
@@ -346,7 +346,7 @@ async def _read_messages(process: Process) -> AsyncIterator[report.DrillMessage]
         *lines, rest = (rest + data).split(b"\n")
         for line in lines:
             message: report.DrillMessage = dataclass_json.decode(report.DrillMessage, line)
-            if isinstance(message, report.Trouble):
+            if isinstance(message, report.Failure):
                 raise Refused(message.text)
             yield message
 

@@ -153,11 +153,11 @@ class GuardConnection:
 
     async def ack_notes(self, serial: int) -> None:
         """Tell the guard that the store has its notes up to ``serial``."""
-        await self._require_client().submit(protocol.Noted(serial))
+        await self._require_client().submit(protocol.AckFenceReports(serial))
 
     async def ack_override_reports(self, serial: int) -> None:
         """Tell the guard that the store has its override reports up to ``serial``."""
-        await self._require_client().submit(protocol.Told(serial))
+        await self._require_client().submit(protocol.AckOverrideReports(serial))
         self._reports_stored = self._reports_fetched
 
     async def set_network_faults(self, faults: tuple[InterfaceFault, ...]) -> None:
@@ -208,13 +208,13 @@ class GuardConnection:
     async def declare_alone(self, group: str, alone: bool) -> bool:
         """Declare whether this node continues without the other replica.
 
-        See :class:`hasys.guard.protocol.GoesAlone`.
+        See :class:`hasys.guard.protocol.DeclareAlone`.
         """
         return await self._require_client().set_standalone(group, alone)
 
     async def filter_addresses(self, addresses: Iterable[Address]) -> None:
         """Give the guard the complete set of addresses that the kernel must filter."""
-        await self._require_client().submit(protocol.Gate(tuple(addresses)))
+        await self._require_client().submit(protocol.FilterAddresses(tuple(addresses)))
 
     async def set_stores(self, stores: Iterable[StoreEndpoint], level: int) -> None:
         """Give the guard the addresses of the stores and the cluster level."""

@@ -16,7 +16,7 @@ from hasys.api.schema.convert import duration, seconds
 from hasys.model import records
 from hasys.model.buckets import from_hex, to_hex
 from hasys.model.database_replicas import ReplicaRecord
-from hasys.model.directory_replicas import CopySet, Notes
+from hasys.model.directory_replicas import CopySet, ReplicaMetadata
 from hasys.v1 import objects_pb2 as pb
 
 _T = TypeVar("_T")
@@ -72,12 +72,12 @@ def in_sync_set_message(in_sync_set: CopySet) -> pb.CopySet:
     return pb.CopySet(**_field_values(in_sync_set))
 
 
-def replica_metadata_of(stored: pb.CopyNotes) -> Notes:
+def replica_metadata_of(stored: pb.CopyNotes) -> ReplicaMetadata:
     """Return a directory replica's metadata from the message that its node reported."""
-    return _from_message(Notes, stored, copies=in_sync_set_of(stored.copies), **_LOCAL_FIELDS)
+    return _from_message(ReplicaMetadata, stored, copies=in_sync_set_of(stored.copies), **_LOCAL_FIELDS)
 
 
-def replica_metadata_message(metadata: Notes) -> pb.CopyNotes:
+def replica_metadata_message(metadata: ReplicaMetadata) -> pb.CopyNotes:
     """Return the message in which a node reports a replica's metadata."""
     shared = {name: value for name, value in _field_values(metadata).items() if name not in _LOCAL_FIELDS}
     return pb.CopyNotes(**shared | {"copies": in_sync_set_message(metadata.copies)})

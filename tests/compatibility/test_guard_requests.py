@@ -26,7 +26,7 @@ ENTRIES = (
 REQUESTS: list[protocol.Request] = [
     protocol.Hello(7, "/hasys/agent"),
     protocol.Hello(7, "/hasys/agent", (FAULT,)),
-    protocol.Gate((Address("eth0", "192.0.2.10"),)),
+    protocol.FilterAddresses((Address("eth0", "192.0.2.10"),)),
     protocol.Stores((protocol.StoreEndpoint("n1", ("192.0.2.1", "198.51.100.1"), 7413),), 17),
     protocol.Plan("web", 3, 41, ENTRIES, 2.5),
     protocol.Networks((FAULT,)),
@@ -35,12 +35,12 @@ REQUESTS: list[protocol.Request] = [
     protocol.Release("web", 3),
     protocol.Status(),
     protocol.Alive(),
-    protocol.Swear("web", 5, "root: n2 is off"),
-    protocol.Forswear("web", "root: n2 is back"),
-    protocol.Told(8),
-    protocol.Noted(9),
+    protocol.StartOverride("web", 5, "root: n2 is off"),
+    protocol.EndOverride("web", "root: n2 is back"),
+    protocol.AckOverrideReports(8),
+    protocol.AckFenceReports(9),
     protocol.Serving("web", 3, True),
-    protocol.GoesAlone("web", True),
+    protocol.DeclareAlone("web", True),
 ]
 """The request on each line of the golden file. Its ID is the line number."""
 

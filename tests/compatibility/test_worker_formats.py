@@ -20,17 +20,17 @@ from hasys.directories import control_protocol
 from hasys.directories.storage import incarnation, local_replica
 from hasys.directories.storage.metadata_file import MetadataFile
 from hasys.drill import report
-from hasys.model.directory_replicas import Notes
+from hasys.model.directory_replicas import ReplicaMetadata
 from hasys.util import dataclass_json
 
 GOLDEN = Path(__file__).parents[1] / "data" / "directories"
 FORMATS = {
     "to-worker": control_protocol.ToWorker,
     "to-agent": control_protocol.ToAgent,
-    "notes": Notes,
-    "known": local_replica.Known,
-    "at-site": local_replica.AtSite,
-    "life": incarnation._Known,
+    "notes": ReplicaMetadata,
+    "known": local_replica.ReplicaMarker,
+    "at-site": local_replica.ReplicaLag,
+    "life": incarnation._IncarnationState,
     "drill": report.DrillMessage,
 }
 

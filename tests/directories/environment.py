@@ -51,18 +51,20 @@ class FakeStore:
         """The nodes that cannot reach a leader but are allowed to continue without quorum."""
         self._lock = threading.Lock()
 
-    def handle_request(self, node: str, epoch: int, request: control_protocol.Ask) -> control_protocol.Answer:
+    def handle_request(
+        self, node: str, epoch: int, request: control_protocol.StoreRequest
+    ) -> control_protocol.StoreReply:
         """Apply a change that a worker requests, and return the response that the agent on ``node`` would receive."""
         with self._lock:
             if node in self.without_quorum:
-                return control_protocol.Answer(request.number, alone=True)
+                return control_protocol.StoreReply(request.number, alone=True)
             if not self.reachable:
-                return control_protocol.Answer(request.number)
+                return control_protocol.StoreReply(request.number)
             try:
                 self.replica_set = apply_change(self.replica_set, request.change, node, epoch, request.generation)
             except Refused as e:
-                return control_protocol.Answer(request.number, self.replica_set, str(e))
-            return control_protocol.Answer(request.number, self.replica_set)
+                return control_protocol.StoreReply(request.number, self.replica_set, str(e))
+            return control_protocol.StoreReply(request.number, self.replica_set)
 
 
 class Node:
@@ -161,7 +163,7 @@ class Node:
         self._socket.sendall(control_protocol.encode_line(message))
 
     def _listen(self, sock: socket.socket) -> None:
-        lines = control_protocol.Lines(control_protocol.ToAgent)
+        lines = control_protocol.MessageDecoder(control_protocol.ToAgent)
         with suppress(OSError):
             while data := sock.recv(65536):
                 for message in lines.feed(data):
@@ -177,11 +179,11 @@ class Node:
     def promote(self, **flags: bool) -> None:
         """Make this node the primary and wait until the directory is mounted.
 
-        ``flags`` are fields of :class:`hasys.directories.control_protocol.Write`.
+        ``flags`` are fields of :class:`hasys.directories.control_protocol.Promote`.
         """
         self._store.epoch += 1
         self.epoch = self._store.epoch
-        self.send(control_protocol.Write(self._store.replica_set, self.epoch, **flags))  # type: ignore[arg-type]
+        self.send(control_protocol.Promote(self._store.replica_set, self.epoch, **flags))  # type: ignore[arg-type]
         wait_until(lambda: self.state.role == control_protocol.Role.WRITING, f"{self.name} writes", self)
 
     @property
@@ -204,7 +206,7 @@ class Node:
     def stop(self) -> None:
         """Stop the worker gracefully and assert that it exits with status 0."""
         assert self.worker is not None
-        self.send(control_protocol.End())
+        self.send(control_protocol.Stop())
         assert self.worker.wait(TIMEOUT_SECONDS) == 0
 
     def kill(self) -> None:

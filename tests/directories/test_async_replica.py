@@ -45,8 +45,8 @@ def two_sites(tmp_path: Path) -> Iterator[Environment]:
         yield env
 
 
-def remote_status(env: Environment) -> control_protocol.Standing:
-    return env.nodes[0].state.nodes.get(env.nodes[-1].name, control_protocol.Standing())
+def remote_status(env: Environment) -> control_protocol.PeerStatus:
+    return env.nodes[0].state.nodes.get(env.nodes[-1].name, control_protocol.PeerStatus())
 
 
 def wait_caught_up(env: Environment) -> None:

@@ -115,9 +115,9 @@ def test_a_modified_replica_serves_only_when_a_user_chooses_it(pair: Environment
     assert lag is not None
     assert lag.mixed, "'hasys site recover' does not start it"
 
-    n1.send(control_protocol.Write(replace(pair.store.replica_set, permitted="n1"), 7))
+    n1.send(control_protocol.Promote(replace(pair.store.replica_set, permitted="n1"), 7))
     n1.send(
-        control_protocol.Hold(0)
+        control_protocol.Freeze(0)
     )  # The worker answers this only after the previous command, and only as a secondary.
     wait_until(lambda: any(event.kind == "GoesOn" for event in n1.events), "the order is handled", n1)
     assert any(event.kind == "Holds" for event in n1.events)

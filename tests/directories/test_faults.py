@@ -141,10 +141,10 @@ def test_each_of_three_replicas_can_take_over(tmp_path: Path) -> None:
 def test_verification_detects_and_repairs_silent_corruption(pair: Environment) -> None:
     n1, n2 = pair.nodes
     pair.assert_identical()
-    n1.send(control_protocol.Compare())
+    n1.send(control_protocol.Verify())
     wait_until(lambda: "it is the same" in n1.event_log(), "the copies are compared", n1)
     n2.corrupt("first")
-    n1.send(control_protocol.Compare())
+    n1.send(control_protocol.Verify())
     wait_until(
         lambda: "has everything" in n1.event_log().partition("it differs")[2], "the difference is told and mended", n1
     )

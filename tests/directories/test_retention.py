@@ -48,7 +48,7 @@ def test_repair_quarantines_differing_files_under_their_paths(tmp_path: Path) ->
             n2.corrupt(name)
         with _underlying_directory(n2) as directory:
             (directory / "d/extra").write_bytes(b"only here")
-        n1.send(control_protocol.Compare())
+        n1.send(control_protocol.Verify())
         wait_until(
             lambda: "has everything" in n1.event_log().partition("it differs")[2], "the replica is repaired", n1, n2
         )

@@ -19,7 +19,7 @@ from typing import IO, Any
 from hasys.api.schema import kinds
 from hasys.config import LEASE_PORT
 from hasys.guard import protocol
-from hasys.guard.protocol import Alive, Gate, Hello, Networks, Permit, Plan, Release, Stores
+from hasys.guard.protocol import Alive, FilterAddresses, Hello, Networks, Permit, Plan, Release, Stores
 from hasys.lease import connectivity_probe, wire
 from hasys.lease.grantor import Grantor
 from hasys.model.timing import PROFILES
@@ -91,7 +91,7 @@ class FakeGuard:
                 self.released[group] = (epoch, time.monotonic())
                 self.plans.pop(group, None)
                 return {}
-            case Gate(addresses):
+            case FilterAddresses(addresses):
                 self.filtered = {entry.address for entry in addresses}
                 return {}
             case Stores() | Networks():

@@ -12,7 +12,7 @@ from hasys.model.directory_replicas import (
     Change,
     CopySet,
     Drop,
-    Notes,
+    ReplicaMetadata,
     Report,
     Settle,
     apply_change,
@@ -105,7 +105,7 @@ def test_two_node_peer_cannot_begin_until_primary_returns_set() -> None:
     with pytest.raises(Refused, match="n1 may have gone on alone"):
         _apply(Begin("b", "new", keeps=True), TWO_NODE_RECORD, "n2", 5)
     offline = apply_offline(TWO_NODE_RECORD, Drop(("n2",)), "n1", 4)
-    returned = apply_change(TWO_NODE_RECORD, TWO_NODE_RECORD.give_back(Notes("d", offline)), "n1", 0, 0)
+    returned = apply_change(TWO_NODE_RECORD, TWO_NODE_RECORD.give_back(ReplicaMetadata("d", offline)), "n1", 0, 0)
     assert (set(returned.members), returned.kept) == ({"n1"}, False)
     with pytest.raises(Refused, match="may lack"):
         _apply(Begin("b", "new", keeps=True), returned, "n2", 5)
@@ -119,7 +119,7 @@ def test_two_node_peer_cannot_begin_until_primary_returns_set() -> None:
 
 def test_late_return_of_set_is_refused_after_primary_has_begun_again() -> None:
     late, restarted = (
-        TWO_NODE_RECORD.give_back(Notes("d", TWO_NODE_RECORD)),
+        TWO_NODE_RECORD.give_back(ReplicaMetadata("d", TWO_NODE_RECORD)),
         _apply(Begin("a", "new", keeps=True), TWO_NODE_RECORD, "n1", 6),
     )
     with pytest.raises(Refused, match="nothing to give back"):
@@ -135,14 +135,17 @@ def test_only_last_primary_can_begin_without_store_even_after_reboot() -> None:
 
 
 def test_lost_record_is_rebuilt_from_newest_metadata_with_higher_generation() -> None:
-    older, newer = Notes("d", RECORD, floor=30), Notes("d", replace(RECORD, members={"n1": "a"}, generation=12))
+    older, newer = (
+        ReplicaMetadata("d", RECORD, floor=30),
+        ReplicaMetadata("d", replace(RECORD, members={"n1": "a"}, generation=12)),
+    )
     updated = initial_set({"n1": newer, "n2": older, "n3": None})
     assert set(updated.members) == {"n1"}
     assert updated.generation == 31
 
 
 def test_first_copy_applies_only_when_no_replica_has_metadata() -> None:
-    assert initial_set({"n1": Notes("d", RECORD), "n2": None}, first="n2").members == RECORD.members
+    assert initial_set({"n1": ReplicaMetadata("d", RECORD), "n2": None}, first="n2").members == RECORD.members
     first = initial_set({"n1": None, "n2": None}, first="n2")
     assert _apply(Begin("b", "new"), first, "n2", 1).members == {"n2": "b"}
     with pytest.raises(Refused, match="firstCopy"):
@@ -152,28 +155,28 @@ def test_first_copy_applies_only_when_no_replica_has_metadata() -> None:
 def test_metadata_from_two_timelines_requires_operator_decision() -> None:
     other = replace(RECORD, line="other")
     with pytest.raises(Refused, match="apart from each other"):
-        initial_set({"n1": Notes("d", RECORD), "n2": Notes("d", other)})
+        initial_set({"n1": ReplicaMetadata("d", RECORD), "n2": ReplicaMetadata("d", other)})
 
 
 def test_offline_changes_of_failed_primary_supersede_stored_record() -> None:
     offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
-    updated = merge_offline_changes(RECORD, [Notes("d", RECORD), Notes("d", offline)])
+    updated = merge_offline_changes(RECORD, [ReplicaMetadata("d", RECORD), ReplicaMetadata("d", offline)])
     assert (set(updated.members), updated.generation) == ({"n1"}, offline.generation + 1)
-    assert merge_offline_changes(updated, [Notes("d", RECORD), Notes("d", offline)]) == updated
+    assert merge_offline_changes(updated, [ReplicaMetadata("d", RECORD), ReplicaMetadata("d", offline)]) == updated
 
 
 def test_offline_changes_are_not_merged_when_another_primary_has_begun() -> None:
     offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
     with pytest.raises(Refused, match="n2 began to write while n1 went on alone"):
-        merge_offline_changes(_apply(Begin("b", "new"), node="n2", epoch=5), [Notes("d", offline)])
+        merge_offline_changes(_apply(Begin("b", "new"), node="n2", epoch=5), [ReplicaMetadata("d", offline)])
 
 
 def test_forced_primary_takes_precedence_over_offline_changes() -> None:
     offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
     chosen = RECORD.force_primary("n2")
-    assert merge_offline_changes(chosen, [Notes("d", offline)]) is chosen
+    assert merge_offline_changes(chosen, [ReplicaMetadata("d", offline)]) is chosen
     with pytest.raises(Refused, match="went on alone"):
-        merge_offline_changes(_apply(Begin("b", "new"), chosen, "n2", 5), [Notes("d", offline)])
+        merge_offline_changes(_apply(Begin("b", "new"), chosen, "n2", 5), [ReplicaMetadata("d", offline)])
 
 
 def test_assigned_node_wins_after_divergence() -> None:
@@ -184,17 +187,17 @@ def test_assigned_node_wins_after_divergence() -> None:
         apply_change(RECORD, Report(on_n2, RECORD.begun), "n2", 5, 0, assigned="n1")
     updated = apply_change(RECORD, Report(on_n1, RECORD.begun), "n1", 4, 0, assigned="n1")
     assert set(updated.members) == {"n1"}
-    loser_metadata = Notes("d", on_n2, since=RECORD.generation)
+    loser_metadata = ReplicaMetadata("d", on_n2, since=RECORD.generation)
     assert loser_metadata.newest_set(updated) is updated
     assert not loser_metadata.is_in_sync("n2", "b", updated)
 
 
 def test_idle_divergence_is_resolved_from_metadata_in_favor_of_last_primary() -> None:
-    on_n1 = Notes("d", apply_offline(RECORD, Drop(("n2",)), "n1", 4), since=RECORD.generation)
+    on_n1 = ReplicaMetadata("d", apply_offline(RECORD, Drop(("n2",)), "n1", 4), since=RECORD.generation)
     on_n2 = apply_offline(RECORD, Begin("b", "new", on_oath=True), "n2", 5)
-    on_n2 = Notes("d", apply_offline(on_n2, Drop(("n1",)), "n2", 5), since=RECORD.generation)
-    assert resolve_divergence(RECORD, [Notes("d", RECORD)]) is RECORD
-    assert resolve_divergence(RECORD, [Notes("d", RECORD), on_n2]).writer == "n2"
+    on_n2 = ReplicaMetadata("d", apply_offline(on_n2, Drop(("n1",)), "n2", 5), since=RECORD.generation)
+    assert resolve_divergence(RECORD, [ReplicaMetadata("d", RECORD)]) is RECORD
+    assert resolve_divergence(RECORD, [ReplicaMetadata("d", RECORD), on_n2]).writer == "n2"
     assert resolve_divergence(RECORD, [on_n1, on_n2]).writer == "n1"
 
 
@@ -205,7 +208,7 @@ def test_arbiter_disk_winner_stays_on_same_timeline() -> None:
 
 
 def test_stale_first_copy_does_not_override_only_replica_modified_since_deletion() -> None:
-    unchanged = Notes("d", RECORD, released=True)
+    unchanged = ReplicaMetadata("d", RECORD, released=True)
     metadata = {"n1": unchanged, "n2": replace(unchanged, modified=True)}
     with pytest.raises(Refused, match="only the files on n2 changed"):
         initial_set(metadata, first="n1")

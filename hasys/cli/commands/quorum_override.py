@@ -24,7 +24,7 @@ from hasys.cli.session import with_timeout
 from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.guard.client import GuardClient, GuardUnavailable, connect
-from hasys.guard.protocol import Forswear
+from hasys.guard.protocol import EndOverride
 from hasys.model.errors import HasysError, Refused, Unreached
 from hasys.model.farms import farm_of, instance_name
 from hasys.reconciler import disk_cache
@@ -198,7 +198,7 @@ async def _end_override(request: OverrideRequest, guard: GuardClient) -> str:
     if not overridden:
         return f"{request.node} does not hold {request.group}: without a majority only your word could let it"
     for group in overridden:
-        await guard.submit(Forswear(group, _format_cause(request)))
+        await guard.submit(EndOverride(group, _format_cause(request)))
     await _wait_for_guard(request, guard, lambda status: not _overridden_groups(status) & {*overridden})
     return f"{request.node} holds {request.group} no longer"
 

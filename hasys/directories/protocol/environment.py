@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Protocol, TypeAlias
 
 from hasys.directories.protocol.changes import ObjectId
 from hasys.directories.protocol.interfaces import ObjectStore
-from hasys.model.directory_replicas import Change, CopySet, Notes
+from hasys.model.directory_replicas import Change, CopySet, ReplicaMetadata
 
 if TYPE_CHECKING:
     from hasys.directories.protocol.messages import ToReceiver
@@ -94,10 +94,10 @@ class MetadataStore(Protocol):
     """The persistent metadata of a replica."""
 
     @property
-    def metadata(self) -> Notes:
+    def metadata(self) -> ReplicaMetadata:
         """The metadata that was written last, or that is being written."""
 
-    def write(self, metadata: Notes, on_done: Callback) -> None:
+    def write(self, metadata: ReplicaMetadata, on_done: Callback) -> None:
         """Write the metadata, and call ``on_done`` once it and all earlier writes are on disk."""
 
 

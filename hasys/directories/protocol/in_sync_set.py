@@ -46,7 +46,7 @@ class InSyncSet:
         if there are no such decisions.
         """
         self._base_generation = 0
-        """The generation of that record. See :attr:`Notes.since`."""
+        """The generation of that record. See :attr:`ReplicaMetadata.since`."""
 
     def begin(self, record: CopySet, epoch: int, begin: Begin, on_started: Callback) -> None:
         """Ask the store to make this node the primary, and call ``on_started`` if it agrees.

@@ -61,7 +61,7 @@ from hasys.directories.protocol.messages import (
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.wire import pack
-from hasys.model.directory_replicas import CopySet, Notes
+from hasys.model.directory_replicas import CopySet, ReplicaMetadata
 
 _CHANGE_TYPES = frozenset(get_args(Change))
 _BATCH_TYPES = frozenset(
@@ -461,7 +461,7 @@ class ReceiverSession:
             self.send(CheckpointDurable(name))
 
 
-def _primary_has_all_writes(in_sync_set: CopySet, metadata: Notes) -> bool:
+def _primary_has_all_writes(in_sync_set: CopySet, metadata: ReplicaMetadata) -> bool:
     """Return whether the primary's current incarnation was in the set under which this replica last acknowledged
     writes.
     """

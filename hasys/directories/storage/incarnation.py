@@ -32,7 +32,7 @@ _STATX_BTIME, _BTIME_OFFSET, _TIME = 0x800, 80, Struct("=qI")
 
 
 @dataclass(frozen=True, slots=True)
-class _Known:
+class _IncarnationState:
     """The contents of the state file. The field names are stored in it."""
 
     WIRE_NAME = "_Known"
@@ -65,9 +65,9 @@ class Incarnation:
             and all(state.mounts.get(name, number) == number for name, number in mounts.items())
         ):
             numbers = "+".join(map(str, mounts.values()))
-            state = _Known(f"{boot}.{numbers}.{state.ended}", ended=state.ended)
+            state = _IncarnationState(f"{boot}.{numbers}.{state.ended}", ended=state.ended)
         if state.mounts != mounts:
-            state = _Known(state.name, mounts, state.ended)
+            state = _IncarnationState(state.name, mounts, state.ended)
             replace_file(self._file, dataclass_json.encode(state))
         return state.name
 
@@ -76,13 +76,13 @@ class Incarnation:
 
         Raises ``OSError`` if that cannot be recorded.
         """
-        replace_file(self._file, dataclass_json.encode(_Known(ended=self._read_state().ended + 1)))
+        replace_file(self._file, dataclass_json.encode(_IncarnationState(ended=self._read_state().ended + 1)))
 
-    def _read_state(self) -> _Known:
+    def _read_state(self) -> _IncarnationState:
         try:
-            state: _Known = dataclass_json.decode(_Known, self._file.read_bytes())
+            state: _IncarnationState = dataclass_json.decode(_IncarnationState, self._file.read_bytes())
         except (FileNotFoundError, dataclass_json.DecodeError):
-            return _Known()
+            return _IncarnationState()
         return state
 
 

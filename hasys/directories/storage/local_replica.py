@@ -27,7 +27,7 @@ from hasys.directories.storage.object_store import DiskStore
 from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.storage.stall_detector import DiskStallDetector
 from hasys.directories.storage.write_intent_log import IntentLogFile
-from hasys.model.directory_replicas import Notes
+from hasys.model.directory_replicas import ReplicaMetadata
 from hasys.model.errors import Refused
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, replace_file
@@ -40,7 +40,7 @@ _INCOMING_SPOOL = "round"
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class ReplicaMarker:
     """Records on the node's own disk that a replica exists, because an unmounted disk looks like an empty one.
 
     The field names are stored in the file.
@@ -55,7 +55,7 @@ class Known:
 
 
 @dataclass(frozen=True, slots=True)
-class AtSite:
+class ReplicaLag:
     """Records on the node's own disk how far a replica lags. ``hasys site recover`` uses it to report the data loss.
 
     The field names are stored in the file.
@@ -76,10 +76,10 @@ class AtSite:
     """
 
 
-def read_lag(data_dir: Path, group: str) -> AtSite | None:
+def read_lag(data_dir: Path, group: str) -> ReplicaLag | None:
     """Return how far the replica on this node lags, or None if nothing is recorded."""
     try:
-        lag: AtSite = dataclass_json.decode(AtSite, lag_file(data_dir, group).read_bytes())
+        lag: ReplicaLag = dataclass_json.decode(ReplicaLag, lag_file(data_dir, group).read_bytes())
     except (FileNotFoundError, dataclass_json.DecodeError):
         return None
     return lag
@@ -129,7 +129,7 @@ class OpenReplica:
         self._old_metadata_path = ""
         """The directory that held the metadata before, and that no longer belongs to the group."""
         self._lag = read_lag(Path(settings.data_dir), settings.group)
-        self._marker_written = marker == Known(self._metadata_path)
+        self._marker_written = marker == ReplicaMarker(self._metadata_path)
         self.incarnation = incarnation_of(run_dir, settings.group)
         self._roots: dict[str, int] = {}
         self._mount_ids: dict[str, int] = {}
@@ -174,7 +174,7 @@ class OpenReplica:
         self.metadata_file = MetadataFile(self._metadata_fd, metadata_writer)
         undo.callback(self.metadata_file.close)
         if not self.metadata_file.initialized:
-            self.metadata_file.metadata = Notes(settings.identity)
+            self.metadata_file.metadata = ReplicaMetadata(settings.identity)
         elif self.metadata_file.metadata.identity != settings.identity:
             other_identity = self.metadata_file.metadata.identity
             raise Refused(
@@ -250,7 +250,7 @@ class OpenReplica:
         metadata = self.metadata_file.metadata
         mixed = metadata.joining or metadata.modified
         lag = (
-            AtSite(metadata.until // 10**9, metadata.clock, mixed, metadata.modified)
+            ReplicaLag(metadata.until // 10**9, metadata.clock, mixed, metadata.modified)
             if metadata.until or mixed
             else None
         )
@@ -320,7 +320,7 @@ class OpenReplica:
         if self.metadata_file.initialized and not self._marker_written:
             self._marker_written = True
             ensure_private_directory(self._marker_file.parent)
-            replace_file(self._marker_file, dataclass_json.encode(Known(self._metadata_path)))
+            replace_file(self._marker_file, dataclass_json.encode(ReplicaMarker(self._metadata_path)))
             for name in _METADATA_FILES if self._old_metadata_path else ():
                 with suppress(OSError):  # harmless if it fails: the new marker supersedes these files
                     Path(self._old_metadata_path, METADATA_DIR, name).unlink(missing_ok=True)
@@ -347,7 +347,7 @@ def release_replica(data_dir: Path, run_dir: Path, group: str, paths: Collection
     """
     file = marker_file(data_dir, group)
     marker = _read_marker(file) or next(
-        (Known(path) for path in paths if os.path.exists(f"{path}/{METADATA_DIR}/notes")), None
+        (ReplicaMarker(path) for path in paths if os.path.exists(f"{path}/{METADATA_DIR}/notes")), None
     )
     if marker is not None:
         write_tracking.release(run_dir, group, paths)
@@ -366,14 +366,14 @@ def incarnation_of(run_dir: Path, group: str) -> Incarnation:
     return Incarnation(run_dir / "directories" / f"{group}.life")
 
 
-def _read_marker(file: Path) -> Known | None:
+def _read_marker(file: Path) -> ReplicaMarker | None:
     """Read the marker file. Return None if the node has never had a replica."""
     try:
         content = file.read_bytes()
     except FileNotFoundError:
         return None
     try:
-        marker: Known = dataclass_json.decode(Known, content)
+        marker: ReplicaMarker = dataclass_json.decode(ReplicaMarker, content)
     except dataclass_json.DecodeError:
-        return Known()  # an earlier version left it empty
+        return ReplicaMarker()  # an earlier version left it empty
     return marker

@@ -17,7 +17,7 @@ from zlib import crc32
 from hasys.directories.fs.syscalls import write_all
 from hasys.directories.protocol.environment import Callback
 from hasys.directories.storage.metadata_writer import MetadataWriter
-from hasys.model.directory_replicas import Notes
+from hasys.model.directory_replicas import ReplicaMetadata
 from hasys.model.errors import Refused
 from hasys.util import dataclass_json
 
@@ -51,10 +51,10 @@ class MetadataFile:
         self._serial, stored = max((_read_slot(self._fd, slot) for slot in (0, 1)), key=lambda result: result[0])
         self.initialized = stored is not None
         """Whether metadata has ever been written here, which makes the directory a replica."""
-        self.metadata = stored or Notes()
+        self.metadata = stored or ReplicaMetadata()
         """The metadata that was written last, or that is being written."""
 
-    def write(self, metadata: Notes, on_done: Callback) -> None:
+    def write(self, metadata: ReplicaMetadata, on_done: Callback) -> None:
         """Write the metadata, and call ``on_done`` once it and all earlier jobs of the same writer are on disk."""
         if metadata.line:  # A resync has ended or the replica has become the primary, so it is on a timeline again.
             metadata = replace(metadata, modified=False, released=False)
@@ -78,11 +78,11 @@ def _write_slot(fd: int, data: bytes, offset: int) -> None:
     os.fdatasync(fd)
 
 
-def _read_slot(fd: int, slot: int) -> tuple[int, Notes | None]:
+def _read_slot(fd: int, slot: int) -> tuple[int, ReplicaMetadata | None]:
     """Return the serial number and the metadata in a slot, or 0 and None if the slot is empty or torn."""
     raw = os.pread(fd, _SLOT_BYTES, slot * _SLOT_BYTES)
     checksum, length, serial = _HEADER.unpack_from(raw)
     body = raw[_HEADER.size : _HEADER.size + length]
     if not serial or len(body) != length or crc32(body, serial & 0xFFFFFFFF) != checksum:
         return 0, None
-    return serial, dataclass_json.decode(Notes, body)
+    return serial, dataclass_json.decode(ReplicaMetadata, body)

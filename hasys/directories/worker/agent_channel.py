@@ -14,7 +14,7 @@ from itertools import count
 from pathlib import Path
 
 from hasys.directories import control_protocol
-from hasys.directories.control_protocol import Lines, ToAgent, ToWorker, encode_line
+from hasys.directories.control_protocol import MessageDecoder, ToAgent, ToWorker, encode_line
 from hasys.directories.fuse.event_loop import READABLE, WRITABLE, EventLoop
 from hasys.directories.protocol.environment import StoreResponse
 from hasys.model.directory_replicas import Change
@@ -37,10 +37,10 @@ class AgentChannel:
         self._loop = loop
         self._on_message = on_message
         self._socket: socket.socket | None = None
-        self._decoder = Lines(ToWorker)
+        self._decoder = MessageDecoder(ToWorker)
         self._unsent = b""
         self._numbers = count(1)
-        self._pending: dict[int, tuple[control_protocol.Ask, Callable[[StoreResponse], None]]] = {}
+        self._pending: dict[int, tuple[control_protocol.StoreRequest, Callable[[StoreResponse], None]]] = {}
         self._listener = bind_private_socket(path, socket.SOCK_STREAM)
         self._listener.listen(4)
         loop.watch(self._listener.fileno(), lambda _: self._accept())
@@ -48,14 +48,14 @@ class AgentChannel:
     # ------------------------------------------------------------ store requests
     def request(self, change: Change, generation: int, on_response: Callable[[StoreResponse], None]) -> None:
         """Send a request to the store through the agent, and start its timeout."""
-        request = control_protocol.Ask(next(self._numbers), change, generation)
+        request = control_protocol.StoreRequest(next(self._numbers), change, generation)
         self._pending[request.number] = request, on_response
         self._loop.call_later(
-            REQUEST_TIMEOUT_SECONDS, lambda: self.on_response(control_protocol.Answer(request.number))
+            REQUEST_TIMEOUT_SECONDS, lambda: self.on_response(control_protocol.StoreReply(request.number))
         )
         self.send(request)
 
-    def on_response(self, response: control_protocol.Answer) -> None:
+    def on_response(self, response: control_protocol.StoreReply) -> None:
         """Complete a request with the store's response, or with an empty one after the timeout."""
         _, callback = self._pending.pop(response.number, (None, None))
         if callback is not None:
@@ -88,7 +88,7 @@ class AgentChannel:
             sock, _ = self._listener.accept()
             self._disconnect()
             sock.setblocking(False)
-            self._socket, self._decoder, self._unsent = sock, Lines(ToWorker), b""
+            self._socket, self._decoder, self._unsent = sock, MessageDecoder(ToWorker), b""
             self._loop.watch(sock.fileno(), self._on_ready)
 
     def _on_ready(self, events: int) -> None:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
-from hasys.directories.control_protocol import Event, Peer, Role, Settings, Standing, Write
+from hasys.directories.control_protocol import Event, Peer, PeerStatus, Promote, Role, Settings
 from hasys.directories.fs.filesystem import FuseFileSystem
 from hasys.directories.fuse import mount
 from hasys.directories.fuse.event_loop import EventLoop
@@ -104,7 +104,7 @@ class PrimaryRole:
         self._spools = {node: spool for node, spool in self._spools.items() if node in remote}
         self._primary.configure_remote(self._spools)
 
-    def begin(self, request: Write) -> None:
+    def begin(self, request: Promote) -> None:
         """Ask the store to make this node the primary. Then mount the directories and connect to the other nodes."""
         on_started = partial(self._on_started, request.absent)
         self._primary.begin(request.copies, request.epoch, on_started, request.on_oath, request.keeps, request.won)
@@ -143,7 +143,7 @@ class PrimaryRole:
         """Unmount the directories, make all replicas identical, and exit.
 
         The agent repeats the request while a program is using a directory. For ``handover_node``, see
-        :class:`hasys.directories.control_protocol.End`.
+        :class:`hasys.directories.control_protocol.Stop`.
         """
         self._handover_node = handover_node
         if self.role == Role.WRITING:
@@ -306,7 +306,7 @@ class PrimaryRole:
         self._agent.send(Event("DirectoryCopies", text))
         self._on_state_changed()
 
-    def status(self) -> tuple[CopySet, Mapping[str, Standing]]:
+    def status(self) -> tuple[CopySet, Mapping[str, PeerStatus]]:
         """Return the in-sync set and the status of each other replica."""
         in_sync_set = self._primary.in_sync_set.record
         return in_sync_set, {node: self._replica_status(node, in_sync_set) for node in self.settings.peers}
@@ -320,14 +320,14 @@ class PrimaryRole:
             return 0
         return int(float(f"{self._opened.log.record_count():.0e}"))
 
-    def _replica_status(self, node: str, in_sync_set: CopySet) -> Standing:
+    def _replica_status(self, node: str, in_sync_set: CopySet) -> PeerStatus:
         status, sender = self._sync_status(node, in_sync_set), self._primary.async_sender(node)
         if sender is None:
             return status
         peer, until = self._primary.peers.get(node), round(sender.replicated_until / 1e9)
         if peer is None or peer.state != PeerState.ASYNC:
             return replace(status, in_step=False, far=True, until=until)
-        return Standing(
+        return PeerStatus(
             False,
             status.since,
             sender.last_error,
@@ -337,7 +337,7 @@ class PrimaryRole:
             current=sender.is_current(),
         )
 
-    def _sync_status(self, node: str, in_sync_set: CopySet) -> Standing:
+    def _sync_status(self, node: str, in_sync_set: CopySet) -> PeerStatus:
         """Return the status of a replica with respect to the in-sync set, including the progress of its resync."""
         is_member, reason = (
             node in in_sync_set.members,
@@ -348,12 +348,12 @@ class PrimaryRole:
             since = self._membership_since[node] = is_member, round(time.time(), 1)
         peer = self._primary.peers.get(node)
         if is_member and (peer is None or peer.state < PeerState.RESYNCING):
-            return Standing(True, since[1], reason)
+            return PeerStatus(True, since[1], reason)
         if is_member:
-            return Standing(True, since[1])
+            return PeerStatus(True, since[1])
         if peer is None or peer.join is None:
             self._progress.pop(node, None)
-            return Standing(False, since[1], reason)
+            return PeerStatus(False, since[1], reason)
         now, resync = time.monotonic(), peer.join
         progress = self._progress.get(node)
         if progress is None:
@@ -368,7 +368,7 @@ class PrimaryRole:
             resync.last_error if resync.last_error.startswith(DISK_ERROR_PREFIX) else "it is brought up to date",
         )
         rate, stalled = round(progress.rate), round(progress.seconds_stalled(now))
-        return Standing(
+        return PeerStatus(
             False, since[1], activity, remaining.size, remaining.files, rate, stalled, True, progress.seconds_left()
         )
 

@@ -65,10 +65,10 @@ class Worker:
         self._layout_mismatch = False
         """Whether the primary has other directories than this replica."""
         self._mount_watcher = MountWatcher(self._loop, self._check_views)
-        self._deferred_start: control_protocol.Write | None = None
+        self._deferred_start: control_protocol.Promote | None = None
         """A request to become the primary that has to wait until a batch has been applied."""
         self._frozen = False
-        """Whether a ``Hold`` was in effect until the agent's next message."""
+        """Whether a ``Freeze`` was in effect until the agent's next message."""
         self._last_state: State | None = None
         self._exit_status = 0
         self._exiting = False
@@ -89,21 +89,21 @@ class Worker:
             self._frozen = False
             self._agent.send(
                 control_protocol.Event(
-                    "GoesOn", "" if isinstance(message, control_protocol.GoOn) else "the group changed meanwhile"
+                    "GoesOn", "" if isinstance(message, control_protocol.Thaw) else "the group changed meanwhile"
                 )
             )
         match message:
             case control_protocol.Settings():
                 self._configure(message)
-            case control_protocol.Write():
+            case control_protocol.Promote():
                 self._become_primary(message)
-            case control_protocol.Answer():
+            case control_protocol.StoreReply():
                 self._agent.on_response(message)
-            case control_protocol.Compare() if self._primary is not None:
+            case control_protocol.Verify() if self._primary is not None:
                 self._primary.verify()
-            case control_protocol.Hold():
+            case control_protocol.Freeze():
                 self._freeze(message.seconds)
-            case control_protocol.End(handover_node):
+            case control_protocol.Stop(handover_node):
                 self._shut_down(handover_node)
         self._report_state()
 
@@ -370,7 +370,7 @@ class Worker:
             self._receiver.on_disconnected(link)
 
     # ------------------------------------------------------------ primary role
-    def _become_primary(self, request: control_protocol.Write) -> None:
+    def _become_primary(self, request: control_protocol.Promote) -> None:
         opened, receiver = self._opened, self._receiver
         if opened is None or receiver is None or self._primary is not None:
             return  # the status says why

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from hasys.directories.protocol.environment import Callback, Checkpoint, IntentRecord
-from hasys.model.directory_replicas import Notes
+from hasys.model.directory_replicas import ReplicaMetadata
 
 
 @dataclass
@@ -28,7 +28,7 @@ class LogSegment:
 class MetadataContents:
     """The replica metadata and the log segments at one point in time."""
 
-    metadata: Notes = field(default_factory=Notes)
+    metadata: ReplicaMetadata = field(default_factory=ReplicaMetadata)
     segments: list[LogSegment] = field(default_factory=list)
 
     def apply(self, op: str, *args: Any) -> None:
@@ -97,10 +97,10 @@ class FakeMetadataFiles:
         self._later(0.002, done)
 
     @property
-    def metadata(self) -> Notes:
+    def metadata(self) -> ReplicaMetadata:
         return self.directory.current.metadata
 
-    def write(self, metadata: Notes, on_done: Callback) -> None:
+    def write(self, metadata: ReplicaMetadata, on_done: Callback) -> None:
         self._write(on_done, "notes", metadata)
 
     def durable_checkpoints(self) -> Sequence[Checkpoint]:

@@ -26,7 +26,7 @@ from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.receiver_session import ReceiverSession
 from hasys.directories.protocol.replica_set import ReplicaSet
 from hasys.model import directory_replicas
-from hasys.model.directory_replicas import CopySet, Drop, Notes
+from hasys.model.directory_replicas import CopySet, Drop, ReplicaMetadata
 from tests.sim.directories.metadata import FakeMetadataFiles
 from tests.sim.directories.store import FakeAgent, FakeStore
 from tests.sim.directories.world import Node
@@ -180,7 +180,7 @@ def _accept_report_from_any_node(
     return _original_apply_report(record, report, node, None)
 
 
-def _always_prefer_newer_generation(self: Notes, record: CopySet) -> CopySet:
+def _always_prefer_newer_generation(self: ReplicaMetadata, record: CopySet) -> CopySet:
     return self.copies if self.copies.generation > record.generation else record
 
 
@@ -188,11 +188,11 @@ def _always_prefer_newer_generation(self: Notes, record: CopySet) -> CopySet:
 def _allow_inconsistent_primary() -> Iterator[None]:
     """Trust the store's record, regardless of the replica metadata."""
 
-    def is_in_sync(_self: Notes, node: str, incarnation: str, record: CopySet) -> bool:
+    def is_in_sync(_self: ReplicaMetadata, node: str, incarnation: str, record: CopySet) -> bool:
         return node in record.in_sync_nodes({node: incarnation})
 
     with (
-        patch.object(Notes, "is_in_sync", is_in_sync),
+        patch.object(ReplicaMetadata, "is_in_sync", is_in_sync),
         patch.object(InSyncSet, "_latest_record", lambda _self, known: known),
     ):
         yield
@@ -208,7 +208,7 @@ TAKEOVER_MUTATIONS: dict[str, tuple[str, int, Mutation]] = {
         ALONE_ALLOWED, 0, _patcher(directory_replicas, "_apply_report", _accept_report_from_any_node),
     ),
     "what was decided alone is over once the store went on": (
-        ALONE_ALLOWED, 20, _patcher(Notes, "newest_set", _always_prefer_newer_generation),
+        ALONE_ALLOWED, 20, _patcher(ReplicaMetadata, "newest_set", _always_prefer_newer_generation),
     ),
     "a mixture never begins": (ALONE_ALLOWED, 5, _allow_inconsistent_primary),
     "only who has everything overwrites": (

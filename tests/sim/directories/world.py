@@ -24,7 +24,7 @@ from hasys.directories.protocol.environment import LocalReplica
 from hasys.directories.protocol.peer import ReplicationLimits
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.receiver import Receiver
-from hasys.model.directory_replicas import Begin, Change, CopySet, Notes
+from hasys.model.directory_replicas import Begin, Change, CopySet, ReplicaMetadata
 from hasys.model.errors import Refused
 from tests.sim.directories.application import Application
 from tests.sim.directories.clock import Clock, Process
@@ -86,7 +86,7 @@ class Node:
         self.name = name
         self.disk = Disk(world.rng)
         self.metadata_dir = MetadataDirectory(world.rng)
-        self.metadata_dir.apply("notes", Notes("directories"))
+        self.metadata_dir.apply("notes", ReplicaMetadata("directories"))
         self.metadata_dir.write_back(1)
         self.spools: dict[str, SpoolStorage] = defaultdict(SpoolStorage)
         """The spool for the batches that this node receives (key ``""``), and one for each replica at the other
@@ -450,7 +450,7 @@ class World:
             return
         # Such a node may decide without the store, so its metadata takes precedence.
         for name in {copy_set.writer, taker} if copy_set.kept or taker else ():
-            metadata = self.nodes[name].metadata_dir.durable.metadata if name else Notes()
+            metadata = self.nodes[name].metadata_dir.durable.metadata if name else ReplicaMetadata()
             copy_set = metadata.newest_set(copy_set) if metadata.copies.writer == name else copy_set
         self._check_members(copy_set.members.keys(), copy_set, self.history)
 

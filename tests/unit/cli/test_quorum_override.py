@@ -10,7 +10,7 @@ import pytest
 from hasys.cli.commands import quorum_override
 from hasys.config import NodeConfig
 from hasys.guard.client import GuardClient
-from hasys.guard.protocol import Forswear
+from hasys.guard.protocol import EndOverride
 from hasys.model.errors import HasysError, NoMajority, Unreached
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.conftest import Run
@@ -115,7 +115,7 @@ class FakeFarmGuard:
             self.overridden.append(group)
         return epoch
 
-    async def submit(self, request: Forswear) -> None:
+    async def submit(self, request: EndOverride) -> None:
         self.overridden.remove(request.group)
 
 

@@ -11,7 +11,7 @@ import pytest
 from hasys.cli.output import site_data_loss
 from hasys.cli.output.site_data_loss import LocalReplicaState, TakeoverForecast, forecast_takeover
 from hasys.config import NodeConfig
-from hasys.directories.storage.local_replica import AtSite
+from hasys.directories.storage.local_replica import ReplicaLag
 from tests.proofs import proves
 from tests.unit.store.two_sites import TwoSites
 
@@ -20,7 +20,7 @@ DR1 = cast(NodeConfig, SimpleNamespace(name="dr1", me=SimpleNamespace(site="busa
 
 
 def forecast(
-    sites: TwoSites, monkeypatch: pytest.MonkeyPatch, database: LocalReplicaState, directory: AtSite | None = None
+    sites: TwoSites, monkeypatch: pytest.MonkeyPatch, database: LocalReplicaState, directory: ReplicaLag | None = None
 ) -> TakeoverForecast:
     monkeypatch.setattr(site_data_loss, "_inspect_database", lambda *_: database)
     monkeypatch.setattr(site_data_loss, "read_lag", lambda *_: directory)
@@ -35,7 +35,7 @@ def test_oldest_replica_of_group_determines_its_loss(
     sites = TwoSites("n1", "n2", "dr1")
     sites.add_database("n2", dr1="Following")
     sites.add_directory("n1", "n2", dr1=20)
-    result = forecast(sites, monkeypatch, LocalReplicaState(60, "n1"), AtSite(directory_until, "n2"))
+    result = forecast(sites, monkeypatch, LocalReplicaState(60, "n1"), ReplicaLag(directory_until, "n2"))
     assert result.text == f"starts here; lost is everything after 1970-01-01 {loss} clock)"
 
 
@@ -62,6 +62,6 @@ def test_group_does_not_start_on_directory_that_was_never_replicated(monkeypatch
 def test_group_does_not_start_on_directory_modified_outside_hasys(monkeypatch: pytest.MonkeyPatch) -> None:
     sites = TwoSites("n1", "n2", "dr1")
     sites.add_directory("n1", "n2", dr1=20)
-    result = forecast(sites, monkeypatch, LocalReplicaState(), AtSite(60, "n1", mixed=True, modified=True))
+    result = forecast(sites, monkeypatch, LocalReplicaState(), ReplicaLag(60, "n1", mixed=True, modified=True))
     assert result.text == "does not start: its replica here was modified while hasys was not running"
     assert not result.local_is_usable

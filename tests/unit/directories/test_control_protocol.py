@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.directories import control_protocol
-from hasys.model.directory_replicas import Add, CopySet, Drop, Notes
+from hasys.model.directory_replicas import Add, CopySet, Drop, ReplicaMetadata
 from hasys.util import dataclass_json
 
 COPY_SET = CopySet({"n1": "boot-7", "n2": "boot-9"}, writer="n1", epoch=3, begun=4, generation=6, line="ab")
@@ -18,15 +18,15 @@ COPY_SET = CopySet({"n1": "boot-7", "n2": "boot-9"}, writer="n1", epoch=3, begun
             "c1/shop", "shop", "n1", (control_protocol.Directory("data", "/srv/data", ("log",)),),
             {"n2": control_protocol.Peer(("::1",), 7413)}, "ca", "crt", "key", "/var/lib/hasys",
         ),
-        control_protocol.Write(COPY_SET, 3),
-        control_protocol.Answer(7, COPY_SET),
-        control_protocol.Answer(8, refused="no"),
-        control_protocol.End(),
+        control_protocol.Promote(COPY_SET, 3),
+        control_protocol.StoreReply(7, COPY_SET),
+        control_protocol.StoreReply(8, refused="no"),
+        control_protocol.Stop(),
     ],
 )  # fmt: skip
 def test_messages_to_the_worker_round_trip(message: control_protocol.ToWorker) -> None:
     encoded = control_protocol.encode_line(message)
-    lines = control_protocol.Lines(control_protocol.ToWorker)
+    lines = control_protocol.MessageDecoder(control_protocol.ToWorker)
     assert lines.feed(encoded[:9]) == []
     assert lines.feed(encoded[9:]) == [message]
 
@@ -37,18 +37,20 @@ def test_messages_to_the_worker_round_trip(message: control_protocol.ToWorker) -
         control_protocol.State(
             "Writing",
             "boot-7",
-            Notes("c1/shop", COPY_SET, floor=6),
+            ReplicaMetadata("c1/shop", COPY_SET, floor=6),
             "",
             COPY_SET,
-            {"n2": control_protocol.Standing(True, 17.5)},
+            {"n2": control_protocol.PeerStatus(True, 17.5)},
         ),
-        control_protocol.Ask(1, Drop(("n2",)), 6),
-        control_protocol.Ask(2, Add("n2", "boot-9"), 7),
+        control_protocol.StoreRequest(1, Drop(("n2",)), 6),
+        control_protocol.StoreRequest(2, Add("n2", "boot-9"), 7),
         control_protocol.Event("CopyLeft", "n2 gave no sign of life", "n2"),
     ],
 )
 def test_messages_to_the_agent_round_trip(message: control_protocol.ToAgent) -> None:
-    assert control_protocol.Lines(control_protocol.ToAgent).feed(control_protocol.encode_line(message)) == [message]
+    assert control_protocol.MessageDecoder(control_protocol.ToAgent).feed(control_protocol.encode_line(message)) == [
+        message
+    ]
 
 
 def test_missing_optional_and_unknown_fields_are_accepted() -> None:

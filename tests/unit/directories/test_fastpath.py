@@ -47,7 +47,7 @@ from hasys.directories.protocol.peer import Peer, PeerState
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.storage.object_store import DiskStore
 from hasys.directories.worker.tls_socket import TLS_RECORD_BYTES
-from hasys.model.directory_replicas import Notes
+from hasys.model.directory_replicas import ReplicaMetadata
 from hasys.model.errors import HasysError
 from tests.sim.directories.metadata import FakeMetadataFiles, MetadataDirectory
 
@@ -326,7 +326,7 @@ class FakeMount:
 
 def make_metadata_dir() -> MetadataDirectory:
     directory = MetadataDirectory(random.Random(1))
-    directory.apply("notes", Notes("shop"))
+    directory.apply("notes", ReplicaMetadata("shop"))
     return directory
 
 

@@ -13,7 +13,7 @@ from hasys.directories import control_protocol
 from hasys.directories.storage.local_replica import OpenReplica
 from hasys.directories.storage.metadata_file import MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter
-from hasys.model.directory_replicas import CopySet, Notes
+from hasys.model.directory_replicas import CopySet, ReplicaMetadata
 from hasys.model.errors import Refused
 from tests.proofs import proves
 from tests.unit.directories.test_metadata_and_intent_log import ManualLoop
@@ -30,7 +30,7 @@ def test_unusable_replica_is_released(tmp_path: Path, message: str) -> None:
     else:
         directory_fd = os.open(data / ".hasys", os.O_RDONLY)
         metadata_file = MetadataFile(directory_fd, MetadataWriter(loop, pytest.fail))  # type: ignore[arg-type]
-        metadata_file.write(Notes("c/other", CopySet({"n1": "1"}, generation=1)), lambda: None)
+        metadata_file.write(ReplicaMetadata("c/other", CopySet({"n1": "1"}, generation=1)), lambda: None)
         loop.run()
         metadata_file.close()
         os.close(directory_fd)

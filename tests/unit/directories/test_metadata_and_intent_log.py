@@ -15,7 +15,7 @@ from hasys.directories.storage import write_intent_log
 from hasys.directories.storage.metadata_file import MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter
 from hasys.directories.storage.write_intent_log import IntentLogFile
-from hasys.model.directory_replicas import CopySet, Notes
+from hasys.model.directory_replicas import CopySet, ReplicaMetadata
 from hasys.model.errors import Refused
 
 A, B, C = (Checkpoint(name, bytes(15) + name) for name in (b"a", b"b", b"c"))
@@ -60,7 +60,10 @@ def make_writer(loop: object) -> MetadataWriter:
 def test_metadata_is_read_back_and_torn_write_leaves_previous_version(
     directory_fd: int, loop: ManualLoop, tmp_path: Path
 ) -> None:
-    first, second = Notes("x", CopySet({"n1": "1"}, generation=1)), Notes("x", CopySet({"n1": "1"}, generation=2))
+    first, second = (
+        ReplicaMetadata("x", CopySet({"n1": "1"}, generation=1)),
+        ReplicaMetadata("x", CopySet({"n1": "1"}, generation=2)),
+    )
     metadata_file = MetadataFile(directory_fd, make_writer(loop))
     assert not metadata_file.initialized
     confirmed: list[int] = []
@@ -94,8 +97,8 @@ def test_no_write_is_confirmed_after_a_disk_failure(directory_fd: int, loop: Man
     events: list[str] = []
     metadata_file = MetadataFile(directory_fd, MetadataWriter(loop, events.append))  # type: ignore[arg-type]
     metadata_file.close()
-    metadata_file.write(Notes("x"), lambda: events.append("written"))
-    metadata_file.write(Notes("x"), lambda: events.append("written"))
+    metadata_file.write(ReplicaMetadata("x"), lambda: events.append("written"))
+    metadata_file.write(ReplicaMetadata("x"), lambda: events.append("written"))
     loop.run()
     assert len(events) == 1
     assert "cannot be written" in events[0]

@@ -14,7 +14,7 @@ import pytest
 
 from hasys.guard import client
 from hasys.guard.plan_entries import Address, AddressEntry
-from hasys.guard.protocol import Gate, Plan
+from hasys.guard.protocol import FilterAddresses, Plan
 from hasys.model.errors import Refused
 
 pytestmark = pytest.mark.anyio
@@ -105,7 +105,7 @@ async def test_closed_connection_fails_requests_and_ends_events(tmp_path: Path) 
 
     async with scripted_guard(tmp_path, respond) as guard:
         with pytest.raises(client.GuardUnavailable):
-            await guard.submit(Gate((Address("eth0", "10.77.0.100"),)))
+            await guard.submit(FilterAddresses((Address("eth0", "10.77.0.100"),)))
         with pytest.raises(anyio.EndOfStream):
             await guard.events.receive()
         with pytest.raises(client.GuardUnavailable):

@@ -13,7 +13,7 @@ from hasys.guard.json_fields import MAX_LINE_BYTES, MAX_NUMBER, BadMessage, enco
 from hasys.guard.plan_entries import Address, AddressEntry, CgroupEntry, MountEntry, parse_address
 from hasys.guard.protocol import (
     Alive,
-    Gate,
+    FilterAddresses,
     Hello,
     Networks,
     Permit,
@@ -42,7 +42,7 @@ entries = (
 )
 plans = st.builds(Plan, names, numbers, numbers, st.lists(entries, max_size=5, unique=True).map(tuple))
 filter_requests = st.lists(st.builds(Address, interfaces, ips), max_size=5, unique=True).map(
-    lambda a: Gate(tuple(sorted(a)))
+    lambda a: FilterAddresses(tuple(sorted(a)))
 )
 stores = st.builds(StoreEndpoint, names, st.lists(ips, min_size=1, max_size=3).map(tuple), st.integers(1, 65535))
 store_lists = st.lists(stores, min_size=1, max_size=5, unique_by=lambda s: s.name).map(lambda s: Stores(tuple(s)))

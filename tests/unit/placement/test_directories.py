@@ -19,7 +19,7 @@ from hasys.model.cluster_view import (
     Operation,
     OperationType,
 )
-from hasys.model.directory_replicas import SITE_GENERATION_STEP, CopySet, Notes
+from hasys.model.directory_replicas import SITE_GENERATION_STEP, CopySet, ReplicaMetadata
 from hasys.model.records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement import directories, what_if
@@ -43,7 +43,8 @@ def make_group(
         (Candidate("n1", 100), Candidate("n2", 50)),
         has_directories=True,
         copied={
-            name: DirectoryReplica(incarnation, Notes(copies=IN_SYNC_SET)) for name, incarnation in INCARNATIONS.items()
+            name: DirectoryReplica(incarnation, ReplicaMetadata(copies=IN_SYNC_SET))
+            for name, incarnation in INCARNATIONS.items()
         }
         if reports is None
         else reports,
@@ -87,7 +88,7 @@ def test_uncleanly_closed_replica_is_permitted_after_waiting_for_in_sync_ones() 
 
 
 BEFORE_REBOOT = replace(IN_SYNC_SET, members={"n1": "earlier.1", "n2": INCARNATIONS["n2"]})
-INTACT = Notes(copies=BEFORE_REBOOT, line=IN_SYNC_SET.line)
+INTACT = ReplicaMetadata(copies=BEFORE_REBOOT, line=IN_SYNC_SET.line)
 
 
 def after_site_shutdown(copies=BEFORE_REBOOT, notes=INTACT, assigned="", site="busan") -> DecisionSummary:
@@ -134,8 +135,8 @@ def test_user_must_choose_between_last_primary_and_complete_replica_otherwise(di
 def test_replica_that_continued_alone_is_recognized_by_its_metadata() -> None:
     alone = replace(IN_SYNC_SET, members={"n1": INCARNATIONS["n1"]}, generation=19)
     reports = {
-        "n1": DirectoryReplica(f"{BOOT}.9", Notes(copies=alone)),
-        "n2": DirectoryReplica(INCARNATIONS["n2"], Notes(copies=IN_SYNC_SET)),
+        "n1": DirectoryReplica(f"{BOOT}.9", ReplicaMetadata(copies=alone)),
+        "n2": DirectoryReplica(INCARNATIONS["n2"], ReplicaMetadata(copies=IN_SYNC_SET)),
     }
     in_sync_set = decide_for(make_group(reports=reports)).groups["shop"].directories
     assert (set(in_sync_set.members), in_sync_set.generation) == ({"n1"}, 20)
@@ -178,7 +179,7 @@ def test_forced_failover_to_lagging_replica_needs_accept_loss() -> None:
 
 
 def test_forced_failover_to_inconsistent_replica_needs_second_flag() -> None:
-    inconsistent = DirectoryReplica(INCARNATIONS["n2"], Notes(copies=IN_SYNC_SET, joining=True))
+    inconsistent = DirectoryReplica(INCARNATIONS["n2"], ReplicaMetadata(copies=IN_SYNC_SET, joining=True))
     lagging = make_group(
         CopySet({"n1": INCARNATIONS["n1"]}, "n1", 1, 2, 4, "line"),
         {"n1": DirectoryReplica(INCARNATIONS["n1"]), "n2": inconsistent},
@@ -237,8 +238,8 @@ def test_replica_of_site_that_yielded_does_not_replace_in_sync_set() -> None:
     group = make_group(
         alone,
         {
-            "n1": DirectoryReplica(INCARNATIONS["n1"], Notes(copies=alone)),
-            "n2": DirectoryReplica(INCARNATIONS["n2"], Notes(copies=competing)),
+            "n1": DirectoryReplica(INCARNATIONS["n1"], ReplicaMetadata(copies=alone)),
+            "n2": DirectoryReplica(INCARNATIONS["n2"], ReplicaMetadata(copies=competing)),
         },
     )
     assert (

@@ -11,14 +11,14 @@ from typing import Any
 import pytest
 
 from hasys.model.cluster_view import DirectoryReplica, Group, Operation, OperationType
-from hasys.model.directory_replicas import CopySet, Notes
+from hasys.model.directory_replicas import CopySet, ReplicaMetadata
 from hasys.model.records import Assignment, GroupRecord
 from hasys.placement import directories
 from tests.unit.placement.test_directories import BOOT, IN_SYNC_SET, INCARNATIONS, decide_for, make_group, make_view
 
-CLEAN = DirectoryReplica(f"{BOOT}.8", Notes(copies=IN_SYNC_SET, line="line"))
-DOUBTFUL = DirectoryReplica(f"{BOOT}.9", Notes(copies=IN_SYNC_SET))
-MODIFIED = DirectoryReplica(f"{BOOT}.9", Notes(copies=IN_SYNC_SET, modified=True))
+CLEAN = DirectoryReplica(f"{BOOT}.8", ReplicaMetadata(copies=IN_SYNC_SET, line="line"))
+DOUBTFUL = DirectoryReplica(f"{BOOT}.9", ReplicaMetadata(copies=IN_SYNC_SET))
+MODIFIED = DirectoryReplica(f"{BOOT}.9", ReplicaMetadata(copies=IN_SYNC_SET, modified=True))
 
 
 def next_in_sync_set(group: Group) -> CopySet:
@@ -72,7 +72,7 @@ def recreated_group(
     first: str, modified: str = "", in_sync_set: CopySet = IN_SYNC_SET, **metadata_changes: Any
 ) -> Group:
     """Return a new group that uses the directories of a deleted group."""
-    metadata = Notes(copies=in_sync_set, **{"released": True, **metadata_changes})
+    metadata = ReplicaMetadata(copies=in_sync_set, **{"released": True, **metadata_changes})
     reports = {
         node: DirectoryReplica(f"{BOOT}.9", replace(metadata, modified=node in modified)) for node in INCARNATIONS
     }

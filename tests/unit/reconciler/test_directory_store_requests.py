@@ -10,7 +10,7 @@ import pytest
 
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role, State
-from hasys.model.directory_replicas import SUPERSEDE_GENERATION_STEP, Begin, CopySet, Drop, Notes
+from hasys.model.directory_replicas import SUPERSEDE_GENERATION_STEP, Begin, CopySet, Drop, ReplicaMetadata
 from hasys.model.errors import Refused
 from hasys.reconciler.replicas.directory.store_requests import PEER_REPORT_SECONDS, StoreRequestHandler
 from hasys.store.records import in_sync_set_message
@@ -63,7 +63,7 @@ class HandlerHarness:
 
 async def test_node_decides_locally_only_without_leader(tmp_path):
     harness = HandlerHarness(tmp_path)
-    request = control_protocol.Ask(1, Drop(("n2",)), 9)
+    request = control_protocol.StoreRequest(1, Drop(("n2",)), 9)
     assert not (await harness.handler.handle(request, None, 4)).alone
     harness.has_leader = False
     assert (await harness.handler.handle(request, None, 4)).alone
@@ -73,7 +73,7 @@ async def test_primary_adopted_by_leader_changes_set_with_its_original_epoch(tmp
     harness = HandlerHarness(tmp_path)
     state = State(Role.WRITING, "a", copies=DELEGATED_SET)
     for change in (Drop(("n2",)), Begin("a", "new")):
-        await harness.handler.handle(control_protocol.Ask(1, change, 9), state, 5)
+        await harness.handler.handle(control_protocol.StoreRequest(1, change, 9), state, 5)
     assert [request.epoch for request in harness.requests] == [DELEGATED_SET.epoch, 5]
 
 
@@ -82,10 +82,10 @@ async def test_set_is_handed_back_when_group_moves_and_not_retaken_without_leade
         harness = HandlerHarness(tmp_path, tasks)
         harness.handler.reconcile(None)
         assert not harness.requests, "what an earlier agent decided is not known before the copy says it"
-        harness.handler.reconcile(State(Role.RECEIVING, "a", Notes("d", DELEGATED_SET)))
+        harness.handler.reconcile(State(Role.RECEIVING, "a", ReplicaMetadata("d", DELEGATED_SET)))
     assert [request.WhichOneof("change") for request in harness.requests] == ["give_back"]
     harness.has_leader = False
-    begin = control_protocol.Ask(2, Begin("a", "new", keeps=True), 9)
+    begin = control_protocol.StoreRequest(2, Begin("a", "new", keeps=True), 9)
     assert "on its way to the other node" in (await harness.handler.handle(begin, None, 4)).refused
     harness.has_leader = True
     await harness.handler.handle(begin, None, 4)
@@ -102,7 +102,7 @@ def takeover_harness(data_dir):
 
 
 async def test_dropping_peer_without_leader_is_recorded_on_arbiter_first(tmp_path):
-    harness, drop = takeover_harness(tmp_path), control_protocol.Ask(1, Drop(("n2",)), 9)
+    harness, drop = takeover_harness(tmp_path), control_protocol.StoreRequest(1, Drop(("n2",)), 9)
     harness.has_leader = False
     assert (await harness.handler.handle(drop, State(Role.WRITING, "a", copies=DELEGATED_SET), 4)).alone
     assert harness.arbiter_writes == [True]
@@ -114,7 +114,7 @@ async def test_store_gets_second_write_to_inform_peer_when_arbiter_fails(tmp_pat
     harness = takeover_harness(tmp_path)
     harness.arbiter_result = Refused("arbiter: the disk does not answer")
     await harness.handler.handle(
-        control_protocol.Ask(1, Drop(("n2",)), 9), State(Role.WRITING, "a", copies=DELEGATED_SET), 4
+        control_protocol.StoreRequest(1, Drop(("n2",)), 9), State(Role.WRITING, "a", copies=DELEGATED_SET), 4
     )
     assert [request.WhichOneof("change") for request in harness.requests] == ["drop", "settle"]
     assert harness.requests[1].settle.above == 10 + SUPERSEDE_GENERATION_STEP
@@ -129,7 +129,7 @@ async def test_rebooted_replica_waits_briefly_for_leader_to_choose_one(tmp_path,
         return api_pb2.ChangeCopySetResponse(copies=in_sync_set_message(harness.record), refused="it may lack changes")
 
     harness.change_copy_set = refuse
-    started_at, begin = anyio.current_time(), control_protocol.Ask(1, Begin("rebooted", "new"), 9)
+    started_at, begin = anyio.current_time(), control_protocol.StoreRequest(1, Begin("rebooted", "new"), 9)
     with anyio.fail_after(60):
         while not (await harness.handler.handle(begin, None, 4)).refused:
             pass

@@ -13,7 +13,7 @@ import pytest
 
 from hasys.api.schema.kinds import Resource
 from hasys.directories import control_protocol
-from hasys.model.directory_replicas import Notes
+from hasys.model.directory_replicas import ReplicaMetadata
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
 from hasys.reconciler.replicas.directory.worker import WorkerSupervisor
@@ -170,7 +170,9 @@ async def test_new_agent_fails_directory_when_dead_worker_mount_is_in_use(
 async def test_modified_replica_fails_start_so_that_group_moves(monkeypatch: pytest.MonkeyPatch) -> None:
     supervisor = make_supervisor(
         monkeypatch,
-        control_protocol.State(control_protocol.Role.RECEIVING, "life", Notes(modified=True), "a file changed"),
+        control_protocol.State(
+            control_protocol.Role.RECEIVING, "life", ReplicaMetadata(modified=True), "a file changed"
+        ),
     )
     with anyio.fail_after(1):
         assert await supervisor.serve("data", 1, lambda *_: None) == "a file changed"

@@ -18,7 +18,7 @@ from hasys.guard.client import (
     ReportAvailable,
     Revoked,
 )
-from hasys.guard.protocol import Networks, Plan, Serving, Told
+from hasys.guard.protocol import AckOverrideReports, Networks, Plan, Serving
 from hasys.model.errors import TimedOut
 from hasys.reconciler.guard_connection import RECONNECT_SECONDS, GuardConnection
 
@@ -46,7 +46,7 @@ class FakeGuardClient:
         return self.snapshot
 
     async def submit(self, request: object) -> None:
-        if isinstance(request, Told):
+        if isinstance(request, AckOverrideReports):
             await self.event_sender.send(ReportAvailable())  # A new report arrives just before the response.
             await anyio.sleep(0.001)
             return

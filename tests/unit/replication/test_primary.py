@@ -8,7 +8,7 @@ from typing import Any
 
 from hasys.directories.protocol.environment import LocalReplica
 from hasys.directories.protocol.primary import Primary
-from hasys.model.directory_replicas import Notes
+from hasys.model.directory_replicas import ReplicaMetadata
 from tests.sim.directories.filesystem import Disk, FakeObjectStore
 from tests.sim.directories.metadata import FakeMetadataFiles, MetadataDirectory
 
@@ -17,7 +17,7 @@ def make_primary(events: list[str]) -> Primary:
     later: Any = lambda _seconds, callback: callback()  # noqa: E731
     rng, store = random.Random(1), None
     metadata_dir = MetadataDirectory(rng)
-    metadata_dir.apply("notes", Notes("shop"))
+    metadata_dir.apply("notes", ReplicaMetadata("shop"))
     metadata_files = FakeMetadataFiles(metadata_dir, later)
     replica = LocalReplica("n1", "a", FakeObjectStore(Disk(rng), later), metadata_files, metadata_files)
     return Primary(replica, store, ("n1", "n2"), os.urandom, events.append)  # type: ignore[arg-type]

@@ -21,7 +21,7 @@ from hasys.directories.protocol.messages import (
 )
 from hasys.directories.protocol.receiver import Receiver
 from hasys.directories.protocol.wire import FrameDecoder
-from hasys.model.directory_replicas import CopySet, Notes
+from hasys.model.directory_replicas import CopySet, ReplicaMetadata
 from tests.sim.directories.filesystem import Disk, FakeObjectStore
 from tests.sim.directories.metadata import FakeMetadataFiles, MetadataDirectory
 
@@ -49,7 +49,7 @@ def _receiver(
 ) -> tuple[Receiver, _FakeLink, MetadataDirectory]:
     rng, link = random.Random(1), _FakeLink()
     metadata_dir = MetadataDirectory(rng)
-    metadata_dir.apply("notes", Notes("shop", floor=min_generation))
+    metadata_dir.apply("notes", ReplicaMetadata("shop", floor=min_generation))
     metadata_files = FakeMetadataFiles(metadata_dir, later)
     receiver = Receiver(
         LocalReplica("n2", "b", FakeObjectStore(Disk(rng), later), metadata_files, metadata_files), lambda reason: None

@@ -11,7 +11,7 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 import pytest
 
 from hasys.api.schema.convert import event_time
-from hasys.model.directory_replicas import CopySet, Notes
+from hasys.model.directory_replicas import CopySet, ReplicaMetadata
 from hasys.model.records import FencingRecord, GroupRecord, NodeRecord, OperationRecord, Record
 from hasys.placement.decision import Change, RecordWrite
 from hasys.store.leader.decision_writer import build_command
@@ -100,7 +100,7 @@ def test_group_decision_is_one_conditional_transaction() -> None:
 
 
 def test_replica_metadata_round_trips_except_for_local_times():
-    metadata = Notes(
+    metadata = ReplicaMetadata(
         "shop", CopySet({"n1": "life"}, generation=3), "line", floor=2, joining=True, since=1, until=5, clock="n2"
     )
     assert replica_metadata_of(replica_metadata_message(metadata)) == replace(metadata, until=0, clock="")

@@ -11,7 +11,7 @@ from hasys.api.schema.convert import now
 from hasys.api.schema.kinds import Ref, copy_object
 from hasys.model.cluster_view import ClusterView, Operation
 from hasys.model.database_replicas import ReplicaRecord
-from hasys.model.directory_replicas import CopySet, Notes
+from hasys.model.directory_replicas import CopySet, ReplicaMetadata
 from hasys.model.records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.store.leader.view_conversion import group_of
@@ -78,7 +78,7 @@ class TwoSites(CommandLog):
         self.must_put(obj)
         reports = obj.replicated_directory.status.copies
         for name in (*members, *lag):
-            replica = pb.DirectoryCopy(life="b.1", notes=replica_metadata_message(Notes(copies=record)))
+            replica = pb.DirectoryCopy(life="b.1", notes=replica_metadata_message(ReplicaMetadata(copies=record)))
             reports[name].CopyFrom(
                 pb.CopyStatus(state="Writing" if name == primary else "Receiving", directory=replica)
             )

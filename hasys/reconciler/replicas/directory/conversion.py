@@ -12,7 +12,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema.convert import seconds
 from hasys.config import TAKEOVER_POLICIES
 from hasys.directories import control_protocol
-from hasys.directories.control_protocol import Role, Settings, Standing, State
+from hasys.directories.control_protocol import PeerStatus, Role, Settings, State
 from hasys.model import cluster_level
 from hasys.model.directory_replicas import Add, Begin, CopySet, Drop, GiveBack, Report, Settle
 from hasys.model.rates import parse_rate
@@ -96,7 +96,10 @@ class DirectoryContext:
     leader_uptime: Callable[[], float]
     """Returns the number of seconds for which there has been a leader, or 0 if there is none."""
     declare_alone: Callable[[str, bool], Awaitable[bool]]
-    """Declares whether this node continues without the other replica. See :class:`hasys.guard.protocol.GoesAlone`."""
+    """Declares whether this node continues without the other replica.
+
+    See :class:`hasys.guard.protocol.DeclareAlone`.
+    """
     on_sync_change: Callable[[], None]
     """Called when a replica on this node becomes able or unable to serve."""
 
@@ -218,7 +221,9 @@ def verify_interval(spec: pb.ReplicatedDirectorySpec) -> float:
     return seconds(spec.compare_every) if spec.HasField("compare_every") else WEEK_SECONDS
 
 
-def to_store_request(query: control_protocol.Ask, node: str, group: str, epoch: int) -> api_pb2.ChangeCopySetRequest:
+def to_store_request(
+    query: control_protocol.StoreRequest, node: str, group: str, epoch: int
+) -> api_pb2.ChangeCopySetRequest:
     """Convert a worker's request to a store request."""
     message = _Request(node=node, group=group, epoch=epoch, generation=query.generation)
     match query.change:
@@ -286,7 +291,7 @@ def to_monitor_status(state: State | None, error: str, members: Mapping[str, str
     return DatabaseStatus(DatabaseState.IN_SYNC if members.get(node) == state.life else DatabaseState.COPYING, error)
 
 
-def _to_peer_status(peer: Standing, now: float) -> pb.OtherCopy:
+def _to_peer_status(peer: PeerStatus, now: float) -> pb.OtherCopy:
     message = pb.OtherCopy(
         in_step=peer.in_step,
         why=peer.why,
@@ -332,7 +337,7 @@ def find_lost_nodes(cache: ObjectCache, local_node: str) -> tuple[str, ...]:
 
 
 def membership_events(
-    before: CopySet | None, answer: control_protocol.Answer, nodes: Mapping[str, Standing]
+    before: CopySet | None, answer: control_protocol.StoreReply, nodes: Mapping[str, PeerStatus]
 ) -> Iterator[tuple[str, int, str]]:
     """Yield the reason, epoch and cause of an event for each replica that joined or left the in-sync set."""
     after = answer.copies

@@ -79,7 +79,9 @@ class StoreRequestHandler:
         """A file that exists from just before the set is given back until the store accepts this node as primary."""
         return marker_file(self._context.local.data_dir, self._group).with_suffix(".given")
 
-    async def handle(self, query: control_protocol.Ask, state: State | None, epoch: int) -> control_protocol.Answer:
+    async def handle(
+        self, query: control_protocol.StoreRequest, state: State | None, epoch: int
+    ) -> control_protocol.StoreReply:
         """Answer a request through the store, or tell the worker to decide it locally.
 
         If neither is possible, the answer is empty and the worker repeats the request.
@@ -89,14 +91,14 @@ class StoreRequestHandler:
         if not await self._declare_alone_if_needed(change, previous) or (
             isinstance(change, Begin) and await self._may_peer_have_diverged()
         ):
-            return control_protocol.Answer(query.number)
+            return control_protocol.StoreReply(query.number)
         is_overridden = context.is_overridden(self._group)
         if is_overridden or (context.local.is_two_node and not context.has_leader()):
             if isinstance(change, Begin) and not is_overridden and self._give_back_marker.exists():
                 reason = "the group was on its way to the other node: it begins when both see each other"
-                return control_protocol.Answer(query.number, refused=reason)
+                return control_protocol.StoreReply(query.number, refused=reason)
             self._may_have_local_changes = True
-            return control_protocol.Answer(query.number, alone=True)
+            return control_protocol.StoreReply(query.number, alone=True)
         primary_epoch = previous.epoch if previous is not None and previous.writer == context.local.node else 0
         epoch = (
             epoch or primary_epoch if isinstance(change, Begin) else primary_epoch or epoch
@@ -108,10 +110,10 @@ class StoreRequestHandler:
                 response = await self._settle(in_sync_set_of(response.copies), epoch)
         except HasysError as e:
             log.info("%s: the set of copies: %s", self._group, e)
-            return control_protocol.Answer(query.number)
-        answer = control_protocol.Answer(query.number, in_sync_set_of(response.copies), response.refused)
+            return control_protocol.StoreReply(query.number)
+        answer = control_protocol.StoreReply(query.number, in_sync_set_of(response.copies), response.refused)
         if isinstance(change, Begin) and await self._must_wait(change, answer, epoch):
-            return control_protocol.Answer(query.number)
+            return control_protocol.StoreReply(query.number)
         if isinstance(change, Begin | Report) and not response.refused:
             self._may_have_local_changes = False
             await to_thread.run_sync(self._remove_marker)
@@ -153,7 +155,7 @@ class StoreRequestHandler:
 
         When this write is acknowledged, the other node has received the first one and knows that it was left behind.
         """
-        query = control_protocol.Ask(
+        query = control_protocol.StoreRequest(
             0, Settle(in_sync_set.generation + SUPERSEDE_GENERATION_STEP), in_sync_set.generation
         )
         request = conversion.to_store_request(query, self._context.local.node, self._group, in_sync_set.epoch or epoch)
@@ -197,7 +199,7 @@ class StoreRequestHandler:
             log.info("%s: %s", self._group, e)
             self._may_be_marked_alone = True
 
-    async def _must_wait(self, begin: Begin, answer: control_protocol.Answer, epoch: int) -> bool:
+    async def _must_wait(self, begin: Begin, answer: control_protocol.StoreReply, epoch: int) -> bool:
         """Return whether a refusal is temporary, because the last primary or the leader has yet to act."""
         in_sync_set, must_wait = answer.copies, False
         if answer.refused and in_sync_set is not None:
@@ -224,7 +226,9 @@ class StoreRequestHandler:
     def _remove_marker(self) -> None:
         self._give_back_marker.unlink(missing_ok=True)
 
-    def _record_events(self, previous: CopySet | None, answer: control_protocol.Answer, state: State | None) -> None:
+    def _record_events(
+        self, previous: CopySet | None, answer: control_protocol.StoreReply, state: State | None
+    ) -> None:
         """Record an event for each replica that joined or left the in-sync set."""
         directories, nodes = self._directories(), state.nodes if state is not None else {}
         for reason, epoch, cause in conversion.membership_events(previous, answer, nodes) if directories else ():
@@ -272,7 +276,7 @@ class StoreRequestHandler:
                 await anyio.sleep(max(0.0, 2 * PEER_REPORT_SECONDS - self._context.leader_uptime()))
             while (change := self._pending_give_back(state)) is not None:
                 await to_thread.run_sync(self._write_marker)
-                query = control_protocol.Ask(0, change, 0)
+                query = control_protocol.StoreRequest(0, change, 0)
                 request = conversion.to_store_request(query, self._context.local.node, self._group, 0)
                 try:
                     await self._context.store.change_copy_set(request, conversion.STORE_TIMEOUT_SECONDS)

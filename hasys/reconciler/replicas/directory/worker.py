@@ -151,13 +151,13 @@ class ReplicaFreezer:
         with sender, receiver:
             self._responses = sender
             try:
-                await connection.send(control_protocol.Hold(MAX_FREEZE_SECONDS))
+                await connection.send(control_protocol.Freeze(MAX_FREEZE_SECONDS))
                 if (response := await _receive(receiver)).kind != "Holds":
                     raise ReplicaChanged(response.text)
                 try:
                     yield age
                 finally:
-                    await connection.send(control_protocol.GoOn())
+                    await connection.send(control_protocol.Thaw())
                 if reason := (await _receive(receiver)).text:
                     raise ReplicaChanged(reason)
             finally:
@@ -340,7 +340,7 @@ class WorkerSupervisor:
         if not others:
             raise Refused("there is no other copy that is in step: hasys directory status says why")
         verification = self._verification = Verification(others)
-        await connection.send(control_protocol.Compare())
+        await connection.send(control_protocol.Verify())
         while not verification.is_done:
             change_event = self._change_event
             await change_event.wait()
@@ -390,7 +390,7 @@ class WorkerSupervisor:
                 context.is_overridden(self.group) and not has_won,
                 conversion.find_lost_nodes(context.cache, context.local.node),
             )
-            order = control_protocol.Write(
+            order = control_protocol.Promote(
                 record, self._epoch, is_overridden, lost_nodes, context.local.is_two_node, has_won
             )
             if order.is_refused(context.local.node, state.notes):
@@ -412,7 +412,7 @@ class WorkerSupervisor:
     async def _request_stop(self, connection: WorkerConnection) -> None:
         target = conversion.find_final_batch_target(self._context.local.node, self._context.cache, self.group)
         with suppress(WorkerGone):
-            await connection.send(control_protocol.End(target))
+            await connection.send(control_protocol.Stop(target))
 
     async def close(self, name: str, *, force: bool) -> None:
         """Release the directory of the resource ``name``, and stop the worker when the last one is released.
@@ -527,7 +527,7 @@ class WorkerSupervisor:
                 self._requests.reconcile(message)
                 await self._order_write()
                 self._on_change()
-            case control_protocol.Ask():
+            case control_protocol.StoreRequest():
                 self._context.tasks.start_soon(self._answer_request, message)
             case control_protocol.Event():
                 if not self._freezer.on_message(message):
@@ -561,7 +561,7 @@ class WorkerSupervisor:
             self._has_files = await to_thread.run_sync(mount_points.has_files, excluded)
             self._owners = await to_thread.run_sync(mount_points.owner_names, paths)
 
-    async def _answer_request(self, query: control_protocol.Ask) -> None:
+    async def _answer_request(self, query: control_protocol.StoreRequest) -> None:
         answer = await self._requests.handle(query, self.state, self._epoch)
         connection = self._connection
         if connection is not None:
