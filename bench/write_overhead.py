@@ -41,11 +41,11 @@ directory, file = os.stat(path), os.stat(sys.argv[2])
 kernel = FuseConnection(mount.mount(path, os.open(path, os.O_RDONLY), "floor"), loop.stop)
 size = lambda body: WRITE_OUT.pack(WRITE_IN.unpack_from(body)[2], 0)
 kernel.handlers = {
-    Op.GETATTR: lambda unique, node, *_: kernel.answer(unique, attr_out(directory if node == ROOT_NODE else file)),
-    Op.LOOKUP: lambda unique, *_: kernel.answer(unique, NEGATIVE_ENTRY),
-    Op.UNLINK: lambda unique, *_: kernel.answer(unique),
-    Op.CREATE: lambda unique, *_: kernel.answer(unique, entry_out(2, file) + OPEN_OUT.pack(0, 0, 0)),
-    Op.WRITE: lambda unique, node, body, *_: kernel.answer(unique, size(body)),
+    Op.GETATTR: lambda unique, node, *_: kernel.reply(unique, attr_out(directory if node == ROOT_NODE else file)),
+    Op.LOOKUP: lambda unique, *_: kernel.reply(unique, NEGATIVE_ENTRY),
+    Op.UNLINK: lambda unique, *_: kernel.reply(unique),
+    Op.CREATE: lambda unique, *_: kernel.reply(unique, entry_out(2, file) + OPEN_OUT.pack(0, 0, 0)),
+    Op.WRITE: lambda unique, node, body, *_: kernel.reply(unique, size(body)),
 }
 loop.watch(kernel.fd, kernel.ready)
 print("mounted", flush=True)

@@ -43,7 +43,7 @@ Change = Callable[[Group, dict[str, Node]], Group]
 
 def _make_node(name: str) -> Node:
     observation = NodeObservation(
-        heard=NOW, confirmed=NOW, armed=True, agent_alive=True, boot_id="b", state_since=LONG_AGO
+        last_heard=NOW, confirmed=NOW, armed=True, agent_alive=True, boot_id="b", state_since=LONG_AGO
     )
     return Node(name, seen=observation)
 
@@ -65,7 +65,7 @@ def _drain_n1(group: Group, nodes: dict[str, Node]) -> Group:
 
 def _stall_start(group: Group, nodes: dict[str, Node]) -> Group:
     """Leave the group in Starting, with no resource started, while n1 loses large packets."""
-    nodes["n1"] = replace(nodes["n1"], seen=replace(nodes["n1"].seen, cut=(LARGE_PACKETS_LOST,)))
+    nodes["n1"] = replace(nodes["n1"], seen=replace(nodes["n1"].seen, unreachable_addresses=(LARGE_PACKETS_LOST,)))
     record = replace(group.record, phase=Phase.STARTING)
     return replace(group, record=record, resources=(Resource("Application", "app"),))
 
@@ -96,7 +96,7 @@ SITUATIONS: dict[Situation, Change] = {
     Situation.DELETING: _with_group_fields(deleting=True),
     Situation.STOPPED: _with_group_fields(**NEVER_RAN | {"record": STOPPED_RECORD}),
     Situation.NOBODY: _with_group_fields(**NEVER_RAN),
-    Situation.LOST: _with_observation(heard=LONG_AGO, confirmed=LONG_AGO),
+    Situation.LOST: _with_observation(last_heard=LONG_AGO, confirmed=LONG_AGO),
     Situation.GAVE_UP: _with_observation(released={"web": 3}, message="its lease ended"),
     Situation.LEAVING: _drain_n1,
     Situation.CUT_OFF: _with_network_fault(FaultLevel.LINK, "eth0 has no carrier"),
@@ -115,7 +115,7 @@ SITUATIONS: dict[Situation, Change] = {
 CONDITIONS: dict[str, Change] = {
     "Auto": _with_group_fields(),
     "Auto, n2 is lost too": lambda group, nodes: _lose_n2(group, nodes),
-    "Auto, n2 behind a closed gate": _with_group_fields(closed={"n2": "gate g: it is not well"}),
+    "Auto, n2 behind a closed gate": _with_group_fields(unmet_preconditions={"n2": "gate g: it is not well"}),
     "Auto, it failed on n2 before": _with_record_fields(failures={"n2": Failure(2, "exit code 1")}),
     "Auto, limit of failovers reached": lambda group, nodes: replace(
         group,
@@ -130,7 +130,7 @@ CONDITIONS: dict[str, Change] = {
 
 
 def _lose_n2(group: Group, nodes: dict[str, Node]) -> Group:
-    nodes["n2"] = replace(nodes["n2"], seen=replace(nodes["n2"].seen, heard=LONG_AGO, confirmed=LONG_AGO))
+    nodes["n2"] = replace(nodes["n2"], seen=replace(nodes["n2"].seen, last_heard=LONG_AGO, confirmed=LONG_AGO))
     return group
 
 

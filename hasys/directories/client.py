@@ -45,7 +45,7 @@ class WorkerConnection:
         except (anyio.BrokenResourceError, anyio.ClosedResourceError) as e:
             raise WorkerGone("the worker of the directories has ended") from e
 
-    async def heard(self) -> AsyncIterator[ToAgent]:
+    async def messages(self) -> AsyncIterator[ToAgent]:
         """Yield the worker's messages. Raises :class:`WorkerGone` when the connection ends."""
         decoder = MessageDecoder(ToAgent)
         while True:

@@ -58,12 +58,12 @@ class Fencing:
 class NodeObservation:
     """What this leader has observed about a node, mostly from the latest keep-alive of its guard."""
 
-    heard: float | None = None
+    last_heard: float | None = None
     """The time at which the last authenticated keep-alive arrived."""
     confirmed: float | None = None
     """The time of the last keep-alive that named a recent grant, which proves that the node receives from the leader.
 
-    A node with a recent ``heard`` but no recent ``confirmed`` can send but not receive.
+    A node with a recent ``last_heard`` but no recent ``confirmed`` can send but not receive.
     """
     armed: bool = False
     """Whether the guard can fence, which requires an installed address filter and usable cgroups."""
@@ -104,19 +104,19 @@ class NodeObservation:
     """
     needed: bool = False
     """Whether the voters that respond and can reach each other would lose their majority without this node."""
-    cut: tuple[str, ...] | None = None
+    unreachable_addresses: tuple[str, ...] | None = None
     """The addresses of the node's store that the leader's store cannot reach while it can reach another.
 
     None if unknown.
     """
-    unable: Mapping[str, str] = field(default_factory=dict)
+    preflight_errors: Mapping[str, str] = field(default_factory=dict)
     """For each group, what the node lacks to run it, according to its agent.
 
     This is a hint and does not block placement.
     """
-    told: bool = True
+    preflight_reported: bool = True
     """Whether the agent has reported to this leader what the node lacks, if anything."""
-    follows: bool = True
+    agent_current: bool = True
     """Whether the agent has acknowledged the node's current state in the store, so that it would notice an
     assignment.
     """
@@ -137,7 +137,7 @@ class Node:
     fencing: Fencing | None = None
     site: str = ""
     """The node's site. Empty for the first site."""
-    copies: bool = False
+    is_learner: bool = False
     """Whether the node replicates the log without a vote, regardless of its role."""
 
     @property
@@ -211,7 +211,7 @@ class DirectoryReplica:
 
     incarnation: str = ""
     """Empty if the replica is unusable."""
-    notes: ReplicaMetadata | None = None
+    metadata: ReplicaMetadata | None = None
     """The replica metadata, or None if there is no replica yet."""
     has_files: bool = False
     """Whether the directories contain files although there is no replica yet."""
@@ -244,12 +244,12 @@ class GroupObservation:
 
     They have not confirmed a release, and either their last grant may still be valid or resources may have outlived it.
     """
-    claims: Mapping[str, int] = field(default_factory=dict)
+    override_epochs: Mapping[str, int] = field(default_factory=dict)
     """The epoch of the quorum override under which each node holds the group.
 
     This leader sustains these overrides for now.
     """
-    oaths: frozenset[str] = frozenset()
+    unbounded_overrides: frozenset[str] = frozenset()
     """The nodes with a quorum override that no leader limits.
 
     No other node may hold the group until these nodes are reachable or confirmed to be fenced.
@@ -307,14 +307,14 @@ class Group:
     resources: tuple[Resource, ...] = ()
     findings: tuple[Finding, ...] = ()
     """The monitors that have failed."""
-    closed: Mapping[str, str] = field(default_factory=dict)
+    unmet_preconditions: Mapping[str, str] = field(default_factory=dict)
     """The unmet preconditions on each node. A node without an entry meets all preconditions."""
     record: GroupRecord = field(default_factory=GroupRecord)
     forgotten: frozenset[str] = frozenset()
     """The names in ``record.copies`` whose resource no longer exists."""
     has_directories: bool = False
     """Whether the group has replicated directories."""
-    copied: Mapping[str, DirectoryReplica] = field(default_factory=dict)
+    directory_replicas: Mapping[str, DirectoryReplica] = field(default_factory=dict)
     """The replica of those directories on each node. Nodes that have not reported yet are missing."""
     first_copy: str = ""
     """The node whose files are authoritative if no replica exists yet."""
@@ -392,7 +392,7 @@ class Group:
         assignment = self.assignment
         claims = {
             node: epoch
-            for node, epoch in self.seen.claims.items()
+            for node, epoch in self.seen.override_epochs.items()
             if not (node == assignment.node and assignment.epoch > epoch)
         }
         node = min(claims, key=lambda n: (n != assignment.node, n), default="")
@@ -451,7 +451,7 @@ class ClusterView:
     groups: Mapping[str, Group] = field(default_factory=dict)
     operations: tuple[Operation, ...] = ()
     """The unfinished operations, oldest first."""
-    by_tokens: bool = False
+    uses_tokens: bool = False
     """Whether the cluster has two nodes and no third voter, and so uses ownership tokens.
 
     The leader then moves no group merely because a node is unreachable (docs/two-nodes.md).

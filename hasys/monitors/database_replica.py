@@ -26,13 +26,13 @@ class ReplicaCheck(Check):
             return CheckResult(f"this node has no copy of {name} of {group}")
         if replica.state is ReplicaState.PRIMARY:
             return CheckResult(
-                f"the copy of {name} is the primary, and {replica.partner} follows" if replica.partner else ""
+                f"the copy of {name} is the primary, and {replica.sync_standby} follows" if replica.sync_standby else ""
             )
         if replica.state not in (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC):
             reason = f": {replica.message}" if replica.message else ""
             return CheckResult(f"the copy of {name} is {replica.state}{reason}")
-        detail = f"{replica.behind:.1f} s behind, {replica.lag + replica.rest} bytes to come"
-        is_lagging = replica.behind > (max_lag := seconds(self._spec.max_lag))
+        detail = f"{replica.age:.1f} s behind, {replica.lag + replica.replay_backlog} bytes to come"
+        is_lagging = replica.age > (max_lag := seconds(self._spec.max_lag))
         return CheckResult(
-            f"the copy of {name} is more than {max_lag:g} s behind" if is_lagging else "", detail, replica.behind, "s"
+            f"the copy of {name} is more than {max_lag:g} s behind" if is_lagging else "", detail, replica.age, "s"
         )

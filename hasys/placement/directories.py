@@ -32,7 +32,7 @@ REPORT_DELAY_SECONDS = 3.0
 def current_incarnations(group: Group, view: ClusterView) -> Mapping[str, str]:
     """Return the incarnation of each reachable replica, with "" for a replica that cannot be used."""
     incarnations = {}
-    for name, replica in group.copied.items():
+    for name, replica in group.directory_replicas.items():
         node = view.nodes.get(name)
         if (
             node is not None
@@ -45,10 +45,10 @@ def current_incarnations(group: Group, view: ClusterView) -> Mapping[str, str]:
 
 def is_modified(node: str, group: Group) -> bool:
     """Return whether another program changed the replica on this node, and the set has not accepted it since."""
-    replica = group.copied.get(node)
-    if replica is None or replica.notes is None:
+    replica = group.directory_replicas.get(node)
+    if replica is None or replica.metadata is None:
         return False
-    return replica.notes.modified and group.record.directories.members.get(node) != replica.incarnation
+    return replica.metadata.modified and group.record.directories.members.get(node) != replica.incarnation
 
 
 def _is_same_boot(incarnation: str, boot_id: str) -> bool:
@@ -63,7 +63,7 @@ def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
     """Return why a planned move could not start the group from the replica on this node, or "" if it could."""
     if not can_receive_final_batch(node, group, view):
         return explain_incomplete(node, group, view)
-    if node in group.copied[group.record.directories.writer].lagging:
+    if node in group.directory_replicas[group.record.directories.writer].lagging:
         return "its replica of the directories lags too far behind for a planned move"
     return ""  # It receives the final batch after the group stops and before it starts there.
 
@@ -71,7 +71,7 @@ def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
 def can_receive_final_batch(node: str, group: Group, view: ClusterView) -> bool:
     """Return whether the node has an asynchronous replica to which a live primary can still send the final batch."""
     record, assignment = group.record.directories, group.assignment
-    primary_replica, primary_node = group.copied.get(record.writer), view.nodes.get(record.writer)
+    primary_replica, primary_node = group.directory_replicas.get(record.writer), view.nodes.get(record.writer)
     if primary_replica is None or primary_node is None or assignment.node != record.writer or node in record.members:
         return False
     is_alive = (
@@ -111,8 +111,10 @@ def explain_incomplete(node: str, group: Group, view: ClusterView) -> str:
 
 def is_inconsistent(node: str, group: Group) -> bool:
     """Return whether a resync began on this node and has not finished, which leaves a mix of old and new files."""
-    replica = group.copied.get(node)
-    return node not in group.record.directories.members and bool(replica and replica.notes and replica.notes.joining)
+    replica = group.directory_replicas.get(node)
+    return node not in group.record.directories.members and bool(
+        replica and replica.metadata and replica.metadata.joining
+    )
 
 
 def await_first_reports(builder: DecisionBuilder, name: str) -> str:
@@ -162,7 +164,7 @@ def _adopt_metadata(builder: DecisionBuilder, group: Group) -> bool:
     record = group.record.directories
     if builder.view.two_node_takeover:
         return _adopt_two_node_metadata(builder, group)
-    metadata = [replica.notes for replica in group.copied.values() if replica.notes is not None]
+    metadata = [replica.metadata for replica in group.directory_replicas.values() if replica.metadata is not None]
     if builder.view.met_later_site:  # That site's records have higher generations, but were given up.
         metadata = [
             entry for entry in metadata if entry.copies.generation < record.generation + SITE_GENERATION_STEP // 2
@@ -183,14 +185,14 @@ def _adopt_two_node_metadata(builder: DecisionBuilder, group: Group) -> bool:
     True if the record was updated or a report is still awaited.
     """
     view, record, incarnations = builder.view, group.record.directories, current_incarnations(group, builder.view)
-    if group.seen.claims or any(group.copied[node].is_writing for node in incarnations):
+    if group.seen.override_epochs or any(group.directory_replicas[node].is_writing for node in incarnations):
         return True
     if any(candidate.node not in incarnations for candidate in group.candidates):
         return False
     if not builder.check_deadline(max(discovery_deadline(view), view.leader_since + REPORT_DELAY_SECONDS)):
         return True
     newer = resolve_divergence(
-        record, [replica.notes for replica in group.copied.values() if replica.notes is not None]
+        record, [replica.metadata for replica in group.directory_replicas.values() if replica.metadata is not None]
     )
     if newer is not record:
         builder.set_group(group.name, replace(group.record, directories=newer))
@@ -203,12 +205,14 @@ def _form_initial_set(group: Group, view: ClusterView) -> CopySet | str:
         candidate.node
         for candidate in sorted(group.candidates, key=lambda candidate: (-candidate.priority, candidate.node))
     ]
-    missing = [node for node in nodes if node not in group.copied or not group.copied[node].incarnation]
+    missing = [
+        node for node in nodes if node not in group.directory_replicas or not group.directory_replicas[node].incarnation
+    ]
     if awaited := [node for node in missing if not _was_never_primary(node, group, view)]:
         return f"which copy of its directories counts is not known before {' and '.join(awaited)} can say what is there"
     nodes = [node for node in nodes if node not in missing]
-    metadata = {node: group.copied[node].notes for node in nodes}
-    with_files = [node for node in nodes if group.copied[node].has_files]
+    metadata = {node: group.directory_replicas[node].metadata for node in nodes}
+    with_files = [node for node in nodes if group.directory_replicas[node].has_files]
     first = group.first_copy or (with_files[0] if len(with_files) == 1 else "" if with_files else nodes[0])
     if any(metadata.values()):
         first = group.first_copy  # Among existing replicas, only the user's choice may override their metadata.
@@ -226,7 +230,7 @@ def _was_never_primary(node: str, group: Group, view: ClusterView) -> bool:
     if info is None or info.site == view.primary_site or (candidate is not None and candidate.takeover):
         return False
     primary_site_nodes = {name for name, member in view.nodes.items() if member.site == view.primary_site}
-    reports = [replica.notes for name, replica in group.copied.items() if name in primary_site_nodes]
+    reports = [replica.metadata for name, replica in group.directory_replicas.items() if name in primary_site_nodes]
     return bool(reports) and all(metadata is None or metadata.copies.writer != node for metadata in reports)
 
 
@@ -282,7 +286,7 @@ def _permit_last_primary(
         return
     if primary not in record.members or _is_same_boot(record.members[primary], incarnations[primary]):
         return  # Without a reboot, a new incarnation means a disk error.
-    metadata = group.copied[primary].notes
+    metadata = group.directory_replicas[primary].metadata
     if metadata is None or metadata.joining or (metadata.line, metadata.copies.begun) != (record.line, record.begun):
         return  # The disk was replaced or restored.
     if any(metadata.copies.members.get(node) != record.members[node] for node in in_sync):
@@ -297,7 +301,7 @@ def _permit_last_primary(
 
 def _is_doubtful(node: str, group: Group) -> bool:
     """Return whether the replica has abandoned its timeline because it cannot rule out changes by other programs."""
-    metadata = group.copied[node].notes
+    metadata = group.directory_replicas[node].metadata
     return metadata is not None and bool(metadata.copies.line) and not metadata.line
 
 

@@ -47,7 +47,7 @@ def _is_unsettled(builder: DecisionBuilder, group: Group) -> bool:
 
     This is the case while a quorum override is being adopted, or if this decision has just changed the assignment.
     """
-    return bool(group.seen.claims) or builder.has_moved(group.name)
+    return bool(group.seen.override_epochs) or builder.has_moved(group.name)
 
 
 def check_progress(builder: DecisionBuilder, op: Operation) -> None:

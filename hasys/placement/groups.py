@@ -60,7 +60,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     before = builder.groups[name].assignment
     outcome = ROLE_TABLE[situation, policy_of(group, builder.view)]
     lost_record = builder.nodes[group.assignment.node].record if situation is Situation.LOST else None
-    if lost_record is not None and builder.view.by_tokens and not lost_record.fence_confirmed:
+    if lost_record is not None and builder.view.uses_tokens and not lost_record.fence_confirmed:
         phase_override = previous_holders.require_fence_confirm(builder, name, cause)
     else:
         phase_override = outcomes.apply_outcome(builder, name, situation, outcome, cause)

@@ -29,8 +29,8 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     if before.shutdown_boot_id and is_reachable and seen.boot_id != before.shutdown_boot_id:
         builder.set_node(name, replace(builder.nodes[name].record, shutdown_boot_id=""))
         builder.add_node_event(name, "NodeUndrained", cause="it was started again")
-    if seen.cut is not None and seen.cut != before.cut:
-        _record_network_paths(builder, name, seen.cut)
+    if seen.unreachable_addresses is not None and seen.unreachable_addresses != before.cut:
+        _record_network_paths(builder, name, seen.unreachable_addresses)
     if is_reachable and (seen.watchdog, seen.stays_up) != (before.watchdog, before.stays_up):
         builder.set_node(name, replace(builder.nodes[name].record, watchdog=seen.watchdog, stays_up=seen.stays_up))
     if is_reachable and seen.agent_alive:

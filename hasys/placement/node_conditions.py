@@ -71,7 +71,7 @@ def timeout_start(node: Node, view: ClusterView) -> float:
 
 def last_contact(node: Node, view: ClusterView) -> float | None:
     """Return the last time at which the node and the leader could reach each other, or None if they never could."""
-    last_seen, confirmed = node.seen.heard, node.seen.confirmed
+    last_seen, confirmed = node.seen.last_heard, node.seen.confirmed
     if last_seen is None or confirmed is None:
         return None
     return last_seen if last_seen - confirmed <= view.timing.leader_fallback else confirmed
@@ -104,7 +104,7 @@ def condition_of(node: Node, view: ClusterView) -> NodeCondition:
     if record.fence_confirmed and not is_in_contact(node, view):
         return NodeCondition(NodeState.LOST, "an operator confirmed that it is off")
     if view.now >= lost_at(node, view):
-        cannot_receive = seen.heard is not None and view.now < seen.heard + view.timing.suspicion_timeout
+        cannot_receive = seen.last_heard is not None and view.now < seen.last_heard + view.timing.suspicion_timeout
         if record.shutdown_boot_id and not cannot_receive:
             return NodeCondition(NodeState.LOST, "it was shut down in order")
         return NodeCondition(NodeState.LOST, "it is heard but hears nothing" if cannot_receive else "no keep-alive")
@@ -116,7 +116,7 @@ def condition_of(node: Node, view: ClusterView) -> NodeCondition:
         return NodeCondition(NodeState.NOT_READY, seen.message or "its guard is not armed")
     if not seen.agent_alive:
         return NO_AGENT
-    if LARGE_PACKETS_LOST in (seen.cut or ()):
+    if LARGE_PACKETS_LOST in (seen.unreachable_addresses or ()):
         return NodeCondition(NodeState.NOT_READY, f"not reached at {LARGE_PACKETS_LOST}: the MTU differs on the way")
     if seen.disk_failed:
         return NodeCondition(NodeState.NOT_READY, seen.message or "its disk takes no writes")

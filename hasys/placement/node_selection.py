@@ -71,7 +71,7 @@ def find_preflight_problem(node: str, group: Group, view: ClusterView) -> str:
     info = view.nodes.get(node)
     if info is None or node == group.assignment.node:
         return ""
-    return info.seen.unable.get(group.name, "") or _find_replica_fault(node, group)
+    return info.seen.preflight_errors.get(group.name, "") or _find_replica_fault(node, group)
 
 
 def _find_replica_fault(node: str, group: Group) -> str:
@@ -88,7 +88,7 @@ def find_unmet_precondition(node: str, group: Group) -> str:
 
     Preconditions do not apply to the node that holds the group or held it last, nor before the group's first start.
     """
-    return group.closed.get(node, "") if group.assignment.latest_node not in ("", node) else ""
+    return group.unmet_preconditions.get(node, "") if group.assignment.latest_node not in ("", node) else ""
 
 
 def describe_preconditions(group: Group) -> str:

@@ -149,7 +149,8 @@ def _move(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     """
     group = builder.groups[name]
     holder = group.assignment.node
-    if group.is_moving or holder in group.seen.claims:  # Its guard has yet to replace the override with the assignment.
+    # The guard of a holder with an override has yet to replace it with the assignment.
+    if group.is_moving or holder in group.seen.override_epochs:
         return None
     node, info = node_selection.select_node(group, builder.view, without=[holder]), builder.nodes.get(holder)
     must_leave = info is None or bool(info.record.shutdown_boot_id) or group.candidate(holder) is None

@@ -26,7 +26,7 @@ def adopt_override(builder: DecisionBuilder, name: str) -> bool:
     if not node:
         return False
     if builder.check_deadline(discovery_deadline(builder.view)):
-        override_epoch = group.seen.claims[node]
+        override_epoch = group.seen.override_epochs[node]
         cause = f"{node} held it as epoch {override_epoch} while there was no majority"
         builder.assign(name, group.assignment.adopt_override(node, override_epoch, cause))
         builder.add_group_event(name, "OathAdopted", node=node, cause="nobody else runs it")
@@ -44,8 +44,8 @@ def check_blocked(builder: DecisionBuilder, name: str) -> PhaseOverride:
 def _check_lost_holders(builder: DecisionBuilder, name: str) -> PhaseOverride:
     """Block the group if a lost node held it under a quorum override or, with two nodes, never released it."""
     group = builder.groups[name]
-    holder, unconfirmed = group.assignment.node, group.seen.may_hold if builder.view.by_tokens else frozenset[str]()
-    for nodes, has_override in ((group.seen.oaths, True), (unconfirmed if holder else (), False)):
+    holder, unconfirmed = group.assignment.node, group.seen.may_hold if builder.view.uses_tokens else frozenset[str]()
+    for nodes, has_override in ((group.seen.unbounded_overrides, True), (unconfirmed if holder else (), False)):
         lost = sorted(
             other for other in nodes if other != holder and other in builder.nodes and builder.condition(other).is_lost
         )

@@ -74,7 +74,7 @@ def _find_takeover_obstacle(node: str, group: Group, view: ClusterView) -> str:
     info = view.nodes.get(node)
     if info is None:
         return ""
-    if not info.seen.follows:
+    if not info.seen.agent_current:
         return "its agent has not heard yet that it is back"
     if directories.can_receive_final_batch(node, group, view):  # Enough for a planned move, but not for a failover.
         return directories.explain_incomplete(node, group, view)
@@ -85,12 +85,12 @@ def _find_takeover_obstacle(node: str, group: Group, view: ClusterView) -> str:
 
 def voting_members(view: ClusterView) -> dict[str, Node]:
     """Return the members that count towards a majority."""
-    return {name: info for name, info in view.nodes.items() if info.role is not Role.OBSERVER and not info.copies}
+    return {name: info for name, info in view.nodes.items() if info.role is not Role.OBSERVER and not info.is_learner}
 
 
 def reconcile(builder: DecisionBuilder) -> None:
     """Record an event for each serving group that has lost or regained its redundancy."""
-    if builder.view.by_tokens:
+    if builder.view.uses_tokens:
         return
     changed_at = {
         name: max(builder.wait_start(node.seen.state_since), builder.wait_start(node.seen.connected_since))
@@ -120,7 +120,8 @@ def _update_alert(builder: DecisionBuilder, name: str) -> None:
     if bool(reason) is bool(group.record.alone):
         return
     if not reason and any(
-        builder.condition(node.name).is_ready and not node.seen.told for node in _standby_nodes(builder, group)
+        builder.condition(node.name).is_ready and not node.seen.preflight_reported
+        for node in _standby_nodes(builder, group)
     ):
         return  # They report their preflight problems to a new leader within seconds.
     holder = group.assignment.node

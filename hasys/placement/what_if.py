@@ -127,7 +127,7 @@ def _predict_manual_recovery(group: Group, view: ClusterView, after: ClusterView
         for candidate in group.candidates
         if candidate.node in after.nodes and not condition_of(after.nodes[candidate.node], after).is_lost
     ]
-    recoverable = [name for name in survivors if after.nodes[name].copies]
+    recoverable = [name for name in survivors if after.nodes[name].is_learner]
     reason = (
         f"an operator can let it start there: 'hasys site recover' on {recoverable[0]}"
         if recoverable
@@ -179,7 +179,7 @@ def _predict_group(current_node: str, group: Group, builder: DecisionBuilder) ->
     node, is_impaired = group.assignment.node, group.phase in (Phase.BLOCKED, Phase.DEGRADED)
     if node not in builder.nodes or builder.condition(node).is_lost:
         return Prediction(current_node, "", group.record.reason if is_impaired or node else group.assignment.cause)
-    problem = builder.nodes[node].seen.unable.get(group.name, "") if node != current_node else ""
+    problem = builder.nodes[node].seen.preflight_errors.get(group.name, "") if node != current_node else ""
     reason = group.record.reason if is_impaired else problem
     if builder.nodes[node].is_leaving:
         reason = f"no other node can take it: {node_selection.describe_obstacles(group, builder.view, without=[node])}"
@@ -193,7 +193,7 @@ def _predict_without_quorum(group: Group, lost_node: str, view: ClusterView, aft
     node's if the policy allows it.
     """
     holder = _live_holder(group, view)
-    if holder != lost_node and view.by_tokens:
+    if holder != lost_node and view.uses_tokens:
         return Prediction(holder, holder, redundancy_problem=explain_not_redundant(group, after))
     if not view.two_node_takeover:
         return Prediction(holder, "", describe_quorum_loss(lost_node, view))
@@ -209,7 +209,7 @@ def _predict_without_quorum(group: Group, lost_node: str, view: ClusterView, aft
 def _view_without(name: str, view: ClusterView) -> ClusterView:
     """Return the view as it would be once the node has been unreachable for long enough to count as lost."""
     lost_node = view.nodes[name]
-    unreachable = replace(lost_node, seen=replace(lost_node.seen, heard=None, confirmed=None, connected=False))
+    unreachable = replace(lost_node, seen=replace(lost_node.seen, last_heard=None, confirmed=None, connected=False))
     after = replace(view, nodes={**view.nodes, name: unreachable})
     voters = voting_members(after)
     connected = sum(node.seen.connected for node in voters.values())

@@ -401,7 +401,7 @@ class Environment:
             lambda: (
                 (self.store.record.primary, node.state) == (node.name, ReplicaState.PRIMARY)
                 and self.store.record.partner in names
-                and node.replica.status.partner == self.store.record.partner
+                and node.replica.status.sync_standby == self.store.record.partner
             ),
             description=f"{node.name} has a partner",
         )
@@ -559,7 +559,8 @@ async def create_environment(
 
 def format_status(status: ReplicaStatus) -> str:
     """Format a replica's status for the output of a verbose run."""
-    return f"{status.state} line {status.line} {status.partner and 'with ' + status.partner} {status.message}"
+    standby = status.sync_standby and f"with {status.sync_standby}"
+    return f"{status.state} line {status.timeline} {standby} {status.message}"
 
 
 def _remove_shared_memory(pid_file: Path) -> None:

@@ -119,7 +119,7 @@ class Interpreter:
             name, _, role = word.partition(":")
             if word != "by-tokens":
                 members[name] = Role(role or "Voter")
-        self._world = World(members, by_tokens="by-tokens" in args)
+        self._world = World(members, uses_tokens="by-tokens" in args)
 
     def _group(self, args: list[str], line: str) -> None:
         name = args[0]
@@ -241,7 +241,9 @@ class Interpreter:
     def _update_unreachable(self, node: str, change: Callable[[tuple[str, ...]], tuple[str, ...]]) -> None:
         """Change which addresses of the node the leader's store cannot reach."""
         info = self.world.nodes[node]
-        self.world.nodes[node] = replace(info, seen=replace(info.seen, cut=change(info.seen.cut or ())))
+        self.world.nodes[node] = replace(
+            info, seen=replace(info.seen, unreachable_addresses=change(info.seen.unreachable_addresses or ()))
+        )
         self.world.request_reconcile()
 
     def _heal(self, args: list[str], line: str) -> None:
@@ -298,10 +300,10 @@ class Interpreter:
     def _gate(self, args: list[str], line: str) -> None:
         """Set or clear a failed precondition of the group on a node, as a monitor would."""
         group, node = self.world.groups[args[0]], args[2]
-        closed = {n: reason for n, reason in group.closed.items() if n != node}
+        closed = {n: reason for n, reason in group.unmet_preconditions.items() if n != node}
         if args[3] != "open":
             closed[node] = line.partition(": ")[2]
-        self.world.groups[args[0]] = replace(group, closed=closed)
+        self.world.groups[args[0]] = replace(group, unmet_preconditions=closed)
         self.world.request_reconcile()
 
     def _lose(self, args: list[str], line: str) -> None:

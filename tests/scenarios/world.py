@@ -86,9 +86,9 @@ class World:
     """The store's contents, its leader and the members. ``output`` collects one line for each event."""
 
     def __init__(
-        self, members: dict[str, Role], timing: Timing = PROFILES["default"], *, by_tokens: bool = False
+        self, members: dict[str, Role], timing: Timing = PROFILES["default"], *, uses_tokens: bool = False
     ) -> None:
-        self.by_tokens = by_tokens
+        self.uses_tokens = uses_tokens
         """Whether this is a two-node cluster under the ``safe`` policy. Its ownership tokens survive a power loss."""
         self.tokens: dict[str, dict[str, int]] = {}
         self.now = 0.0
@@ -108,7 +108,7 @@ class World:
         self._nonce = 0
         self._next_reconcile = 0.0
         self._assignments = Assignments({})
-        self._policy = "safe" if by_tokens else ""
+        self._policy = "safe" if uses_tokens else ""
         guards = [n for n, r in members.items() if r is not Role.WITNESS]
         self._grantor = Grantor("c", "leader", guards, timing, policy=self._policy)
         for name in members:
@@ -373,7 +373,7 @@ class World:
                 observation_of(facts.get(name, NodeFacts(0.0))),
                 connected=name in connected,
                 needed=not stores.has_quorum_without("", name),
-                cut=node.seen.cut,
+                unreachable_addresses=node.seen.unreachable_addresses,
             )
             self.nodes[name] = replace(node, seen=observation).with_change_times(node, self.now)
         for name, group in self.groups.items():
@@ -381,7 +381,7 @@ class World:
             self.groups[name] = replace(group, seen=group_observation)
         return ClusterView(
             self.timing, self.leader_since, self.silent_since, self.now, self.now, self.term == 1, dict(self.nodes),
-            dict(self.groups), tuple(self.operations.values()), self.by_tokens,
+            dict(self.groups), tuple(self.operations.values()), self.uses_tokens,
         )  # fmt: skip
 
     def open_buckets(self, farm: str) -> dict[str, int]:

@@ -140,7 +140,7 @@ class WhatIfService:
         """
         if outcome.is_graceful:
             return group.stop_timeout + self._status.failover_bound(group, view)
-        return math.inf if view.by_tokens or outcome.reason else self._status.failover_bound(group, view)
+        return math.inf if view.uses_tokens or outcome.reason else self._status.failover_bound(group, view)
 
 
 def last_move_durations(newest_first: Iterable[pb.Event]) -> dict[tuple[str, bool], float]:

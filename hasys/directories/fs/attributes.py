@@ -47,7 +47,7 @@ class AttributeHandlers:
     def get_attributes(self, unique: int, node_id: int, _body: memoryview, _uid: int, _gid: int) -> None:
         """Handle GETATTR: reply with the result of stat(2)."""
         node = self._context.node(node_id)
-        self._context.connection.answer(unique, self._context.attr_reply(node, self._tree.stat(node)))
+        self._context.connection.reply(unique, self._context.attr_reply(node, self._tree.stat(node)))
 
     def set_attributes(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Handle SETATTR, which covers chmod, chown, truncate and utimensat."""
@@ -115,11 +115,11 @@ class AttributeHandlers:
     def _reply_sized(self, unique: int, size: int, value: bytes) -> None:
         """Reply with a value, or with only its length if the caller passed a size of 0."""
         if not size:
-            self._context.connection.answer(unique, GETXATTR.pack(len(value), 0))
+            self._context.connection.reply(unique, GETXATTR.pack(len(value), 0))
         elif len(value) > size:
             self._context.connection.refuse(unique, errno.ERANGE)
         else:
-            self._context.connection.answer(unique, value)
+            self._context.connection.reply(unique, value)
 
     def set_xattr(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Handle SETXATTR. Setting an ACL also changes the mode."""
@@ -142,7 +142,7 @@ class AttributeHandlers:
         if name.startswith(_PRIVATE_XATTR_PREFIX):  # restored from a backup of another replica; meaningless here
             if value is None:
                 raise OSError(errno.ENODATA, "hidden")
-            self._context.connection.answer(unique)
+            self._context.connection.reply(unique)
             return
         node = self._context.node(node_id)
 

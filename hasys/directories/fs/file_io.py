@@ -107,7 +107,7 @@ class FileHandlers:
                     id, not open_flags & _FULL_SYNC_FLAG, lambda error: self._on_synced(unique, error, payload)
                 )
             else:
-                replicator.after_change(changes, lambda: context.connection.answer(unique, payload))
+                replicator.after_change(changes, lambda: context.connection.reply(unique, payload))
 
         replicator.before_change((TouchedRange(id, offset, size),), proceed)
 
@@ -139,7 +139,7 @@ class FileHandlers:
         """Handle LSEEK: find the next data or the next hole."""
         _, offset, whence, _ = LSEEK_IN.unpack_from(body)
         fd = self._tree.open(self._context.node(node_id))
-        self._context.connection.answer(unique, UINT64.pack(os.lseek(fd, offset, whence)))
+        self._context.connection.reply(unique, UINT64.pack(os.lseek(fd, offset, whence)))
 
     def fsync(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Handle FSYNC and FSYNCDIR on all required replicas."""
@@ -153,7 +153,7 @@ class FileHandlers:
         if error:
             self._context.connection.refuse(unique, errno.EIO)
         else:
-            self._context.connection.answer(unique, payload)
+            self._context.connection.reply(unique, payload)
 
     def _clear_setid(self, node: Node, stat: os.stat_result) -> tuple[AttributesChanged, ...]:
         """Clear the setuid and setgid bits after a write by a caller that may not keep them."""

@@ -85,7 +85,7 @@ class FuseFileSystem:
 
     def _statfs(self, unique: int, _node_id: int, _body: memoryview, _uid: int, _gid: int) -> None:
         s = os.fstatvfs(self._tree.open(self._tree.root))
-        self.connection.answer(
+        self.connection.reply(
             unique,
             STATFS_OUT.pack(
                 s.f_blocks, s.f_bfree, s.f_bavail, s.f_files, s.f_ffree, s.f_bsize, s.f_namemax, s.f_frsize, 0, *[0] * 6

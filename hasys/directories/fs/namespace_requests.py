@@ -74,10 +74,10 @@ class NamespaceHandlers:
         try:
             node, stat = self._tree.lookup(self._context.node(node_id), name)
         except FileNotFoundError:
-            self._context.connection.answer(unique, NEGATIVE_ENTRY)
+            self._context.connection.reply(unique, NEGATIVE_ENTRY)
             return
         node.lookups += 1
-        self._context.connection.answer(unique, self._context.entry_reply(node, stat))
+        self._context.connection.reply(unique, self._context.entry_reply(node, stat))
         self._cache_limiter.check()
 
     def _lookup_by_id(self, unique: int, node_id: int, *, want_parent: bool) -> None:
@@ -93,7 +93,7 @@ class NamespaceHandlers:
                 self._context.connection.refuse(unique, error.errno or errno.EIO)
                 return
             node.lookups += 1
-            self._context.connection.answer(unique, reply)
+            self._context.connection.reply(unique, reply)
 
         try:
             node = self._context.node(node_id)
@@ -125,7 +125,7 @@ class NamespaceHandlers:
     def read_link(self, unique: int, node_id: int, _body: memoryview, _uid: int, _gid: int) -> None:
         """Handle READLINK."""
         fd = self._tree.open(self._context.node(node_id))
-        self._context.connection.answer(unique, os.readlink(b"", dir_fd=fd))
+        self._context.connection.reply(unique, os.readlink(b"", dir_fd=fd))
 
     def read_dir(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Handle READDIR. The positions are those of the underlying file system."""

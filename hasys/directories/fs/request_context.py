@@ -128,7 +128,7 @@ class RequestContext:
             else:
                 replicator.after_change(
                     [change for change in changes if self._should_replicate(change)],
-                    lambda: self.connection.answer(unique, payload),
+                    lambda: self.connection.reply(unique, payload),
                 )
 
         replicator.before_change(touched, proceed)

@@ -77,7 +77,7 @@ class FuseConnection:
             self.refuse(unique, error.errno or errno.EIO)
         return self.fd >= 0
 
-    def answer(self, unique: int, payload: bytes = b"") -> None:
+    def reply(self, unique: int, payload: bytes = b"") -> None:
         """Send a successful reply."""
         self._write_reply((OUT_HEADER.pack(OUT_HEADER.size + len(payload), 0, unique) + payload,))
 
@@ -107,7 +107,7 @@ class FuseConnection:
             self.refuse(unique, errno.EPROTO)
             return
         self.features, reply = init_out(offered, readahead)
-        self.answer(unique, reply)
+        self.reply(unique, reply)
         self.on_initialized()
 
     def _free_buffer(self) -> bytearray:

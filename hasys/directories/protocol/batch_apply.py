@@ -145,7 +145,7 @@ class BatchApplier:
         entry = self._objects.entry(directory, name)
         in_place = entry is not None and entry.id == id
         if put is None:  # only listed as the ancestor of a changed object
-            return in_place or self._resync.take(id, directory, name)
+            return in_place or self._resync.reuse_object(id, directory, name)
         try:
             self._resync.put_object(PutObject(directory, name, put.state, may_create and id in self._creatable))
         except ApplyError as e:

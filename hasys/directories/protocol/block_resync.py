@@ -37,7 +37,7 @@ class BlockResync:
     def __contains__(self, id: ObjectId) -> bool:
         return id in self._active
 
-    def take(
+    def add_file(
         self, id: ObjectId, extents: Iterable[tuple[int, int]], size: int, is_new: bool, hard_linked: bool
     ) -> None:
         """Queue extents of a file that is located on both replicas.
@@ -88,7 +88,7 @@ class BlockResync:
             self._request_compare(file, start, end - start, b"")
 
     def _request_compare(self, file: FileTransfer, offset: int, size: int, digest: bytes) -> None:
-        file.open += 1
+        file.outstanding += 1
         self.pending_compares += 1
         self._send(CompareBlock(file.id, offset, size, digest))
 
@@ -104,8 +104,8 @@ class BlockResync:
 
     def _complete_operation(self, file: FileTransfer) -> None:
         """Count one outstanding operation of a file as done, and finish the file after the last one."""
-        file.open -= 1
-        if not file.open:
+        file.outstanding -= 1
+        if not file.outstanding:
             self._counters.files_done += 1
             if file.written:
                 for change in capability_changes(self._objects.get_state(file.id)):
@@ -127,7 +127,7 @@ class BlockResync:
             self._counters.bytes_done -= message.size
             file.ranges.insert(0, (message.offset, message.offset + message.size, False))
             if file not in self._queue:
-                file.open += 1
+                file.outstanding += 1
                 self._queue.append(file)
             self._complete_operation(file)
 

@@ -89,17 +89,17 @@ class DirtySet:
                 self.wrote(id, offset, len(data))
             case Created(parent, name, id):
                 self.created.add(id)
-                self.name(parent, name)
+                self.mark_name(parent, name)
             case Linked(id, parent, name):
-                self.name(parent, name)
+                self.mark_name(parent, name)
                 if (location := self._objects.location(id)) is not None:
-                    self.name(location.parent, location.name)  # the other replica finds the object by this name
+                    self.mark_name(location.parent, location.name)  # the other replica finds the object by this name
             case Removed(parent, name, id):
-                self.name(parent, name)
+                self.mark_name(parent, name)
                 self._release_if_unlinked(id)
             case Renamed(parent, name, to, new, _, replaced):
-                self.name(parent, name)
-                self.name(to, new)
+                self.mark_name(parent, name)
+                self.mark_name(to, new)
                 if replaced:
                     self._release_if_unlinked(replaced)
             case Allocated(id, mode):
@@ -122,7 +122,7 @@ class DirtySet:
 
     # ---- marking
 
-    def name(self, directory: ObjectId, name: bytes) -> None:
+    def mark_name(self, directory: ObjectId, name: bytes) -> None:
         """Mark a name that was added, removed or given to another object."""
         names = self.names.get(directory)
         if names is None:
@@ -167,7 +167,7 @@ class DirtySet:
         """Merge in an older set that could not be sent, and close it."""
         for directory, names in other.names.items():
             for name in names:
-                self.name(directory, name)
+                self.mark_name(directory, name)
         self.fully_listed |= other.fully_listed
         self.created |= other.created
         for id, old in other.files.items():

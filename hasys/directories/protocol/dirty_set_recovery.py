@@ -72,7 +72,7 @@ class DirtySetRecovery:
             for start in range(0, len(names), ITEMS_PER_STEP):
                 for entry in self._objects.entries(directory, names[start : start + ITEMS_PER_STEP]):
                     if all_names:
-                        self._dirty.name(directory, entry.name)
+                        self._dirty.mark_name(directory, entry.name)
                     self._visit_entry(directory, entry, is_new)
                 yield 1
         except ApplyError:  # removed in the meantime

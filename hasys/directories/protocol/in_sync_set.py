@@ -34,7 +34,7 @@ class InSyncSet:
         self.stored_generation = 0
         """The generation of the set that is durable in the local replica metadata."""
         self.request_pending = False
-        self.unsure = False
+        self.is_uncertain = False
         """Whether a request got no response, so that the store's set may differ from this one."""
         self._epoch = 0
         self.start_generation = 0
@@ -147,7 +147,7 @@ class InSyncSet:
         elif response.record is not None and isinstance(change, Report):
             return self._on_ended(response.refusal)
         else:
-            self.unsure |= response.record is None
+            self.is_uncertain |= response.record is None
             if response.record is not None:
                 self.report_local_changes()
             return None  # retried at the next tick
@@ -160,7 +160,7 @@ class InSyncSet:
         if self._base_start is None:
             self._base_start, self._base_generation = self.record.begun, self.record.generation
         self.record = apply_offline(self.record, change, self._replica.node, self._epoch)
-        self.unsure = False
+        self.is_uncertain = False
         self._pending_adds.clear()  # no other node can start while this one may continue without quorum
         self._persist()
 
@@ -169,7 +169,7 @@ class InSyncSet:
         if record.begun != self.start_generation:
             return self._on_ended(f"{record.writer} writes now")
         self._base_start, self._base_generation = None, 0
-        self.record, self.unsure = record, False
+        self.record, self.is_uncertain = record, False
         self._pending_adds = {
             node: generation for node, generation in self._pending_adds.items() if generation >= record.generation
         }

@@ -141,7 +141,7 @@ class StartResync:
 
     full: bool
     """Whether the replicas have no common checkpoint, so that everything is compared."""
-    keep: bool
+    back_up: bool
     """Whether the replica is on another timeline, and must back up everything that would be overwritten."""
 
 

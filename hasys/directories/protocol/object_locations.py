@@ -35,7 +35,7 @@ class ObjectLocations:
         self._send(Located(entry.id, parent, entry.name))  # always sent: an earlier attempt may have failed there
         return True
 
-    def keep(self, parent: ObjectId, entry: DirEntry) -> None:
+    def pin(self, parent: ObjectId, entry: DirEntry) -> None:
         """Locate a hard-linked entry until the resync ends, so that its other names become links."""
         if entry.id not in self.hard_links:
             try:

@@ -34,7 +34,7 @@ class ReplicationLimits:
     """
     initial_backoff: float = 10.0
     """The first delay before a replica that was dropped for being slow is resynced."""
-    stuck: float = 15.0
+    disk_timeout: float = 15.0
     """If a request waits this long for the local disk, the group fails over to another replica."""
     checkpoint_interval: float = 30.0
     idle_delay: float = 2.0

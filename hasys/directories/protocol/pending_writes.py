@@ -116,7 +116,7 @@ class PendingWrites:
 
     def is_stuck(self, now: float, limits: ReplicationLimits) -> bool:
         """Return whether an fsync has exceeded the timeout for the local disk."""
-        return any(flush.here == inf and now - flush.started >= limits.stuck for flush in self.flushes.values())
+        return any(flush.here == inf and now - flush.started >= limits.disk_timeout for flush in self.flushes.values())
 
     def oldest_waiting_for(self, peer: Peer) -> int | None:
         """Return the number of the oldest request that is complete on this node and waits for that replica."""

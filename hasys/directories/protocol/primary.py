@@ -177,7 +177,7 @@ class Primary:
         peer = self._replicas.peers.get(node)
         if peer is not None and peer.link is link:
             peer.heard = True
-            self._replicas.heard(peer, number, message)
+            self._replicas.on_message(peer, number, message)
         return None
 
     def confirmed(self, node: str, link: Link, number: int, synced: bool) -> None:
@@ -226,7 +226,7 @@ class Primary:
         self._replicas.tick(now)
         self.pending.tick(now)
         if self._is_stuck(now):
-            return self.on_failed(f"the disk has not answered for {self.limits.stuck:g} s")
+            return self.on_failed(f"the disk has not answered for {self.limits.disk_timeout:g} s")
         if self.checkpoints.is_due(now, self.stream.number, self.limits):
             self._replicas.checkpoint()
         self.in_sync_set.report_local_changes()
@@ -236,7 +236,7 @@ class Primary:
         """Return whether the local disk has stalled and another in-sync replica could take over."""
         if self._log_progress[0] != self.durable or not self._awaiting_log:
             self._log_progress = self.durable, now
-        timed_out = now - self._log_progress[1] >= self.limits.stuck or self.pending.is_stuck(now, self.limits)
+        timed_out = now - self._log_progress[1] >= self.limits.disk_timeout or self.pending.is_stuck(now, self.limits)
         return timed_out and any(peer.state == PeerState.IN_SYNC for peer in self.pending.needed)
 
     def work(self, under_load: bool = False) -> bool:

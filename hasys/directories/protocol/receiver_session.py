@@ -363,10 +363,10 @@ class ReceiverSession:
         """
         metadata = self._replica.metadata_store.metadata
         if not message.full:
-            return message.keep and not self._primary_has_all, metadata.line
+            return message.back_up and not self._primary_has_all, metadata.line
         if self._objects.is_empty():
             return False, self._primary_timeline  # whatever a later resync finds here came from the primary
-        if message.keep:
+        if message.back_up:
             return True, metadata.line
         if metadata.joining and not self._replica.log.durable_checkpoints():
             return False, metadata.line  # this resumes the sync of a replica that was empty

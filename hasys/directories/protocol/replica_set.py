@@ -196,7 +196,7 @@ class ReplicaSet:
 
     # ---- messages from receivers
 
-    def heard(self, peer: Peer, number: int, message: messages.ToPrimary) -> None:
+    def on_message(self, peer: Peer, number: int, message: messages.ToPrimary) -> None:
         """Handle any message from a receiver except ``Applied`` and ``Flushed``."""
         match message:
             case messages.IntentRecords(records):
@@ -509,7 +509,7 @@ class ReplicaSet:
         ready = next((peer for peer in self.peers.values() if peer.state == PeerState.READY), None)
         if ready is not None:
             return in_sync_set.request(Add(ready.node, ready.incarnation))
-        if in_sync_set.unsure:
+        if in_sync_set.is_uncertain:
             return in_sync_set.request(Settle())
         return None
 

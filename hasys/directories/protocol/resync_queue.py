@@ -161,7 +161,7 @@ class FileTransfer:
     """The remaining ranges in reverse order, each as start, end and whether it may contain holes."""
     is_new: bool
     hard_linked: bool
-    open: int = 1
+    outstanding: int = 1
     """The number of unanswered comparisons and unsent blocks, plus one until all ranges have been processed."""
     written: bool = False
     """Whether any of its bytes were sent."""

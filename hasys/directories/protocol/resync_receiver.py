@@ -329,7 +329,9 @@ class ResyncReceiver:
             return ListingReply(
                 id, tuple(name for name in names.keys() - local.keys() if names[name] not in self._staged), ()
             )
-        restored = [name for name, child, _ in message.entries if name not in local and self.take(child, id, name)]
+        restored = [
+            name for name, child, _ in message.entries if name not in local and self.reuse_object(child, id, name)
+        ]
         local |= {entry.name: entry for entry in self._objects.entries(id, restored, message.depth)}
         different = [
             name for name, _, digest in message.entries if name in local and local[name].digest != (digest or None)
@@ -358,7 +360,7 @@ class ResyncReceiver:
             if id not in staged_ids and id not in self._located
         }
 
-    def take(self, id: ObjectId, parent: ObjectId, name: bytes) -> bool:
+    def reuse_object(self, id: ObjectId, parent: ObjectId, name: bytes) -> bool:
         """Give an object that the replica already has this name. Return False if the replica does not have it."""
         staged_name = self._staged.get(id)
         entry = self._objects.entry(STAGING, staged_name) if staged_name else None
@@ -457,7 +459,7 @@ class ResyncReceiver:
         if entry is not None and entry.id != wanted.id:
             self._stage(parent, name, entry.id)
             entry = None
-        if entry is not None or self.take(wanted.id, parent, name):
+        if entry is not None or self.reuse_object(wanted.id, parent, name):
             self._located.locate(wanted.id, parent, name)
         elif not message.may_create:
             raise ApplyError(OBJECT_MISSING)

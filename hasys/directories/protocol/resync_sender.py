@@ -204,7 +204,7 @@ class ResyncSender:
             else:
                 self._prepare_chunk(EntryChunk(directory, [entry], {entry.name}))
                 self._process_file(directory, entry, missing=True, different=False)
-                self._locations.keep(directory.id, entry)
+                self._locations.pin(directory.id, entry)
         for id in dict.fromkeys(directory.id for directory, _ in deferred):
             self._restore_mtime(id)
 
@@ -331,7 +331,7 @@ class ResyncSender:
                 self._deferred_links.append((directory, entry))
                 directory.has_deferred_links = True
                 return 0
-            self._locations.keep(directory.id, entry)
+            self._locations.pin(directory.id, entry)
         return self._process_file(directory, entry, missing, different)
 
     def _descend(self, directory: DirectoryScan, entry: DirEntry, is_new: bool = False) -> int:
@@ -400,7 +400,7 @@ class ResyncSender:
         """Queue the data of a file for comparison, or for sending if the other replica has none of it."""
         if entry.id not in self._blocks and self._locations.locate(directory.id, entry):
             size = self._objects.get_state(entry.id).attributes.size or 0
-            self._blocks.take(entry.id, extents, size, is_new and entry.links == 1, entry.links > 1)
+            self._blocks.add_file(entry.id, extents, size, is_new and entry.links == 1, entry.links > 1)
 
     def _on_file_done(self, file: FileTransfer) -> None:
         (self._objects.forget if file.hard_linked else self._locations.release)(file.id)

@@ -18,7 +18,7 @@ class MountWatcher:
         self._on_change = on_change
         self._fd = -1
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Start to watch, and invoke the callback once for any earlier change. Further calls do nothing."""
         if self._fd < 0:
             self._fd = os.open(MOUNTINFO_PATH, os.O_RDONLY | os.O_CLOEXEC)

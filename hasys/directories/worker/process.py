@@ -222,7 +222,7 @@ class Worker:
         except (Refused, OSError) as e:
             self._retry_open(e)
             return
-        self._mount_watcher.begin()
+        self._mount_watcher.start()
         opened = self._opened
         if opened.write_tracker.needs_inspection:
             self._loop.call_later(SLOW_INSPECTION_SECONDS, self._show_inspection)

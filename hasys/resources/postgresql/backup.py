@@ -54,7 +54,7 @@ class BaseBackup:
         end = "pg_backup_stop(false)" if has_new_api else "pg_stop_backup(false, false)"
         try:
             await session.query(f"select {begin}", timeout=CHECKPOINT_TIMEOUT_SECONDS)
-            yield status.behind
+            yield status.age
             # The SQL is one of two constants.
             label = await session.query_value(f"select labelfile from {end}", timeout=CHECKPOINT_TIMEOUT_SECONDS)  # noqa: S608
         except QueryFailed as e:

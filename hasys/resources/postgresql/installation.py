@@ -66,12 +66,12 @@ class PostgresCluster:
     """The directories of the server's Unix sockets."""
     log: Path | None
     """The distribution's log file. If it is None, hasys captures the end of the server's output."""
-    listen: str = "localhost"
+    listen_addresses: str = "localhost"
     """The user's ``listen_addresses``."""
     ssl: bool = False
-    level: str = "replica"
+    wal_level: str = "replica"
     """The user's ``wal_level``."""
-    senders: int = 10
+    max_wal_senders: int = 10
     """The user's ``max_wal_senders``."""
     threads: DiskThreadPool = field(default_factory=DiskThreadPool, repr=False, compare=False)
     """The thread pool for calls that touch the cluster's files."""
@@ -147,10 +147,10 @@ def _read_settings(bin_dir: Path, config_dir: Path, user: str) -> dict[str, Any]
         "ident": Path(values["ident_file"]),
         "port": int(values["port"]),
         "sockets": tuple(Path(name.strip()) for name in values["unix_socket_directories"].split(",")),
-        "listen": values["listen_addresses"],
+        "listen_addresses": values["listen_addresses"],
         "ssl": values["ssl"] == "on",
-        "level": values["wal_level"],
-        "senders": int(values["max_wal_senders"]),
+        "wal_level": values["wal_level"],
+        "max_wal_senders": int(values["max_wal_senders"]),
     }
 
 

@@ -68,7 +68,7 @@ class ReplicaState(StrEnum):
     REWINDING = "Rewinding"
     """Changes that were never acknowledged are being removed from the replica."""
     STARTING = "Starting"
-    """The server is recovering or looking for the primary. ``position`` and ``rest`` show its progress."""
+    """The server is recovering or looking for the primary. ``position`` and ``replay_backlog`` show its progress."""
     FOLLOWING = "Following"
     """The replica streams from the primary but may not take over."""
     IN_SYNC = "InStep"
@@ -92,23 +92,23 @@ class ReplicaStatus:
     state: ReplicaState = ReplicaState.STOPPED
     message: str = ""
     """A single line for the user that explains the state or says what the replica is waiting for."""
-    line: int = 0
+    timeline: int = 0
     """The current timeline, or 0 if it is not known yet."""
-    partner: str = ""
+    sync_standby: str = ""
     """For a primary, the node of the synchronous standby, or "" if there is none."""
     position: int = 0
     """The byte position up to which the WAL is on disk."""
-    rest: int = 0
+    replay_backlog: int = 0
     """For a standby, the bytes of received WAL that it must replay before it could take over."""
     rate: float = 0.0
     """The bytes per second that are replayed or cloned."""
     lag: int = 0
     """For a standby, the bytes of WAL that the primary has written and that have not arrived yet."""
-    behind: float = 0.0
+    age: float = 0.0
     """For a standby, the age of its data in seconds."""
-    copied: int = 0
+    cloned_bytes: int = 0
     """The bytes that a running clone has received."""
-    size: int = 0
+    clone_size: int = 0
     """The expected total size of a running clone, in bytes."""
 
     def with_(self, **changes: object) -> ReplicaStatus:

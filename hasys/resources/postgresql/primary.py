@@ -128,7 +128,7 @@ class PrimaryRole:
             return False
         timeline = await server.session.query_value(_TIMELINE_QUERY)
         if (record.primary, record.epoch, record.line) == (self._context.node, self._store.epoch, timeline):
-            self._context.set_state(ReplicaState.PRIMARY, line=timeline)
+            self._context.set_state(ReplicaState.PRIMARY, timeline=timeline)
             return True
         await server.stop(STOP_TIMEOUT_SECONDS)
         return False
@@ -267,7 +267,9 @@ class PrimaryRole:
                 break
             if row["paused"]:  # By a user, or for low limits: then it exits and restarts with higher ones.
                 await context.server.session.query("select pg_wal_replay_resume()")
-            context.set_state(ReplicaState.STARTING, position=row["received"] or row["replayed"], rest=backlog)
+            context.set_state(
+                ReplicaState.STARTING, position=row["received"] or row["replayed"], replay_backlog=backlog
+            )
             if anyio.current_time() > terminated_at + READER_GRACE_SECONDS:
                 terminated_at = anyio.current_time()
                 await context.server.session.query(_TERMINATE_READERS)
@@ -303,7 +305,7 @@ class PrimaryRole:
             raise TemporaryError(f"PostgreSQL began line {timeline} instead of {new_timeline}")
         min_position = await self._sync_names.emit_wal_record()
         await apply_with_retry(self._store, Lead(new_timeline, control.system_id, min_position))
-        context.set_state(ReplicaState.PROMOTING, line=new_timeline, position=min_position)
+        context.set_state(ReplicaState.PROMOTING, timeline=new_timeline, position=min_position)
 
     async def _checkpoint(self) -> None:
         """Run a checkpoint.

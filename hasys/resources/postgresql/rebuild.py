@@ -140,8 +140,8 @@ async def _report_progress(context: ReplicaContext, peer: Peer, message: str) ->
         context.set_state(
             ReplicaState.COPYING,
             message,
-            copied=primary.backup_streamed,
-            size=primary.backup_total,
+            cloned_bytes=primary.backup_streamed,
+            clone_size=primary.backup_total,
             rate=max(0.0, rate),
         )
 

@@ -36,11 +36,15 @@ class ReplicaContext:
         position.
         """
         previous = self.status
-        base = previous if previous.state is state else ReplicaStatus(line=previous.line, position=previous.position)
+        base = (
+            previous
+            if previous.state is state
+            else ReplicaStatus(timeline=previous.timeline, position=previous.position)
+        )
         self.status = base.with_(state=state, message=message, **fields)
         if _reported_fields(previous) != _reported_fields(self.status):
             self.on_change()
 
 
 def _reported_fields(status: ReplicaStatus) -> tuple[object, ...]:
-    return status.state, status.message, status.line, status.partner
+    return status.state, status.message, status.timeline, status.sync_standby

@@ -208,10 +208,10 @@ class ManagedConfig:
             settings["promote_trigger_file"] = ""  # Only hasys may promote a standby.
         if cluster.version >= SYNCFS_VERSION and _kernel_version() >= SYNCFS_KERNEL:
             settings["recovery_init_sync_method"] = "syncfs"
-        addresses = {address.strip() for address in cluster.listen.split(",")}
+        addresses = {address.strip() for address in cluster.listen_addresses.split(",")}
         requirements = {
-            "wal_level": ("replica", cluster.level == "minimal"),
-            "max_wal_senders": (str(DEFAULT_WAL_SENDERS), cluster.senders < DEFAULT_WAL_SENDERS // 2),
+            "wal_level": ("replica", cluster.wal_level == "minimal"),
+            "max_wal_senders": (str(DEFAULT_WAL_SENDERS), cluster.max_wal_senders < DEFAULT_WAL_SENDERS // 2),
             # A virtual IP is added after the server starts, so clients can reach it only if it listens on all
             # addresses.
             "listen_addresses": (

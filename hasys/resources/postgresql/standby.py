@@ -386,10 +386,10 @@ class StandbyRole:
             await self._compare_libraries(peer)
         metrics = {
             "position": position,
-            "line": row["line"] or row["settled"],
-            "rest": max(0, row["received"] - row["replayed"]),
+            "timeline": row["line"] or row["settled"],
+            "replay_backlog": max(0, row["received"] - row["replayed"]),
             "lag": max(0, row["there"] - position),
-            "behind": row["age"] if row["there"] > row["replayed"] else 0.0,
+            "age": row["age"] if row["there"] > row["replayed"] else 0.0,
         }
         if is_sync_standby or is_streaming:
             message = "its replay is paused: select pg_wal_replay_resume()" if self._paused else ""

@@ -138,7 +138,7 @@ class SyncReplication:
             if anyio.current_time() >= self._next_slot_check and not self._superseded:
                 self._next_slot_check = anyio.current_time() + SLOT_CHECK_SECONDS
                 with suppress(QueryFailed):  # The next snapshot shows whether the server has failed.
-                    await self._slots.reconcile(self._context.status.line)
+                    await self._slots.reconcile(self._context.status.timeline)
             self._report(snapshot)
             await anyio.sleep(POLL_SECONDS)
 
@@ -309,4 +309,4 @@ class SyncReplication:
             message = f"{message}; {self._slots.warning}" if message else self._slots.warning
         if not self.standby and not self._allow_alone:
             message, state = "commits wait until another copy has joined", ReplicaState.PROMOTING
-        self._context.set_state(state, message, partner=self.standby, position=snapshot.flush_lsn)
+        self._context.set_state(state, message, sync_standby=self.standby, position=snapshot.flush_lsn)

@@ -105,11 +105,11 @@ class ViewBuilder:
             if last is not None and self._last_sources.get(name) is stored:
                 previous = last.seen
                 same = previous.may_hold is may_hold or previous.may_hold == may_hold  # may hold a thousand nodes
-                if same and previous.claims == claimed and previous.oaths == overriding:
+                if same and previous.override_epochs == claimed and previous.unbounded_overrides == overriding:
                     groups[name] = last  # the common case with hundreds of groups
                     continue
             group = self._with_timestamps(stored, now)
-            observed = replace(group.seen, may_hold=may_hold, claims=claimed, oaths=overriding)
+            observed = replace(group.seen, may_hold=may_hold, override_epochs=claimed, unbounded_overrides=overriding)
             groups[name] = replace(group, seen=observed)
         self._last_groups, self._last_sources = groups, dict(self._groups)
         status = self._engine.status()
@@ -137,9 +137,9 @@ class ViewBuilder:
                 observation_of(facts.get(name, _NO_FACTS)),
                 connected=name in connected or not stored.keeps_log,
                 needed=name in status.voters and not status.has_quorum_without(self._name, name),
-                cut=status.unreachable.get(name),
-                unable=metrics.unable if (metrics := self._get_metrics(name)) is not None else {},
-                told=metrics is not None,
+                unreachable_addresses=status.unreachable.get(name),
+                preflight_errors=metrics.unable if (metrics := self._get_metrics(name)) is not None else {},
+                preflight_reported=metrics is not None,
             )
             node = replace(stored.node, seen=observed)
             nodes[name] = node.with_change_times(self._last_nodes.get(name, node), now)

@@ -180,7 +180,7 @@ class Controllers:
         supports_farms = self._machine.level >= cluster_level.FARMS
         return replace(
             view,
-            by_tokens=bool(policy),
+            uses_tokens=bool(policy),
             two_node_takeover=policy in TAKEOVER_POLICIES,
             farms=supports_farms,
             prepares_moves=self._machine.level >= cluster_level.DESTINATIONS,

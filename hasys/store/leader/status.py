@@ -124,7 +124,7 @@ class StatusBuilder:
         for obj in self._machine.list("Node"):
             name, metrics = obj.node.metadata.name, self.metrics.get(obj.node.metadata.name)
             if name in nodes and metrics is not None and 0 < metrics.seen < obj.node.metadata.resource_version:
-                nodes[name] = replace(nodes[name], seen=replace(nodes[name].seen, follows=False))
+                nodes[name] = replace(nodes[name], seen=replace(nodes[name].seen, agent_current=False))
         return replace(view, nodes=nodes)
 
     # ------------------------------------------------------------ cluster
@@ -146,7 +146,7 @@ class StatusBuilder:
             heir=self._machine.successor,
             behind=max(status.generations_behind, self._machine.generations_behind),
         )
-        if view is not None and not view.by_tokens:
+        if view is not None and not view.uses_tokens:
             result.failover_bound.CopyFrom(_rounded_duration(view.timing.failover_bound))
         return result
 
@@ -174,9 +174,10 @@ class StatusBuilder:
             result.networks[fault.interface] = fault.text
             result.message = result.message or fault.text
         result.lost.extend(self.get_lost_paths(name))
-        result.cut.extend(entry for entry in info.seen.cut or () if " " not in entry)  # plain addresses only
-        if info.seen.cut and not result.message:
-            result.message = f"not reached at {', '.join(info.seen.cut)}{network_advice(info.seen.cut)}"
+        unreachable = info.seen.unreachable_addresses or ()
+        result.cut.extend(entry for entry in unreachable if " " not in entry)  # plain addresses only
+        if unreachable and not result.message:
+            result.message = f"not reached at {', '.join(unreachable)}{network_advice(unreachable)}"
         result.message = result.message or (self._engine.status().message if name == self._name else "")
         result.message = result.message or _certificate_warning(node.status, convert.now().ToSeconds())
         metrics = self.metrics.get(name)
@@ -287,7 +288,7 @@ class StatusBuilder:
         )
         result.redundant = not result.alone
         bound = self._compute_bound(info, view, overrun)
-        if not view.by_tokens and bound < math.inf:  # otherwise failover waits for an operator, without a bound
+        if not view.uses_tokens and bound < math.inf:  # otherwise failover waits for an operator, without a bound
             result.failover_bound.CopyFrom(_rounded_duration(bound))
         return result
 

@@ -20,7 +20,9 @@ from hasys.store.leader.replica_status import next_age_change
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-_VOLATILE_FIELDS = frozenset({"heard", "confirmed", "released", "state_since", "connected_since", "networks_since"})
+_VOLATILE_FIELDS = frozenset(
+    {"last_heard", "confirmed", "released", "state_since", "connected_since", "networks_since"}
+)
 """Node fields that are left out of the cache key.
 
 The times matter only through the node's condition, and what its guard has released shows in each group.
@@ -97,4 +99,4 @@ def _cluster_key(view: ClusterView) -> object:
         (name, condition_of(node, view), node.role, node.record, node.fencing, _stable_fields(node.seen))
         for name, node in view.nodes.items()
     ]
-    return view.timing, view.by_tokens, view.two_node_takeover, view.leader_since, nodes
+    return view.timing, view.uses_tokens, view.two_node_takeover, view.leader_since, nodes

@@ -34,7 +34,7 @@ def observation_of(facts: NodeFacts) -> model.NodeObservation:
     """Return what the leader has observed of a node through its guard."""
     health = facts.health
     return model.NodeObservation(
-        heard=facts.last_seen,
+        last_heard=facts.last_seen,
         confirmed=facts.confirmed_at,
         armed=health.armed,
         agent_alive=health.agent_connected,
@@ -59,7 +59,7 @@ def node_of(node: pb.Node, fencing: pb.Fencing | None = None) -> model.Node:
     role = model.Role(pb.NodeSpec.Role.Name(node.spec.role))
     node_fencing = fencing_of(fencing) if fencing is not None else None
     name, site, copies = node.metadata.name, node.spec.site, node.spec.copies
-    return model.Node(name, role, node_record(node), fencing=node_fencing, site=site, copies=copies)
+    return model.Node(name, role, node_record(node), fencing=node_fencing, site=site, is_learner=copies)
 
 
 def fencing_of(fencing: pb.Fencing) -> model.Fencing:
@@ -89,7 +89,7 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         deleting=group.metadata.HasField("deleting"),
         resources=tuple(resource_of(ref, obj) for ref, obj in sorted(members.items()) if ref.kind in RESOURCE_KINDS),
         findings=tuple(finding for _, obj in sorted(members.items()) for finding in findings_of(obj)),
-        closed=preconditions.unmet_preconditions(group, members),
+        unmet_preconditions=preconditions.unmet_preconditions(group, members),
         record=group_record(group.status),
         forgotten=frozenset(name for name in group.status.copies if _is_orphaned_record(group, name, members)),
         replicas={
@@ -129,7 +129,7 @@ def _directory_fields(members: Mapping[Ref, pb.Object], nodes: Collection[str]) 
         if node in nodes
     }
     first_copy = next((directory.spec.first_copy for directory in active if directory.spec.first_copy), "")
-    return {"has_directories": True, "copied": reports, "first_copy": first_copy}
+    return {"has_directories": True, "directory_replicas": reports, "first_copy": first_copy}
 
 
 def _directory_report(status: pb.CopyStatus) -> model.DirectoryReplica:

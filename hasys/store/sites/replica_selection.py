@@ -19,13 +19,13 @@ def is_in_sync(group: Group, node: str) -> bool:
 
 def has_no_directory_replica(group: Group, node: str) -> bool:
     """Return whether the node never reported a replica of directories that other nodes already have."""
-    members, reported = group.record.directories.members, group.copied.get(node)
-    return group.has_directories and bool(members) and node not in members and not (reported and reported.notes)
+    members, reported = group.record.directories.members, group.directory_replicas.get(node)
+    return group.has_directories and bool(members) and node not in members and not (reported and reported.metadata)
 
 
 def _is_reported_unusable(group: Group, node: str) -> bool:
     states = (replicas[node].state for replicas in group.replicas.values() if node in replicas)
-    broken_directory = node in group.copied and not group.copied[node].incarnation
+    broken_directory = node in group.directory_replicas and not group.directory_replicas[node].incarnation
     return (
         any(state in _UNUSABLE_STATES for state in states)
         or broken_directory

@@ -18,10 +18,10 @@ pytestmark = pytest.mark.anyio
 @pytest.mark.parametrize(
     ("status", "expected_error"),
     [
-        (ReplicaStatus(ReplicaState.IN_SYNC, behind=0.1), ""),
-        (ReplicaStatus(ReplicaState.FOLLOWING, behind=10.0), ""),
-        (ReplicaStatus(ReplicaState.FOLLOWING, behind=10.1), "the copy of pg is more than 10 s behind"),
-        (ReplicaStatus(ReplicaState.PRIMARY, partner="n2"), "the copy of pg is the primary, and n2 follows"),
+        (ReplicaStatus(ReplicaState.IN_SYNC, age=0.1), ""),
+        (ReplicaStatus(ReplicaState.FOLLOWING, age=10.0), ""),
+        (ReplicaStatus(ReplicaState.FOLLOWING, age=10.1), "the copy of pg is more than 10 s behind"),
+        (ReplicaStatus(ReplicaState.PRIMARY, sync_standby="n2"), "the copy of pg is the primary, and n2 follows"),
         (ReplicaStatus(ReplicaState.PRIMARY), ""),
         (ReplicaStatus(ReplicaState.BROKEN, "its disk is full"), "the copy of pg is Broken: its disk is full"),
         (None, "this node has no copy of pg of db"),

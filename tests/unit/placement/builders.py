@@ -12,7 +12,7 @@ _T = TypeVar("_T", Node, Group)
 
 def make_node(name: str, at: float, **changes: object) -> Node:
     """Return a healthy node that was last seen at the time ``at``."""
-    observation = NodeObservation(heard=at, confirmed=at, armed=True, agent_alive=True, boot_id="b", last_boot="b")
+    observation = NodeObservation(last_heard=at, confirmed=at, armed=True, agent_alive=True, boot_id="b", last_boot="b")
     return with_changes(Node(name, seen=observation), **changes)
 
 

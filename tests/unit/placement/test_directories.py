@@ -42,7 +42,7 @@ def make_group(
         "shop",
         (Candidate("n1", 100), Candidate("n2", 50)),
         has_directories=True,
-        copied={
+        directory_replicas={
             name: DirectoryReplica(incarnation, ReplicaMetadata(copies=IN_SYNC_SET))
             for name, incarnation in INCARNATIONS.items()
         }
@@ -152,10 +152,10 @@ def test_initial_replica_is_the_one_with_files_or_the_operator_choice() -> None:
     empty, filled = DirectoryReplica(f"{BOOT}.1"), DirectoryReplica(f"{BOOT}.2", has_files=True)
     new = make_group(CopySet(), {"n1": empty, "n2": filled}, record=GroupRecord())
     assert decide_for(new).groups["shop"].directories.members == {"n2": ""}
-    both_filled = replace(new, copied={"n1": filled, "n2": filled})
+    both_filled = replace(new, directory_replicas={"n1": filled, "n2": filled})
     assert "say whose count" in directories.find_obstacle("n1", both_filled, make_view(both_filled))
     assert decide_for(replace(both_filled, first_copy="n1")).groups["shop"].directories.members == {"n1": ""}
-    unreported = replace(new, copied={"n2": filled})
+    unreported = replace(new, directory_replicas={"n2": filled})
     assert "not known before n1 can say" in directories.find_obstacle("n2", unreported, make_view(unreported))
 
 
@@ -205,7 +205,7 @@ def test_replica_report_of_removed_node_is_ignored() -> None:
     }
     directory = pb.ReplicatedDirectory(status=pb.ResourceStatus(copies=reports))
     objects = {Ref("ReplicatedDirectory", "shop", "data"): pb.Object(replicated_directory=directory)}
-    assert set(group_of(group, objects).copied) == {"n1"}
+    assert set(group_of(group, objects).directory_replicas) == {"n1"}
 
 
 def test_new_group_is_not_blocked_immediately_after_another_was_deleted() -> None:

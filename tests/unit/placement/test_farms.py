@@ -110,7 +110,7 @@ def test_node_with_flapping_monitor_gets_buckets_back_with_growing_backoff() -> 
         now += 3
     assert waits == [0, 5, 10, 20, 40, 80, 160, 300, 300, 300, 300, 300]
     view = replace(make_view(EVEN_SHARES), now=now, groups={**make_view(EVEN_SHARES).groups, "web@n2": instance})
-    nodes = {name: with_changes(node, heard=now, confirmed=now) for name, node in view.nodes.items()}
+    nodes = {name: with_changes(node, last_heard=now, confirmed=now) for name, node in view.nodes.items()}
     view = replace(view, nodes=nodes)
     assert bucket_counts(view) == {"n1": 128, "n3": 128}
     assert "have yet to stay well" in farms.explain_no_clients(instance, view)
@@ -161,6 +161,6 @@ def test_starting_farm_is_running_from_its_first_node_unless_degraded(before: Ph
 @pytest.mark.parametrize("lost", NODES)
 def test_new_leader_leaves_buckets_with_node_it_has_not_seen_yet(lost: str) -> None:
     view = make_view(EVEN_SHARES)
-    unseen = with_changes(view.nodes[lost], heard=None, confirmed=None, boot_id="", serving=frozenset())
+    unseen = with_changes(view.nodes[lost], last_heard=None, confirmed=None, boot_id="", serving=frozenset())
     early = replace(view, nodes={**view.nodes, lost: unseen}, leader_since=NOW, silent_since=NOW)
     assert bucket_counts(early)[lost] == EVEN_SHARES[lost].bit_count()

@@ -134,7 +134,10 @@ def test_switchover_to_node_failing_preflight_is_refused_before_anything_stops()
     switchover = Operation("switchover-2", OperationType.SWITCHOVER, "db")
     view = ClusterView(
         PROFILES["default"], leader_since=0.0, silent_since=0.0, now=NOW,
-        nodes={"n1": make_node("n1", NOW), "n2": make_node("n2", NOW, unable={"db": "app: it is not installed"})},
+        nodes={
+            "n1": make_node("n1", NOW),
+            "n2": make_node("n2", NOW, preflight_errors={"db": "app: it is not installed"}),
+        },
         groups={"db": group}, operations=(switchover,),
     )  # fmt: skip
     decision = decide(view, NOW)

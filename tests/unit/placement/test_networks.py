@@ -24,8 +24,10 @@ FAULT_AT = 100.0
 def test_unreachable_peers_fault_moves_group_only_to_node_seen_since(fault_level, seen_at, expected):
     fault = InterfaceFault("eth0", fault_level, "lost", ("n2",))
     observations = {
-        "n1": NodeObservation(heard=FAULT_AT + 1, confirmed=FAULT_AT + 1, networks=(fault,), networks_since=FAULT_AT),
-        "n2": NodeObservation(heard=seen_at, confirmed=seen_at),
+        "n1": NodeObservation(
+            last_heard=FAULT_AT + 1, confirmed=FAULT_AT + 1, networks=(fault,), networks_since=FAULT_AT
+        ),
+        "n2": NodeObservation(last_heard=seen_at, confirmed=seen_at),
     }
     nodes = {name: Node(name, Role.VOTER, NodeRecord(), seen=observation) for name, observation in observations.items()}
     group = Group(

@@ -112,7 +112,7 @@ TWO_LINKS = make_group(
 )
 
 STARTING = make_group(phase=Phase.STARTING, epoch_since=NOW - 6)
-LOSSY_NODE = make_node("n1", cut=(LARGE_PACKETS_LOST,))
+LOSSY_NODE = make_node("n1", unreachable_addresses=(LARGE_PACKETS_LOST,))
 
 SITUATIONS = {
     "link lost, the other node has one": (
@@ -181,7 +181,7 @@ SITUATIONS = {
     ),
     "serving": (make_group(), [make_node("n1")], Situation.SERVING),
     "nobody": (make_group(assignment=Assignment()), [make_node("n1")], Situation.NOBODY),
-    "silent": (make_group(), [make_node("n1", heard=NOW - 2, confirmed=NOW - 2)], Situation.LOST),
+    "silent": (make_group(), [make_node("n1", last_heard=NOW - 2, confirmed=NOW - 2)], Situation.LOST),
     "deaf": (make_group(), [make_node("n1", confirmed=NOW - 2)], Situation.LOST),
     "released": (make_group(), [make_node("n1", released={"web": 3})], Situation.GAVE_UP),
     "released an older epoch": (make_group(), [make_node("n1", released={"web": 2})], Situation.SERVING),
@@ -221,7 +221,7 @@ SITUATIONS = {
         Situation.SERVING,
     ),
     "disk full, the other node waits for a gate": (
-        make_group(closed={"n2": "gate replica: 3"}),
+        make_group(unmet_preconditions={"n2": "gate replica: 3"}),
         [make_node("n1", disk_failed=True), make_node("n2")],
         Situation.SERVING,
     ),
@@ -240,7 +240,7 @@ SITUATIONS = {
     "it runs on a node that hears nothing new": (make_group(), [LOSSY_NODE, make_node("n2")], Situation.SERVING),
     "lost counts before drained": (
         make_group(),
-        [make_node("n1", drained=True, confirmed=None, heard=None)],
+        [make_node("n1", drained=True, confirmed=None, last_heard=None)],
         Situation.LOST,
     ),
     "deleting counts before lost": (make_group(deleting=True), [make_node("n1", confirmed=None)], Situation.DELETING),

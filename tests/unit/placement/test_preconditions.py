@@ -16,7 +16,7 @@ NOW = 100.0
 WEB = Group(
     "web",
     (Candidate("n1", 100), Candidate("n2", 50)),
-    closed={"n2": "gate replica: 3"},
+    unmet_preconditions={"n2": "gate replica: 3"},
     record=GroupRecord(Assignment("n1", 3)),
 )
 
@@ -35,7 +35,9 @@ def test_node_with_unmet_precondition_is_ineligible_and_group_not_redundant() ->
 
 
 def test_group_that_never_ran_ignores_unmet_preconditions() -> None:
-    new = with_changes(WEB, assignment=Assignment(), closed={"n1": "gate replica: 0", "n2": "gate replica: 0"})
+    new = with_changes(
+        WEB, assignment=Assignment(), unmet_preconditions={"n1": "gate replica: 0", "n2": "gate replica: 0"}
+    )
     assert node_selection.eligible_nodes(new, make_view(new)) == ["n1", "n2"]
 
 
@@ -44,6 +46,8 @@ def test_stopped_group_remembers_last_node_until_placed_elsewhere() -> None:
     assert (stopped.node, stopped.latest_node) == ("", "n1")
     again = stopped.move_to("", "deleted", revoke=True)
     assert again.latest_node == "n1"
-    group = with_changes(WEB, assignment=stopped, closed={"n1": "gate replica: idle", "n2": "gate replica: 3"})
+    group = with_changes(
+        WEB, assignment=stopped, unmet_preconditions={"n1": "gate replica: idle", "n2": "gate replica: 3"}
+    )
     assert node_selection.eligible_nodes(group, make_view(group)) == ["n1"]
     assert stopped.move_to("n2", "forced", revoke=True).latest_node == "n2"

@@ -28,7 +28,8 @@ def make_view(
     nodes = {name: make_node(name, NOW) for name in ("n1", "n2")}
     web = Group(
         "web", (Candidate("n1", 100), Candidate("n2", 50)), deleting=deleting,
-        record=GroupRecord(assignment, Phase.RUNNING), seen=GroupObservation(may_hold=frozenset(claims), claims=claims),
+        record=GroupRecord(assignment, Phase.RUNNING),
+        seen=GroupObservation(may_hold=frozenset(claims), override_epochs=claims),
     )  # fmt: skip
     return ClusterView(TIMING, leader_since=since, silent_since=since, now=NOW, nodes=nodes, groups={"web": web})
 
@@ -86,7 +87,7 @@ def test_shutting_down_node_waits_for_adoption_and_then_hands_group_over(
     adopting = shutting_down(make_view({"n2": 4}, adopted), node)
     assert all(a.node == "n2" for a in new_assignments(adopting))
     assert drain_results(adopting) == ([True] if node == "n1" else [])
-    web = with_changes(adopting.groups["web"], assignment=adopted, claims={})
+    web = with_changes(adopting.groups["web"], assignment=adopted, override_epochs={})
     assert ("n1" in [a.node for a in new_assignments(replace(adopting, groups={"web": web}))]) is (node == "n2")
 
 
@@ -112,8 +113,8 @@ def test_override_of_non_candidate_or_for_deleted_group_is_not_adopted(node: str
 
 def test_unreachable_node_with_possible_override_is_named_as_blocker() -> None:
     view = make_view({}, Assignment("n1", 3))
-    unreachable = with_changes(view.nodes["n2"], heard=NOW - 50, confirmed=NOW - 50)
-    web = with_changes(view.groups["web"], phase=Phase.STARTING, oaths=frozenset({"n2"}), resources=(IP,))
+    unreachable = with_changes(view.nodes["n2"], last_heard=NOW - 50, confirmed=NOW - 50)
+    web = with_changes(view.groups["web"], phase=Phase.STARTING, unbounded_overrides=frozenset({"n2"}), resources=(IP,))
     view = replace(view, nodes={**view.nodes, "n2": unreachable}, groups={"web": web})
     record = decide(view, NOW).groups["web"]
     assert record.phase is Phase.BLOCKED

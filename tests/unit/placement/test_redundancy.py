@@ -56,7 +56,7 @@ def test_a30_group_is_redundant_when_another_node_could_take_it_with_quorum(
 
 
 def test_a30_node_whose_agent_has_not_caught_up_gives_no_redundancy() -> None:
-    view = make_view("default", make_node("n1", 100.0), with_changes(make_node("n2", 100.0), follows=False))
+    view = make_view("default", make_node("n1", 100.0), with_changes(make_node("n2", 100.0), agent_current=False))
     assert explain_not_redundant(WEB, view) == "n2: its agent has not heard yet that it is back"
 
 
@@ -73,7 +73,7 @@ def test_a30_node_whose_agent_has_not_caught_up_gives_no_redundancy() -> None:
     ],
 )
 def test_a30_peer_of_two_nodes_gives_redundancy_only_with_automatic_takeover(other: Node, reason: str) -> None:
-    safe = replace(make_view("default", make_node("n1", 100.0, needed=True), other), by_tokens=True)
+    safe = replace(make_view("default", make_node("n1", 100.0, needed=True), other), uses_tokens=True)
     assert explain_not_redundant(WEB, safe)
     view = replace(safe, two_node_takeover=True)
     assert explain_not_redundant(WEB, view) == (f"n2: {reason}" if reason else "")
@@ -116,7 +116,7 @@ def test_a30_flapping_observer_does_not_delay_alert_for_unrelated_group() -> Non
 @pytest.mark.parametrize(
     "change",
     [
-        {"by_tokens": True},
+        {"uses_tokens": True},
         {"groups": {"web": with_changes(WEB, phase=Phase.FAILING_OVER)}},
         {"groups": {"web": with_changes(WEB, candidates=WEB.candidates[:1], phase=Phase.RUNNING)}},
         {"groups": {"web": with_changes(WEB, phase=Phase.RUNNING, alone="told")}},
@@ -151,7 +151,9 @@ def redundancy_messages(decision: DecisionSummary) -> list[str]:
 
 
 def node_failing_preflight(name: str, seen_at: float) -> Node:
-    return with_changes(healthy_node(name, seen_at), unable={"web": "app: nginx.service is not-found on this node"})
+    return with_changes(
+        healthy_node(name, seen_at), preflight_errors={"web": "app: nginx.service is not-found on this node"}
+    )
 
 
 @proves("A30")
@@ -174,7 +176,9 @@ def test_a30_new_leader_reports_redundancy_only_after_peer_preflight_report() ->
     reported = serving_view(200.0, healthy_node("n2", 200.0))
     groups = {"web": with_changes(reported.groups["web"], alone="n2: app: it is not installed")}
     reported = replace(reported, groups=groups)
-    unreported = replace(reported, nodes={**reported.nodes, "n2": with_changes(reported.nodes["n2"], told=False)})
+    unreported = replace(
+        reported, nodes={**reported.nodes, "n2": with_changes(reported.nodes["n2"], preflight_reported=False)}
+    )
     assert redundancy_messages(decide(unreported, 200.0)) == []
     assert redundancy_messages(decide(reported, 200.0)) == ["web on n1 is redundant again"]
 

@@ -22,7 +22,7 @@ def begin_operation(op: Operation, view: ClusterView) -> DecisionSummary:
 
 
 def check_operation(op: Operation, now: float) -> DecisionSummary:
-    builder = DecisionBuilder(replace(make_view(make_node("n1", heard=now, confirmed=now)), now=now))
+    builder = DecisionBuilder(replace(make_view(make_node("n1", last_heard=now, confirmed=now)), now=now))
     operations.check_progress(builder, replace(op, record=RUNNING))
     return summarize(builder.build())
 
@@ -34,7 +34,7 @@ def test_run_starts_on_live_node() -> None:
 def test_run_is_refused_on_lost_unknown_or_agentless_node() -> None:
     for view in (
         make_view(make_node("n2")),
-        make_view(make_node("n1", heard=None)),
+        make_view(make_node("n1", last_heard=None)),
         make_view(make_node("n1", agent_alive=False)),
     ):
         finished = begin_operation(RUN, view).operations["run-x"]
@@ -68,7 +68,7 @@ def test_run_without_report_times_out_and_warns_that_it_may_have_run() -> None:
 
 
 def test_node_loss_ends_drill_but_not_other_commands() -> None:
-    builder = DecisionBuilder(replace(make_view(make_node("n1", heard=None)), now=NOW + 5))
+    builder = DecisionBuilder(replace(make_view(make_node("n1", last_heard=None)), now=NOW + 5))
     for op in (RUN, replace(RUN, name="run-y", command="hasys drill shop")):
         operations.check_progress(builder, replace(op, record=RUNNING))
     (ended,) = summarize(builder.build()).operations.items()

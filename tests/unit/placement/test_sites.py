@@ -68,7 +68,7 @@ def test_loss_of_whole_site_is_predicted() -> None:
     candidates = Candidate("dr1"), Candidate("n1"), Candidate("n2")
     view = make_view(*candidates, lost="")
     witness = replace(make_node("w", NOW), role=Role.WITNESS)
-    nodes = {**view.nodes, "w": witness, "dr1": replace(REMOTE_NODE, role=Role.OBSERVER, copies=True)}
+    nodes = {**view.nodes, "w": witness, "dr1": replace(REMOTE_NODE, role=Role.OBSERVER, is_learner=True)}
     view = replace(view, nodes=nodes)
     prediction = what_if.predict_site_loss("n2", view)["web"]
     assert (prediction.current_node, prediction.node) == ("n1", "")

@@ -36,5 +36,5 @@ def test_watchdog_record_is_kept_while_node_is_unreachable() -> None:
 @proves("S1b")
 def test_reelected_leader_keeps_watchdog_record_until_guard_reports_again() -> None:
     """The store has forgotten the guard's reports from its earlier term, except for their time."""
-    unknown = Node("n1", record=ARMED, seen=NodeObservation(heard=50.0, confirmed=50.0))
+    unknown = Node("n1", record=ARMED, seen=NodeObservation(last_heard=50.0, confirmed=50.0))
     assert recorded_timeout(unknown, 50.1) == 10.0

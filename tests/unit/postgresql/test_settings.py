@@ -19,8 +19,8 @@ def settings(tmp_path: Path) -> ManagedConfig:
     (tmp_path / "postgresql.conf").write_text(DEBIAN_CONFIG)
     cluster = SimpleNamespace(
         name="15/main", data=tmp_path / "main", config=tmp_path / "postgresql.conf", hba=tmp_path / "pg_hba.conf",
-        ident=tmp_path / "pg_ident.conf", is_debian_layout=True, user=tmp_path.owner(), port=5432, listen="*", ssl=True,
-        level="replica", senders=10, version=15,
+        ident=tmp_path / "pg_ident.conf", is_debian_layout=True, user=tmp_path.owner(), port=5432,
+        listen_addresses="*", ssl=True, wal_level="replica", max_wal_senders=10, version=15,
     )  # fmt: skip
     return ManagedConfig(cluster, tmp_path / "run/db.conf")
 
@@ -55,13 +55,16 @@ def test_include_is_appended_when_config_would_override_hasys_settings(settings,
 )
 def test_settings_too_low_for_replication_are_raised(settings, level, senders, expected):
     """The settings must also stay at the next start, when PostgreSQL reports the values that hasys wrote."""
-    settings.cluster.level, settings.cluster.senders = level, senders
+    settings.cluster.wal_level, settings.cluster.max_wal_senders = level, senders
     for _ in range(2):
         settings.write_persistent()
         lines = settings.persistent_file.read_text().splitlines()
         assert sorted(line for line in lines if line.startswith(("wal_level", "max_wal_senders"))) == expected
         if expected:
-            settings.cluster.level, settings.cluster.senders = "replica" if level == "minimal" else level, 10
+            settings.cluster.wal_level, settings.cluster.max_wal_senders = (
+                "replica" if level == "minimal" else level,
+                10,
+            )
 
 
 def test_replication_password_appears_in_no_setting(settings):
@@ -112,7 +115,7 @@ def test_user_rules_are_kept_when_end_marker_was_removed(settings):
     ],
 )
 def test_server_listens_on_all_addresses_when_one_may_be_added_later(settings, listen, clients, expected):
-    settings.cluster.listen = listen
+    settings.cluster.listen_addresses = listen
     ManagedConfig(settings.cluster, settings.runtime_file, lambda: clients).write_persistent()
     assert ("listen_addresses = '*'" in settings.persistent_file.read_text()) is expected
 

@@ -64,7 +64,7 @@ def test_thousands_of_queued_records_are_processed_when_disk_completes_inline() 
         lambda seconds, callback: pending.append(callback) if len(pending) < 1 else callback()
     )
     receiver.on_message(link, 0, Hello("shop", COPY_SET, ()))
-    receiver.on_message(link, 0, StartResync(full=True, keep=False))
+    receiver.on_message(link, 0, StartResync(full=True, back_up=False))
     for _ in range(5000):
         receiver.on_message(link, 0, IntentRecords((IntentRecord(ROOT),)))
     receiver.on_message(link, 1, Created(ROOT, b"f", b"1" * 16, 0o100644, 0, 0, 1))
@@ -91,7 +91,7 @@ def test_replica_is_marked_inconsistent_before_resync_changes_anything() -> None
     receiver, link, metadata_dir = _receiver(lambda seconds, callback: pending.append(callback))
     receiver.on_message(link, 0, Hello("shop", COPY_SET, ()))
     pending.pop(0)()
-    receiver.on_message(link, 0, StartResync(full=False, keep=False))
+    receiver.on_message(link, 0, StartResync(full=False, back_up=False))
     receiver.on_message(link, 1, Created(ROOT, b"f", b"1" * 16, 0o100644, 0, 0, 1))
     objects = receiver.replica.objects
     assert objects.entries(ROOT) == []
@@ -103,7 +103,7 @@ def test_replica_is_marked_inconsistent_before_resync_changes_anything() -> None
 def test_resync_does_not_finish_until_primary_has_seen_all_failures() -> None:
     receiver, link, metadata_dir = _receiver(lambda seconds, callback: callback())
     receiver.on_message(link, 0, Hello("shop", COPY_SET, ()))
-    receiver.on_message(link, 0, StartResync(full=False, keep=False))
+    receiver.on_message(link, 0, StartResync(full=False, back_up=False))
     receiver.on_message(link, 1, Removed(ROOT, b"f", b"1" * 16))
     assert isinstance(link.sent[-1], ApplyFailed)
     for failures in (0, 1):

@@ -335,7 +335,7 @@ async def test_node_follows_once_agent_has_confirmed_stored_revision(seen_revisi
             source.metrics.put("n2", mpb.NodeFigures(seen=seen_revision))
         view = source.view(loop.time())
         assert view is not None
-        assert (view.nodes["n2"].seen.follows, view.nodes["n1"].seen.follows) == (follows, True)
+        assert (view.nodes["n2"].seen.agent_current, view.nodes["n1"].seen.agent_current) == (follows, True)
 
 
 @pytest.mark.anyio
@@ -413,7 +413,7 @@ async def test_two_node_status_shows_policy_and_no_failover_bound() -> None:
 
             def view(self, now: float) -> ClusterView | None:
                 cluster_view = env.controllers.view(now)
-                return None if cluster_view is None else replace(cluster_view, by_tokens=True)
+                return None if cluster_view is None else replace(cluster_view, uses_tokens=True)
 
         safe = replace(config(), policy="safe")
         source = StatusBuilder(

@@ -35,7 +35,7 @@ class Farm(CommandLog):
     def view(self) -> ClusterView:
         serving = frozenset(self.serving)
         observation = NodeObservation(
-            heard=100.0, confirmed=100.0, armed=True, agent_alive=True, boot_id="b", serving=serving
+            last_heard=100.0, confirmed=100.0, armed=True, agent_alive=True, boot_id="b", serving=serving
         )
         nodes = {n: Node(n, seen=NodeObservation() if n in self.lost else observation) for n in NODES}
         groups = {

@@ -52,8 +52,8 @@ def test_a15_precondition_holds_only_while_its_monitor_is_ok(reason: str) -> Non
     if (result := RESULT_BY_REASON[reason]) is not None:
         monitor.monitor.status.nodes["n2"].CopyFrom(result)
     members = {Ref("Monitor", "web", "replica"): monitor}
-    assert group_of(web, members).closed == ({"n2": f"gate replica: {reason}"} if reason else {})
-    assert group_of(web, {}).closed == {"n2": "gate replica: there is no such monitor"}
+    assert group_of(web, members).unmet_preconditions == ({"n2": f"gate replica: {reason}"} if reason else {})
+    assert group_of(web, {}).unmet_preconditions == {"n2": "gate replica: there is no such monitor"}
 
 
 def test_a15_precondition_ignores_result_from_older_monitor_generation() -> None:
@@ -62,5 +62,5 @@ def test_a15_precondition_ignores_result_from_older_monitor_generation() -> None
     monitor.monitor.metadata.generation = 2
     for node in web.spec.nodes:
         monitor.monitor.status.nodes[node.name].CopyFrom(mpb.MonitorResult(state="Ok", observed_generation=1))
-    closed = group_of(web, {Ref("Monitor", "web", "replica"): monitor}).closed
+    closed = group_of(web, {Ref("Monitor", "web", "replica"): monitor}).unmet_preconditions
     assert closed == {node.name: "gate replica: it has not looked yet" for node in web.spec.nodes}

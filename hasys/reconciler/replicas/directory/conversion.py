@@ -286,7 +286,7 @@ def to_monitor_status(state: State | None, error: str, members: Mapping[str, str
         return DatabaseStatus(DatabaseState.BROKEN, error)
     if state.role == Role.WRITING:
         return DatabaseStatus(
-            DatabaseState.PRIMARY, partner=next((name for name in sorted(members) if name != node), "")
+            DatabaseState.PRIMARY, sync_standby=next((name for name in sorted(members) if name != node), "")
         )
     return DatabaseStatus(DatabaseState.IN_SYNC if members.get(node) == state.life else DatabaseState.COPYING, error)
 

@@ -489,7 +489,7 @@ class WorkerSupervisor:
         connection = connect(self._context.local.run_dir, self.group)
         async with connection as self._connection:
             await self._send_settings()
-            async for message in self._connection.heard():
+            async for message in self._connection.messages():
                 await self._on_message(message)
 
     def _build_settings(self) -> Settings:
