@@ -42,7 +42,7 @@ class Mirror(NullReplicator):
                 self.errors.append(f"{change}: {error}")
         reply()
 
-    def unsure(self, id: ObjectId, offset: int, length: int, reply: Callable[[], None]) -> None:
+    def resend_range(self, id: ObjectId, offset: int, length: int, reply: Callable[[], None]) -> None:
         self.errors.append(f"unsure of {id.hex()} from {offset}, {length} bytes")
         reply()
 

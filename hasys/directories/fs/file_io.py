@@ -93,7 +93,7 @@ class FileHandlers:
                 fd = self._tree.open(node)
                 count = os.pwrite(fd, data, offset) if not uid else _write_as(uid, gid, fd, data, offset)
                 stat = os.fstat(fd)
-                self._disk.wrote(node)
+                self._disk.record_write(node)
                 changes: tuple[Change, ...] = (Written(id, offset, data[:count], stat.st_mtime_ns),)
                 if flags & WRITE_KILL_SUIDGID and stat.st_mode & (modes.S_ISUID | modes.S_ISGID):
                     changes += self._clear_setid(node, stat)
@@ -120,7 +120,7 @@ class FileHandlers:
         def apply() -> ChangeResult:
             fd = self._tree.open(node)
             fs_syscalls.allocate(fd, mode, offset, length)
-            self._disk.wrote(node)
+            self._disk.record_write(node)
             stat = os.fstat(fd)
             # Unlike a write, this request does not say whether the caller may keep the setuid and setgid bits.
             mode_changes = clear_setid_bits(fd, id, stat) if uid else ()

@@ -38,7 +38,7 @@ class NullReplicator:
     def after_change(self, changes: Sequence[Change], reply: Callable[[], None]) -> None:
         reply()
 
-    def unsure(self, id: ObjectId, offset: int, length: int, reply: Callable[[], None]) -> None:
+    def resend_range(self, id: ObjectId, offset: int, length: int, reply: Callable[[], None]) -> None:
         reply()
 
     def flush(self, id: ObjectId, data_only: bool, reply: Callable[[str], None]) -> None:
@@ -154,7 +154,7 @@ class RequestContext:
             self.connection.refuse(unique, code)
             return
         id = self.tree.identify(node)
-        replicator.unsure(id, offset, length, lambda: self.connection.refuse(unique, code))
+        replicator.resend_range(id, offset, length, lambda: self.connection.refuse(unique, code))
 
     def touched_by_attributes(self, node: Node, links: int) -> tuple[Touched, ...]:
         """Return the parts that a change to the attributes of an object touches."""

@@ -23,10 +23,10 @@ enum frame_kind { WRITTEN = 1, FLUSH = 24, APPLIED = 52, FLUSHED = 54 };
 
 /* The Python attribute names that this module uses. Each is interned once, as s_NAME. */
 #define NAMES(X) \
-    X(add) X(append) X(blocked) X(checkpoints) X(confirmed) X(cover) X(done) X(durable) X(extents) X(fail) X(fd) X(file) \
-    X(flush) X(flushed) X(flushes) X(followed) X(handle) X(heard) X(here) X(id) X(inner) X(join) X(keep) X(kind) X(link) \
-    X(located) X(name) X(needed) X(newest) X(number) X(open) X(pipe) X(popleft) X(push) X(quiet) X(ready) X(receivers) \
-    X(send) X(stuck) X(waiting) X(watchers) X(wrote)
+    X(add) X(append) X(blocked) X(checkpoints) X(confirmed) X(cover) X(done) X(durable) X(extents) X(fail) X(fd) \
+    X(file) X(flush) X(flushed) X(flushes) X(followed) X(handle) X(id) X(inner) X(is_idle) X(join) X(keep) X(kind) \
+    X(link) X(located) X(name) X(needed) X(newest) X(number) X(open) X(pipe) X(popleft) X(push) X(ready) X(receivers) \
+    X(record_write) X(seen_since_tick) X(send) X(synced_at) X(unsent_bytes) X(waiting) X(watchers)
 #define DECLARE(name) extern PyObject *s_##name;
 NAMES(DECLARE)
 

@@ -247,7 +247,7 @@ static int process_records(Pipe *self, PyObject *link, PyObject *on_message)
     return result < 0 ? -1 : self->dispatched;
 }
 
-/* hear(link, received) */
+/* process(link, received) */
 PyObject *pipe_process(PyObject *object, PyObject *arguments)
 {
     PyObject *link, *on_message;
@@ -270,7 +270,7 @@ PyObject *pipe_ready(PyObject *object, PyObject *events)
             self->cipher_end += (size_t)size;
             int dispatched = process_records(self, link, self->on_message);
             result = dispatched == 0 ? Py_NewRef(Py_None)
-                   : dispatched > 0 ? PyObject_CallMethod(link, "heard", NULL) : NULL;
+                   : dispatched > 0 ? PyObject_CallMethod(link, "on_native_read", NULL) : NULL;
         } else if (size < 0 && errno == EAGAIN)
             result = Py_NewRef(Py_None);
         else if (size < 0)
@@ -284,7 +284,7 @@ PyObject *pipe_ready(PyObject *object, PyObject *events)
         PyObject *type, *value, *traceback;
         PyErr_Fetch(&type, &value, &traceback);
         PyErr_NormalizeException(&type, &value, &traceback);
-        result = PyObject_CallMethod(link, "heard", "O", value);
+        result = PyObject_CallMethod(link, "on_native_read", "O", value);
         Py_XDECREF(type);
         Py_XDECREF(value);
         Py_XDECREF(traceback);

@@ -53,7 +53,7 @@ static int complete_flush(PyObject *pending, uint64_t number)
     int result = flush != NULL || PyErr_Occurred() ? -1 : 1;  /* No entry: it is no longer awaited. */
     if (flush != NULL) {
         Py_INCREF(flush);
-        PyObject *synced_at = PyObject_GetAttr(flush, s_here);
+        PyObject *synced_at = PyObject_GetAttr(flush, s_synced_at);
         result = synced_at == NULL ? -1 : !isinf(PyFloat_AsDouble(synced_at));
         Py_XDECREF(synced_at);
         if (result > 0) {
@@ -82,7 +82,7 @@ int pending_acknowledge(PyObject *pending, PyObject *link, uint64_t number, int 
         result = complete_flush(pending, number);
     if (result > 0) {
         long long done = get_int_attr(peer, s_done);
-        if (done < -1 || PyObject_SetAttr(peer, s_heard, Py_True) < 0)
+        if (done < -1 || PyObject_SetAttr(peer, s_seen_since_tick, Py_True) < 0)
             result = -1;
         else if (number > (uint64_t)done)
             result = set_int_attr(peer, s_done, number) < 0 ? -1 : complete_writes(pending, number);

@@ -201,9 +201,9 @@ int pipe_send(PyObject *link, const char *header, size_t header_size, const char
         return PyErr_Occurred() ? -1 : send_in_python(link, header, header_size, data, size);
     int result = call_no_args(self->acquire);
     if (result == 0) {
-        long long backlog = get_int_attr(self->sock, s_stuck);  /* Another thread sends keep-alives. */
+        long long backlog = get_int_attr(self->sock, s_unsent_bytes);  /* Another thread sends keep-alives. */
         int has_backlog = backlog > 0;
-        if (backlog < 0 || PyObject_SetAttr(link, s_quiet, Py_False) < 0)
+        if (backlog < 0 || PyObject_SetAttr(link, s_is_idle, Py_False) < 0)
             result = -1;
         else if (!has_backlog && (result = encrypt_frame(self, header, header_size, data, size)) == 0 && flush)
             result = send_encrypted(self);
@@ -232,7 +232,7 @@ int pipe_flush(PyObject *link)
         return PyErr_Occurred() ? -1 : flush_in_python(link);
     int result = call_no_args(self->acquire);
     if (result == 0) {
-        long long backlog = get_int_attr(self->sock, s_stuck);
+        long long backlog = get_int_attr(self->sock, s_unsent_bytes);
         result = backlog < 0 ? -1 : backlog ? 1 : send_encrypted(self);
         if (call_cleanup(self->release) < 0)
             result = -1;
@@ -241,7 +241,7 @@ int pipe_flush(PyObject *link)
     return result > 0 ? flush_in_python(link) : result;
 }
 
-/* attend(link, received) */
+/* set_handler(link, received) */
 static PyObject *pipe_set_handler(PyObject *object, PyObject *arguments)
 {
     Pipe *self = (Pipe *)object;
@@ -257,8 +257,8 @@ static PyObject *pipe_set_handler(PyObject *object, PyObject *arguments)
 
 static PyMethodDef methods[] = {
     {"take", pipe_receive, METH_NOARGS, "Read from the socket. Return the byte count, or 0 if the peer closed it."},
-    {"hear", pipe_process, METH_VARARGS, "Decrypt the received data, and handle or dispatch each frame."},
-    {"attend", pipe_set_handler, METH_VARARGS, "Set the link and the callback to which `ready` dispatches frames."},
+    {"process", pipe_process, METH_VARARGS, "Decrypt the received data, and handle or dispatch each frame."},
+    {"set_handler", pipe_set_handler, METH_VARARGS, "Set the link and the callback to which `ready` passes frames."},
     {"ready", pipe_ready, METH_O, "Handle an event that reports the socket as readable or writable."},
     {NULL, NULL, 0, NULL},
 };

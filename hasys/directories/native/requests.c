@@ -134,7 +134,7 @@ static int notify_watchers(Requests *self, PyObject *id, uint64_t offset, uint32
     for (Py_ssize_t i = 0; result > 0 && i < count; i++) {
         PyObject *from = PyLong_FromUnsignedLongLong(offset), *length = PyLong_FromUnsignedLong(size);
         PyObject *done = from == NULL || length == NULL ? NULL
-                       : PyObject_CallMethodObjArgs(PyTuple_GetItem(watchers, i), s_wrote, id, from, length, NULL);
+            : PyObject_CallMethodObjArgs(PyTuple_GetItem(watchers, i), s_record_write, id, from, length, NULL);
         result = done == NULL ? -1 : 1;
         Py_XDECREF(from);
         Py_XDECREF(length);
@@ -231,7 +231,7 @@ static int send_early(const struct fuse_write_in *in, PyObject *id, PyObject *re
 static int revert_early_send(Requests *self, PyObject *id, const struct fuse_write_in *in)
 {
     PyObject *no_op = (PyObject *)&PyBool_Type;  /* A callable without side effects. */
-    PyObject *result = PyObject_CallMethod(self->primary, "unsure", "OKIO", id, (unsigned long long)in->offset,
+    PyObject *result = PyObject_CallMethod(self->primary, "resend_range", "OKIO", id, (unsigned long long)in->offset,
                                            in->size, no_op);
     Py_XDECREF(result);
     return result == NULL ? -1 : 0;

@@ -134,10 +134,10 @@ class AsyncSender:
             if self._recovery is not None and type(change) is Renamed:
                 self._recovery.on_rename(change)
 
-    def wrote(self, id: ObjectId, offset: int, size: int) -> None:
+    def record_write(self, id: ObjectId, offset: int, size: int) -> None:
         """Add a write from the native fast path to the dirty set."""
         if self._dirty is not None:
-            self._dirty.wrote(id, offset, size)
+            self._dirty.record_write(id, offset, size)
 
     def defer_write(self, change: Written) -> None:
         """Mark a write for the first batch instead of sending it, while the remote replica is being resynced."""

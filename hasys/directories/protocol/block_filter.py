@@ -84,4 +84,4 @@ class BlockFilter:
         """Mark a compared range as dirty if it differs."""
         self._pending -= 1
         if not message.same:
-            self._dirty.wrote(message.id, message.offset, message.size)
+            self._dirty.record_write(message.id, message.offset, message.size)

@@ -18,7 +18,7 @@ class ChangeWatcher(Protocol):
     def on_change(self, change: Change) -> None:
         """Record a change of any kind."""
 
-    def wrote(self, id: ObjectId, offset: int, size: int) -> None:
+    def record_write(self, id: ObjectId, offset: int, size: int) -> None:
         """Record a write. The native fast path calls this instead of :meth:`on_change`, and handles most writes."""
 
 

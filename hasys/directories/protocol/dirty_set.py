@@ -65,7 +65,7 @@ class DirtySet:
 
     # ---- changes
 
-    def wrote(self, id: ObjectId, offset: int, size: int) -> None:
+    def record_write(self, id: ObjectId, offset: int, size: int) -> None:
         """Mark the pages that a write has touched."""
         file = self.files.get(id)
         if file is None:
@@ -86,7 +86,7 @@ class DirtySet:
         """Mark everything that a change has touched."""
         match change:
             case Written(id, offset, data):
-                self.wrote(id, offset, len(data))
+                self.record_write(id, offset, len(data))
             case Created(parent, name, id):
                 self.created.add(id)
                 self.mark_name(parent, name)

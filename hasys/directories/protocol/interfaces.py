@@ -246,7 +246,7 @@ class Replicator(Protocol):
         call.
         """
 
-    def unsure(self, id: ObjectId, offset: int, length: int, reply: Callable[[], None]) -> None:
+    def resend_range(self, id: ObjectId, offset: int, length: int, reply: Callable[[], None]) -> None:
         """Resend the attributes and a range of a file after a change has failed partway, and then call ``reply``."""
 
     def flush(self, id: ObjectId, data_only: bool, reply: Callable[[str], None]) -> None:

@@ -70,15 +70,15 @@ class PeerState(IntEnum):
 class Peer:
     """One connection to a replica. A broken connection is never resumed; a new one gets a new ``Peer``.
 
-    The native fast path accesses ``link``, ``heard``, ``done`` and ``join`` by name.
+    The native fast path accesses ``link``, ``seen_since_tick``, ``done`` and ``join`` by name.
     """
 
     node: str
     link: Link
     last_seen: float
-    """The time of the last tick that found ``heard`` set by an incoming message."""
+    """The time of the last tick that found ``seen_since_tick`` set by an incoming message."""
     state: PeerState = PeerState.CONNECTED
-    heard: bool = False
+    seen_since_tick: bool = False
     last_ping: float = 0.0
     done: int = 0
     """The sequence number of the last change that the replica has acknowledged."""

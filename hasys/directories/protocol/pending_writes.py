@@ -15,12 +15,12 @@ from hasys.directories.protocol.peer import Peer, ReplicationLimits
 class _PendingFlush:
     """An fsync that waits for the local disk or for other replicas.
 
-    The native fast path reads ``answer`` and ``here``.
+    The native fast path reads ``answer`` and ``synced_at``.
     """
 
     answer: Callable[[str], None]
     started: float
-    here: float = inf
+    synced_at: float = inf
     """The time at which the local fsync completed, or infinity if it has not."""
     local_only: bool = False
     flushed_nodes: frozenset[str] = frozenset()
@@ -79,7 +79,7 @@ class PendingWrites:
 
     def on_local_flush(self, number: int) -> None:
         """Record that an fsync has completed on the local disk."""
-        self.flushes[number].here = self._now
+        self.flushes[number].synced_at = self._now
         self.complete_flushes((number,))
 
     def flushed(self, peer: Peer, number: int) -> None:
@@ -100,7 +100,7 @@ class PendingWrites:
         """
         for number in list(self.flushes) if numbers is None else numbers:
             flush = self.flushes.get(number)
-            if flush is None or flush.here == inf or self.blocked:
+            if flush is None or flush.synced_at == inf or self.blocked:
                 continue
             if flush.local_only or all(_has_flushed(peer, number, flush) for peer in self.needed):
                 del self.flushes[number]
@@ -116,13 +116,15 @@ class PendingWrites:
 
     def is_stuck(self, now: float, limits: ReplicationLimits) -> bool:
         """Return whether an fsync has exceeded the timeout for the local disk."""
-        return any(flush.here == inf and now - flush.started >= limits.disk_timeout for flush in self.flushes.values())
+        return any(
+            flush.synced_at == inf and now - flush.started >= limits.disk_timeout for flush in self.flushes.values()
+        )
 
     def oldest_waiting_for(self, peer: Peer) -> int | None:
         """Return the number of the oldest request that is complete on this node and waits for that replica."""
         if self.waiting and peer.done < self.waiting[0][0]:
             return self.waiting[0][0]
-        done_here = ((n, flush) for n, flush in self.flushes.items() if flush.here != inf and not flush.local_only)
+        done_here = ((n, flush) for n, flush in self.flushes.items() if flush.synced_at != inf and not flush.local_only)
         return min((number for number, flush in done_here if not _has_flushed(peer, number, flush)), default=None)
 
     def is_slow(self, peer: Peer, now: float, limits: ReplicationLimits) -> bool:
@@ -133,7 +135,9 @@ class PendingWrites:
         if self.waiting and peer.done < number and now - since >= limits.slow_timeout:
             return True
         return any(
-            not flush.local_only and now - flush.here >= limits.slow_timeout and not _has_flushed(peer, number, flush)
+            not flush.local_only
+            and now - flush.synced_at >= limits.slow_timeout
+            and not _has_flushed(peer, number, flush)
             for number, flush in self.flushes.items()
         )
 

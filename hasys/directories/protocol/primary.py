@@ -34,7 +34,7 @@ class Primary:
     :meth:`on_connected`. It calls :meth:`tick` several times a second, and :meth:`work` for as long as there is work.
 
     The native fast path accesses ``checkpoints``, ``durable`` (the last log batch that is on disk), :meth:`flushed` and
-    :meth:`unsure` by name.
+    :meth:`resend_range` by name.
     """
 
     def __init__(
@@ -176,7 +176,7 @@ class Primary:
             return self.confirmed(node, link, number, type(message) is Flushed)
         peer = self._replicas.peers.get(node)
         if peer is not None and peer.link is link:
-            peer.heard = True
+            peer.seen_since_tick = True
             self._replicas.on_message(peer, number, message)
         return None
 
@@ -188,7 +188,7 @@ class Primary:
         peer = self._replicas.peers.get(node)
         if peer is None or peer.link is not link:
             return
-        peer.heard = True
+        peer.seen_since_tick = True
         if synced:
             self.pending.flushed(peer, number)
         if number > peer.done:
@@ -302,7 +302,7 @@ class Primary:
             self.stream.send_change(change)
         return self.pending.add(self.stream.number, reply)
 
-    def unsure(self, id: ObjectId, offset: int, length: int, reply: Callback) -> None:
+    def resend_range(self, id: ObjectId, offset: int, length: int, reply: Callback) -> None:
         """Resend the attributes and a range of a file after a change has failed partway, and then call ``reply``."""
         objects, location = self.replica.objects, self.replica.objects.location(id)
         if location is None:
@@ -312,7 +312,7 @@ class Primary:
         self.stream.send(PutObject(location.parent, location.name, state))
         mtime, end = state.attributes.mtime or 0, min(offset + length, state.attributes.size or 0)
         for watcher in self.stream.watchers:
-            watcher.wrote(id, offset, length)
+            watcher.record_write(id, offset, length)
         for block_start in range(offset, end, BLOCK_BYTES):
             self.stream.send(
                 Written(id, block_start, objects.read(id, block_start, min(BLOCK_BYTES, end - block_start)), mtime)

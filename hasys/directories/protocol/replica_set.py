@@ -157,8 +157,8 @@ class ReplicaSet:
         """
         elapsed, self.now = now - self.now, now
         for peer in list(self.peers.values()):
-            if peer.heard:
-                peer.last_seen, peer.heard = now, False
+            if peer.seen_since_tick:
+                peer.last_seen, peer.seen_since_tick = now, False
             elif now - peer.last_seen >= peer.loss_timeout(self.limits):
                 self.disconnect(peer, "no sign of life")
                 continue

@@ -270,12 +270,12 @@ class DiskStore:
     def _write(self, change: Written) -> None:
         node = self._file(change.id)
         fs_syscalls.write_all(self.tree.open(node), change.data, change.offset)
-        self._writeback.wrote(node, change.mtime)
+        self._writeback.record_write(node, change.mtime)
 
     def _allocate(self, change: Allocated) -> None:
         node = self._file(change.id)
         fs_syscalls.allocate(self.tree.open(node), change.mode, change.offset, change.length)
-        self._writeback.wrote(node, change.mtime)
+        self._writeback.record_write(node, change.mtime)
 
     def _set_attributes(self, change: AttributesChanged) -> None:
         node, wanted = self._node(change.id), change.attributes
@@ -289,7 +289,7 @@ class DiskStore:
             os.chmod(target, wanted.mode)
         if wanted.size is not None:
             os.truncate(target, wanted.size)
-            self._writeback.wrote(node)
+            self._writeback.record_write(node)
         if wanted.atime is not None or wanted.mtime is not None:
             fs_syscalls.set_times(as_path(target), wanted.atime, wanted.mtime)
             if wanted.mtime is not None:
@@ -321,9 +321,9 @@ class DiskStore:
         """The files that were written since the last sync."""
         return self._writeback.written
 
-    def wrote(self, node: Node) -> None:
+    def record_write(self, node: Node) -> None:
         """Record that the FUSE file system has written to a file directly."""
-        self._writeback.wrote(node)
+        self._writeback.record_write(node)
 
     def sync(self, on_done: Callable[[str], None]) -> None:
         self._writeback.sync(on_done)

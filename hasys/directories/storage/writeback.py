@@ -48,7 +48,7 @@ class Writeback:
         for fd in (self._syncfs_fd, *self._retained_fds):
             os.close(fd)
 
-    def wrote(self, node: Node, mtime: int = 0) -> None:
+    def record_write(self, node: Node, mtime: int = 0) -> None:
         """Record a write. ``mtime`` is the time that the file must get if the write came from the primary."""
         self.written[node] = mtime
 

@@ -94,8 +94,8 @@ def _start_tls(sock: socket.socket, settings: Settings, *nodes: str, server: boo
 class TlsLink:
     """Implements :class:`hasys.directories.protocol.environment.Link` over TLS.
 
-    The native fast path accesses ``open``, ``pipe``, ``quiet``, :meth:`send`, :meth:`push`, :meth:`fail`, :meth:`ready`
-    and :meth:`heard` by name.
+    The native fast path accesses ``open``, ``pipe``, ``is_idle``, :meth:`send`, :meth:`push`, :meth:`fail`,
+    :meth:`ready` and :meth:`on_native_read` by name.
     """
 
     def __init__(
@@ -124,14 +124,14 @@ class TlsLink:
         """Limits the send rate, to leave bandwidth on a WAN link for other traffic."""
         self._lock = threading.Lock()
         """Protects the TLS state, because :meth:`send_keepalive` is called from another thread."""
-        self.quiet = False
+        self.is_idle = False
         self._failed = False
         self._push_scheduled = self._awaiting_writable = False
         """Whether a push is scheduled for the end of this iteration, and whether the socket's send buffer is full."""
         self.pipe = None if native.DISABLED_REASON else sock.pipe(self._lock, hooks, loop.syncs)
         self._io_handler = self.ready
         if self.pipe is not None:
-            self.pipe.attend(self, on_message)
+            self.pipe.set_handler(self, on_message)
             self._io_handler = self.pipe.ready
         loop.watch(self._fd, self._io_handler)
         loop.call_soon(self._read)  # the first messages may have come with the last bytes of the handshake
@@ -144,7 +144,7 @@ class TlsLink:
             parts = (b"".join(parts),)  # an extra TLS record costs more than a copy
         try:
             with self._lock:  # held until the whole frame is encrypted
-                self.quiet = False
+                self.is_idle = False
                 for part in parts:
                     for piece in (part,) if len(part) <= _PUSH_BYTES else _split(part):
                         self._sock.encrypt(piece)
@@ -185,12 +185,12 @@ class TlsLink:
         Any thread may call this, because the event loop may be blocked on a disk.
         """
         with self._lock, suppress(OSError):  # the event loop notices the error too
-            if self.open and self.quiet and not self._sock.stuck:
+            if self.open and self.is_idle and not self._sock.unsent_bytes:
                 self._sock.encrypt(_ALIVE_FRAME)
                 self._sock.push()
-                if self._sock.stuck:
+                if self._sock.unsent_bytes:
                     self._loop.call_soon(self.push)
-            self.quiet = True
+            self.is_idle = True
 
     def shut_down(self) -> None:
         """Shut the socket down, so that the other end notices at once.
@@ -209,7 +209,7 @@ class TlsLink:
             return
         with self._lock:
             self._push_locked()
-        if self._awaiting_writable != bool(self._sock.stuck):
+        if self._awaiting_writable != bool(self._sock.unsent_bytes):
             self._awaiting_writable = not self._awaiting_writable
             self._loop.watch(self._fd, self._io_handler, READABLE | WRITABLE if self._awaiting_writable else READABLE)
 
@@ -250,7 +250,7 @@ class TlsLink:
         if reason:
             self._break(reason)
 
-    def heard(self, error: Exception | None = None) -> None:
+    def on_native_read(self, error: Exception | None = None) -> None:
         """Finish a read that the native fast path has performed, or handle the error that it got."""
         if error is not None and not isinstance(error, HasysError | OSError):
             raise error
@@ -262,7 +262,7 @@ class TlsLink:
     def _deliver(self) -> bool:
         """Deliver the messages that are complete. Return False if the native fast path has handled all of them."""
         if self.pipe is not None:
-            return self.pipe.hear(self, self._on_message)
+            return self.pipe.process(self, self._on_message)
         buffer = self._decoder.get_buffer(DECRYPT_BUFFER_BYTES)
         with self._lock:
             size = self._sock.decrypt(buffer)

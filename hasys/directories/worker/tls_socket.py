@@ -51,7 +51,7 @@ class TlsSocket:
     """One end of a TLS connection.
 
     Encrypting is separate from sending, so that many messages can be sent together. Data that the network does not
-    accept is buffered here. The native fast path accesses ``stuck`` and :meth:`keep` by name.
+    accept is buffered here. The native fast path accesses ``unsent_bytes`` and :meth:`keep` by name.
     """
 
     def __init__(self, sock: socket.socket, settings: Settings, server: bool) -> None:
@@ -64,7 +64,7 @@ class TlsSocket:
         self._tls = context.wrap_bio(self._in, self._out, server_side=server)
         self._recv_buffer = memoryview(bytearray(_RECV_BYTES))
         self._unsent: deque[memoryview] = deque()
-        self.stuck = 0
+        self.unsent_bytes = 0
         """The number of bytes that the network has not accepted yet."""
 
     def handshake(self, timeout: float) -> str:
@@ -116,20 +116,20 @@ class TlsSocket:
     @property
     def waiting(self) -> int:
         """The total number of bytes that have not been sent yet."""
-        return self.stuck + self._out.pending
+        return self.unsent_bytes + self._out.pending
 
     def push(self) -> None:
         """Send as much as the network accepts without blocking. Raises ``OSError``."""
         if self._out.pending:
             self._unsent.append(memoryview(self._out.read()))
-            self.stuck += len(self._unsent[-1])
+            self.unsent_bytes += len(self._unsent[-1])
         while self._unsent:
             data = self._unsent[0]
             try:
                 sent = self._sock.send(data)
             except BlockingIOError:
                 return
-            self.stuck -= sent
+            self.unsent_bytes -= sent
             if sent < len(data):
                 self._unsent[0] = data[sent:]
             else:
@@ -138,7 +138,7 @@ class TlsSocket:
     def keep(self, rest: bytes) -> None:
         """Buffer encrypted data that the network has not accepted."""
         self._unsent.append(memoryview(rest))
-        self.stuck += len(rest)
+        self.unsent_bytes += len(rest)
 
     def pipe(self, lock: threading.Lock, hooks: FastPathHooks, syncs: AsyncFsync | None) -> native.extension.Pipe:
         """Return the native fast path for this connection, which does all reading from now on."""

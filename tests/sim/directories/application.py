@@ -137,7 +137,9 @@ class Application:
                 self._cached.add(change.id)
             index = self.history.record(self.branch, cells(self.objects.disk.tree))
             if isinstance(change, Written) and self.rng.random() < 0.05:
-                return self.primary.unsure(change.id, change.offset, len(change.data), partial(on_confirmed, index))
+                return self.primary.resend_range(
+                    change.id, change.offset, len(change.data), partial(on_confirmed, index)
+                )
             return self.primary.after_change((change,), partial(on_confirmed, index))
 
         self.primary.before_change(touched, apply_locally)

@@ -231,7 +231,7 @@ MUTATIONS: dict[str, Mutation] = {
     "a join ends with a sync": _patcher(ReceiverSession, "_on_checkpoint", _finish_resync_without_sync),
     "a copy that cannot follow leaves": _patcher(ReceiverSession, "_report_failure", _ignore_apply_failure),
     "a piece is read and sent in one turn": _patcher(BlockResync, "_send_block", _send_stale_piece),
-    "after a failure the present state is sent": _patcher(Primary, "unsure", _ignore_uncertain_write),
+    "after a failure the present state is sent": _patcher(Primary, "resend_range", _ignore_uncertain_write),
     "fsync is everywhere": _patcher(Primary, "flushed", _flush_only_locally),
     "nothing is confirmed before the store's answer": _patcher(InSyncSet, "request", _drop_before_response),
     "one process touches a copy": _patcher(Node, "end_process", _keep_old_process),

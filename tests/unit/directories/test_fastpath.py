@@ -62,7 +62,7 @@ class FakeTls:
 
     def __init__(self) -> None:
         self.local, self.remote = socket.socketpair()
-        self.stuck, self.unsent = 0, b""
+        self.unsent_bytes, self.unsent = 0, b""
         self._in, self._out = b"", b""
         self.tls = SimpleNamespace(write=self._encrypt, read=self._decrypt)
         self.incoming = SimpleNamespace(write=self._feed, read=lambda: b"")
@@ -149,7 +149,7 @@ def decode_in_native(data: bytes, rng: random.Random, *pipe_args: Any) -> tuple[
     Return the messages passed to Python, the error if any, and the bytes sent back.
     """
     fake_tls, decoded = FakeTls(), []
-    link = SimpleNamespace(open=True, quiet=True, pipe=None, push=lambda: None)
+    link = SimpleNamespace(open=True, is_idle=True, pipe=None, push=lambda: None)
     link.pipe = pipe = native.extension.Pipe(
         fake_tls, fake_tls.tls, fake_tls.incoming, fake_tls.outgoing, fake_tls.lock, wire, *pipe_args  # type: ignore[arg-type]
     )  # fmt: skip
@@ -158,7 +158,7 @@ def decode_in_native(data: bytes, rng: random.Random, *pipe_args: Any) -> tuple[
         for piece in _split_randomly(stream, rng, 40000):
             fake_tls.remote.sendall(piece)
             pipe.take()
-            pipe.hear(link, lambda _, number, message: decoded.append((number, message)))  # type: ignore[arg-type]
+            pipe.process(link, lambda _, number, message: decoded.append((number, message)))  # type: ignore[arg-type]
     except HasysError as e:
         return [], str(e), b""
     else:
@@ -224,7 +224,7 @@ def test_encryption_failure_breaks_the_link(tmp_path: Path) -> None:
         raise ssl.SSLError("no more")
 
     tls = SimpleNamespace(write=write, read=fake_tls.tls.read)
-    link: Any = SimpleNamespace(open=True, quiet=True, pipe=None, push=lambda: None, fail=errors.append)
+    link: Any = SimpleNamespace(open=True, is_idle=True, pipe=None, push=lambda: None, fail=errors.append)
     with (tmp_path / "file").open("w+b", buffering=0) as file:
         node: Any = Node(5, 8, None, b"file", None)
         node.file = file.fileno()
@@ -237,7 +237,7 @@ def test_encryption_failure_breaks_the_link(tmp_path: Path) -> None:
             tls_record(b"".join(bytes(part) for part in wire.pack(Written(FILE_ID, 0, b"x", 5), 1)))
         )
         link.pipe.take()
-        link.pipe.hear(link, lambda *_: None)
+        link.pipe.process(link, lambda *_: None)
     assert len(errors) == 1
     assert "no more" in str(errors[0])
     fake_tls.close()
@@ -367,7 +367,7 @@ class FakeReplica:
 
     def __init__(self, mount: FakeMount) -> None:
         self.sent: list[tuple[int, Message]] = []
-        self.quiet = True
+        self.is_idle = True
         self._decoder, self._primary = wire.FrameDecoder(), mount.primary
         self._peer = Peer("n2", self, 0.0, PeerState.IN_SYNC)  # type: ignore[arg-type]
         mount.primary.peers["n2"] = self._peer
@@ -422,7 +422,7 @@ class Application:
     def finish_local_syncs(self) -> int:
         """Wait until the local disk has completed all syncs, and return the number of the last one."""
         flushes = self.mount.primary.pending.flushes
-        while any(flush.here == inf for flush in flushes.values()):
+        while any(flush.synced_at == inf for flush in flushes.values()):
             assert self.mount.loop.syncs is not None
             self.mount.loop.syncs.done()
         return max(flushes)
