@@ -14,10 +14,9 @@ from typing import Any, TypeVar
 import click
 
 from hasys.model.errors import ConfigRefused
+from hasys.node import paths as node_paths
 
 _META_KEY = "hasys.cli.context"
-CLUSTERS_DIR = Path("/etc/hasys")
-"""Each cluster of this machine has its cluster directory below this one, as ``/etc/hasys/CLUSTER``."""
 _Command = TypeVar("_Command", bound=Callable[..., Any])
 
 
@@ -53,9 +52,11 @@ def require_context_path() -> Path:
     path = context_path()
     if _explicit_context_path() is None and not path.exists():
         suggestion = _guess_context_path()
-        unreadable = CLUSTERS_DIR.is_dir() and not os.access(CLUSTERS_DIR, os.R_OK)
-        if os.geteuid() != 0 and (unreadable or (suggestion and suggestion.is_relative_to(CLUSTERS_DIR))):
-            raise ConfigRefused(f"{path}: No such file: the settings in {CLUSTERS_DIR} are for root: type it with sudo")
+        unreadable = node_paths.CLUSTERS_DIR.is_dir() and not os.access(node_paths.CLUSTERS_DIR, os.R_OK)
+        if os.geteuid() != 0 and (unreadable or (suggestion and suggestion.is_relative_to(node_paths.CLUSTERS_DIR))):
+            raise ConfigRefused(
+                f"{path}: No such file: the settings in {node_paths.CLUSTERS_DIR} are for root: type it with sudo"
+            )
         if not suggestion:
             raise ConfigRefused(
                 f"{path}: No such file: this machine belongs to no cluster: 'hasys init' creates one, 'hasys join"
@@ -84,12 +85,12 @@ def _user_context_path() -> Path:
 
 def _machine_context_path() -> Path | None:
     """Return the client settings of this machine's cluster if the user is root and there is exactly one cluster."""
-    paths = list(CLUSTERS_DIR.glob("*/client/client.yaml")) if os.geteuid() == 0 else []
+    paths = list(node_paths.CLUSTERS_DIR.glob("*/client/client.yaml")) if os.geteuid() == 0 else []
     return paths[0] if len(paths) == 1 else None
 
 
 def _guess_context_path() -> Path | None:
     """Return a client.yaml written by ``hasys init`` if there is one in a customary location."""
-    roots = (Path.cwd(), CLUSTERS_DIR)
+    roots = (Path.cwd(), node_paths.CLUSTERS_DIR)
     paths = [file for root in roots for depth in ("", "*/") for file in sorted(root.glob(f"{depth}client/client.yaml"))]
     return paths[0] if paths else None

@@ -15,11 +15,11 @@ from typing import TypeVar
 
 import click
 
-from hasys.cli import context
 from hasys.cli.output.printing import print_message
 from hasys.config import ARBITER, POLICIES, Member
 from hasys.model.errors import ConfigRefused
 from hasys.model.timing import PROFILES
+from hasys.node import paths as node_paths
 from hasys.node.cluster_plan import ClusterPlan, check_arbiter, check_label, check_members, parse_member, plan_cluster
 
 _Answer = TypeVar("_Answer")
@@ -113,7 +113,7 @@ def prompt_for_cluster(
             )
         return directory
 
-    default_out = str(context.CLUSTERS_DIR / cluster) if os.geteuid() == 0 else f"./{cluster}"
+    default_out = str(node_paths.CLUSTERS_DIR / cluster) if os.geteuid() == 0 else f"./{cluster}"
     out = options.out or _prompt_until_valid(
         "Folder to write to", lambda text: validate_directory(Path(text)), default_out
     )

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 import click
 
 from hasys.api.schema.convert import parse_duration, seconds
 from hasys.cli.context import context_path, require_context_path
-from hasys.model.errors import TimedOut, Unreached
+from hasys.model.errors import Unreached
 
 if TYPE_CHECKING:
     from hasys.api.client import Client  # Slow to import, so it is loaded only on use.
@@ -60,17 +60,6 @@ def _on_loop_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any])
     """
     if not (isinstance(context.get("exception"), RuntimeError) and _GRPC_POLLER in str(context.get("message"))):
         loop.default_exception_handler(context)
-
-
-async def with_timeout(timeout: float, work: Awaitable[_Result], describe_pending: Callable[[], str]) -> _Result:
-    """Await ``work`` for at most ``timeout`` seconds, then raise :class:`TimedOut` with the text of
-    ``describe_pending``.
-    """
-    try:
-        async with asyncio.timeout(timeout):
-            return await work
-    except TimeoutError:
-        raise TimedOut(f"timed out after {timeout:g}s: {describe_pending()}") from None
 
 
 class DurationParam(click.ParamType[float]):

@@ -7,16 +7,13 @@ import os
 import shutil
 import socket
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
-import click
-
 from hasys.api.join import token as join_token
 from hasys.api.join.token import JoinToken
-from hasys.cli.language import echo
 from hasys.config import NodeConfig, endpoint
 from hasys.config.reading import load
 from hasys.linux import syscalls
@@ -26,20 +23,6 @@ from hasys.node.cluster_plan import api_endpoints
 from hasys.node.machine_identity import filter_local_addresses, load_local_members
 from hasys.node.member_directories import write_client_dir
 from hasys.node.pki import CertificateAuthority
-
-JOIN_PORT_OPTION = click.option(
-    "--door-port", type=click.IntRange(1, 65535), metavar="PORT",
-    help=f"Where the others come with their tokens. Default: {join_token.JOIN_PORT}.",
-)  # fmt: skip
-
-
-def print_tokens(tokens: Iterable[tuple[str, JoinToken]]) -> None:
-    """Print the ``hasys join`` command for each machine, on one line that fits into 80 columns."""
-    tokens = list(tokens)
-    width = max((len(name) for name, _ in tokens), default=0) + 1
-    echo("Type there, as root, within an hour:")
-    for name, token in tokens:
-        echo(f"  on {name + ':':{width}}  hasys join {token}")
 
 
 def invite_members(cluster_dir: Path, names: Sequence[str], port: int | None = None) -> list[tuple[str, JoinToken]]:

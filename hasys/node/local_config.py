@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from hasys.cli import context
 from hasys.config import CONFIG_VARIABLE, NodeConfig
 from hasys.config.reading import load
 from hasys.model.errors import Refused
+from hasys.node import paths as node_paths
 from hasys.node.machine_identity import load_local_members
 
 
@@ -19,12 +19,12 @@ def load_local_config(path: Path | None = None) -> NodeConfig:
     """
     if explicit := path or os.environ.get(CONFIG_VARIABLE):
         return load(Path(explicit))
-    if context.CLUSTERS_DIR.is_dir() and not os.access(context.CLUSTERS_DIR, os.R_OK):
-        raise Refused(f"only root can read {context.CLUSTERS_DIR}; run this command with sudo")
-    members = load_local_members(context.CLUSTERS_DIR.glob("*/*/node.yaml"))
+    if node_paths.CLUSTERS_DIR.is_dir() and not os.access(node_paths.CLUSTERS_DIR, os.R_OK):
+        raise Refused(f"only root can read {node_paths.CLUSTERS_DIR}; run this command with sudo")
+    members = load_local_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml"))
     if not members:
         raise Refused(
-            f"no member in {context.CLUSTERS_DIR} has an address of this machine: name its node.yaml with --config"
+            f"no member in {node_paths.CLUSTERS_DIR} has an address of this machine: name its node.yaml with --config"
         )
     if len(members) > 1:
         raise Refused(f"this machine is {len(members)} members; name the node.yaml of one with --config")

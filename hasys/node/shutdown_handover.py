@@ -9,13 +9,13 @@ import click
 
 from hasys.api.schema.convert import seconds
 from hasys.api.schema.rules import seconds_of
-from hasys.cli.commands.operations import run_operation
 from hasys.cli.session import ClusterClient
 from hasys.config import NodeCommand, NodeConfig
 from hasys.guard import client as guard
 from hasys.model.errors import HasysError, Unavailable
 from hasys.node import systemd
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.operations import run_operation
 
 DRAIN_REASON = "shutdown"
 """A drain with this reason ends automatically when the node is back."""

@@ -1,23 +1,20 @@
-"""The ``hasys site move`` command, a planned switchover of the whole cluster to another site or back."""
+"""The planned switchover of the whole cluster to another site or back."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
-import click
-
 from hasys.api.schema.convert import duration
-from hasys.cli.context import context_option
 from hasys.cli.language import echo
-from hasys.cli.session import ClusterClient, DurationParam, run_with_client, timeout_option, with_timeout
+from hasys.cli.session import ClusterClient
 from hasys.model.errors import Conflict, HasysError, Refused, Unavailable, Unknown
-from hasys.model.timing import format_seconds
 from hasys.placement.destinations import SYNC_TIMEOUT_SECONDS
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.progress import with_timeout
 
 _POLL_SECONDS = 0.2
 _READY_TIMEOUT_SECONDS = 10.0
@@ -30,7 +27,7 @@ FIRST_SITE_LABEL = "the first site"
 
 
 @dataclass(frozen=True, slots=True)
-class _MovePlan:
+class MovePlan:
     """A site move to which the leader has found no obstacle."""
 
     status: api.StatusResponse
@@ -38,32 +35,6 @@ class _MovePlan:
     """The member that will lead at the new site."""
     destinations: Mapping[str, str]
     """The node at the new site on which each group can start. An older leader reports none."""
-
-
-@click.command("move")
-@click.argument("site")
-@click.option("--stop-time", type=DurationParam(), default=format_seconds(STOP_TIMEOUT_SECONDS), show_default=True,
-              metavar="DURATION", help="For the groups to stop; else they start again where they were.")  # fmt: skip
-@click.option("--yes", is_flag=True, help="Do not ask.")
-@timeout_option("5m", "until all runs there")
-@context_option
-def move(site: str, stop_time: float, yes: bool, timeout: float) -> None:
-    """Move the whole cluster to SITE without losing data.
-
-    The groups stop gracefully, SITE becomes the primary site, and the groups that may run there start there. Use the
-    same command to move back.
-
-    SITE is the name of the site or of one of its nodes. The first site may have no name.
-    """
-    plan = run_with_client(lambda cluster: _plan_move(cluster, site))
-    site_name = plan.leader.site or FIRST_SITE_LABEL
-    for line in _describe_plan(plan):
-        echo(line, err=True)
-    echo(f"If they have not stopped within {format_seconds(stop_time)}, they start again where they were.", err=True)
-    if not yes:
-        click.confirm(f"Move everything to {site_name}", abort=True, err=True)
-    run_with_client(lambda cluster: _execute_move(cluster, plan, stop_time, timeout))
-    echo(f"everything has moved to {site_name}")
 
 
 async def advance_generation(cluster: ClusterClient, timeout: float) -> None:
@@ -80,21 +51,21 @@ async def advance_generation(cluster: ClusterClient, timeout: float) -> None:
     leader = (
         await with_timeout(timeout, wait_for_competing_site(), lambda: "the other site still serves")
     ).cluster.leader
-    await _execute_move(cluster, await _plan_move(cluster, leader), STOP_TIMEOUT_SECONDS, timeout)
+    await execute_move(cluster, await plan_move(cluster, leader), STOP_TIMEOUT_SECONDS, timeout)
 
 
-async def _execute_move(cluster: ClusterClient, plan: _MovePlan, stop_timeout: float, timeout: float) -> None:
+async def execute_move(cluster: ClusterClient, plan: MovePlan, stop_timeout: float, timeout: float) -> None:
     """Synchronize the replicas, stop the groups, move the leadership, and wait until the groups run again."""
     target = plan.leader
     await _sync_replicas(cluster, target.name)
-    groups = [group for group in (await cluster.status()).groups if not _should_stay_stopped(group)]
+    groups = [group for group in (await cluster.status()).groups if not should_stay_stopped(group)]
     await _stop_and_move(cluster, target.name, [group.name for group in groups], stop_timeout)
     echo(f"{target.site or FIRST_SITE_LABEL} leads from now on: the groups start")
     expected = [group.name for group in groups if group.name in plan.destinations or group.phase != "Blocked"]
     await _wait_until_running(cluster, target.site, expected, timeout)
 
 
-def _should_stay_stopped(group: api.GroupView) -> bool:
+def should_stay_stopped(group: api.GroupView) -> bool:
     return group.stopped or (group.paused and group.phase == "Stopped")
 
 
@@ -114,7 +85,7 @@ async def _sync_replicas(cluster: ClusterClient, target: str) -> None:
         await asyncio.sleep(_POLL_SECONDS)
 
 
-async def _plan_move(cluster: ClusterClient, site: str) -> _MovePlan:
+async def plan_move(cluster: ClusterClient, site: str) -> MovePlan:
     """Plan the move without changing anything. Raises ``Refused`` when something prevents it."""
     status = await cluster.status()
     site_name = next((node.site for node in status.nodes if node.name == site), site)
@@ -134,27 +105,11 @@ async def _plan_move(cluster: ClusterClient, site: str) -> _MovePlan:
                 obstacles[node.name] = str(error)
                 continue
             if not response.waits:
-                return _MovePlan(status, node, dict(response.destinations))
+                return MovePlan(status, node, dict(response.destinations))
             obstacles[node.name] = "; ".join(response.waits)
         if clock() >= deadline:
             raise Refused(f"not yet, nothing was stopped: {next(iter(obstacles.values()))}")
         await asyncio.sleep(_POLL_SECONDS)
-
-
-def _describe_plan(plan: _MovePlan) -> Iterator[str]:
-    site_nodes = {node.name for node in plan.status.nodes if node.site == plan.leader.site}
-    for group in plan.status.groups:
-        destinations = (
-            [plan.destinations[group.name]]
-            if group.name in plan.destinations
-            else sorted(site_nodes & set(group.nodes))
-        )
-        if _should_stay_stopped(group):
-            yield f"  {group.name} is stopped, and stays so"
-        elif destinations:
-            yield f"  {group.name} stops on {group.active or 'no node'} and starts on {' or '.join(destinations)}"
-        else:
-            yield f"  {group.name} stops and starts again where it is: no node there may run it"
 
 
 async def _stop_and_move(cluster: ClusterClient, target: str, names: Sequence[str], stop_timeout: float) -> None:

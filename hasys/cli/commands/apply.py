@@ -20,9 +20,9 @@ from hasys.cli.object_selection import Selection, complete_selection, parse_targ
 from hasys.cli.output.manifest_warnings import find_warnings
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.session import ClusterClient, run_with_client, timeout_option
-from hasys.cli.wait import wait_until_gone, wait_until_running
 from hasys.model.errors import NotFound, Refused, TimedOut, Unavailable
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.wait import wait_until_gone, wait_until_running
 
 
 @click.command(cls=KubectlFlagsCommand)

@@ -17,7 +17,6 @@ from typing import Any, TypeAlias
 
 import click
 
-from hasys.cli.commands.operations import describe_operation, run_operation
 from hasys.cli.context import context_option
 from hasys.cli.session import ClusterClient, run_with_client
 from hasys.model.encodings import decode
@@ -26,6 +25,7 @@ from hasys.model.log_format import one_line
 from hasys.util.files import replace_file
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.operations import describe_operation, run_operation
 
 POLL_SECONDS = 1.0
 """Interval between two scans of the directory."""

@@ -106,7 +106,7 @@ def compare(name: str, timeout: float) -> None:
     """
 
     async def run_comparison(cluster: ClusterClient) -> pb.Operation:
-        from hasys.cli.commands.operations import run_operation
+        from hasys.workflows.operations import run_operation
 
         group, resource_view = _find_directories(await cluster.status(), name)[0]
         if resource_view.state != "Running":

@@ -10,7 +10,6 @@ from pathlib import Path
 import click
 from rich.text import Text
 
-from hasys.cli import context
 from hasys.cli.language import translate
 from hasys.cli.output.printing import output_option, print_all, print_json, print_table
 from hasys.config import NodeConfig
@@ -18,6 +17,7 @@ from hasys.config.reading import load
 from hasys.guard.arbiter_disk import slot_from_config
 from hasys.lease.rights import LOCK_LIFETIME_TTLS
 from hasys.model.errors import ConfigRefused, Refused
+from hasys.node import paths as node_paths
 from hasys.node.doctor import host_checks
 from hasys.node.doctor.connectivity import check_connectivity
 from hasys.node.doctor.dns import check_dns_names
@@ -72,7 +72,7 @@ def _state_label(finding: Finding) -> Text:
 def _local_config_path() -> Path | None:
     """Return the path of node.yaml if this machine is exactly one member, and None otherwise."""
     try:
-        members = load_local_members(context.CLUSTERS_DIR.glob("*/*/node.yaml"))
+        members = load_local_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml"))
     except ConfigRefused:  # Reported when the user names the file.
         return None
     return members[0].path if len(members) == 1 else None

@@ -56,7 +56,7 @@ async def _run_drill(
     cluster: ClusterClient, groups: Sequence[str], node: str, limit: float, reason: str
 ) -> pb.DrillReport:
     """Run the drill and return its report. Raise ``Refused`` if the drill did not start or did not finish."""
-    from hasys.cli.commands.operations import run_operation
+    from hasys.workflows.operations import run_operation
 
     group = (await cluster.get("Group", groups[0])).group
     argv = ["hasys", "drill", *dict.fromkeys(groups)]

@@ -13,17 +13,18 @@ from pathlib import Path
 import click
 
 from hasys.api.join.token import JOIN_PORT
-from hasys.cli import context
 from hasys.cli.commands.install import install_service
+from hasys.cli.join_tokens import JOIN_PORT_OPTION, print_tokens
 from hasys.cli.language import echo
 from hasys.config import ALONE_ALLOWED, ARBITER, POLICIES, SAFE, Member, endpoint
 from hasys.model.errors import HasysError, Refused
 from hasys.model.timing import PROFILES
+from hasys.node import paths as node_paths
 from hasys.node import systemd
 from hasys.node.cluster_plan import ClusterPlan, assign_sites, parse_member, plan_cluster
 from hasys.node.doctor.host_checks import is_port_in_use
 from hasys.node.etcd_settings import ETCD_PROFILE, access_from_options, check_etcd_compatibility
-from hasys.node.join_server_launcher import JOIN_PORT_OPTION, invite_members, print_tokens
+from hasys.node.join_server_launcher import invite_members
 from hasys.node.machine_identity import filter_local_addresses
 from hasys.node.member_directories import check_not_written, start_command, write_cluster
 from hasys.util.files import PUBLIC_MODE, write_new
@@ -121,7 +122,7 @@ def init(
         if out is None:
             _require_local_member(plan)
         start = start if start is not None or out is None else False
-        out = out or context.CLUSTERS_DIR / cluster
+        out = out or node_paths.CLUSTERS_DIR / cluster
         check_not_written(plan, out)
     elif _is_interactive() and etcd is None:
         from hasys.cli.init_prompts import InitOptions, prompt_for_cluster

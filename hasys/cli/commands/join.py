@@ -19,13 +19,13 @@ import yaml
 
 from hasys.api.join.client import JoinHandler, JoinOffer, TokenUsed, fetch_files
 from hasys.api.join.token import JoinToken, parse_token
-from hasys.cli import context
 from hasys.cli.commands.install import install_service
 from hasys.cli.language import echo
 from hasys.cli.output.join_status import wait_for_cluster
 from hasys.config import NodeConfig, endpoint
 from hasys.config.reading import load
 from hasys.model.errors import Refused
+from hasys.node import paths as node_paths
 from hasys.node import systemd
 from hasys.node.cluster_plan import api_endpoints
 from hasys.node.doctor.host_checks import is_port_in_use
@@ -72,7 +72,7 @@ class JoinAttempt:
         On success, the directory is complete on this machine and has been removed from the inviting machine. Raises
         ``HasysError``, after which this machine has either nothing or a state from which the same command resumes.
         """
-        base = self._cluster_dir.parent if self._cluster_dir else context.CLUSTERS_DIR
+        base = self._cluster_dir.parent if self._cluster_dir else node_paths.CLUSTERS_DIR
         base.mkdir(mode=0o755, parents=True, exist_ok=True)
         with exclusive_lock(base, "another 'hasys join' is under way on this machine: wait for it, or end it"):
             candidates = self._cluster_dir.glob("*") if self._cluster_dir else base.glob("*/*")
@@ -129,7 +129,7 @@ class JoinAttempt:
             )
 
     def _cluster_dir_for(self, introduction: JoinOffer) -> Path:
-        return self._cluster_dir or context.CLUSTERS_DIR / introduction.cluster
+        return self._cluster_dir or node_paths.CLUSTERS_DIR / introduction.cluster
 
     def _save_files(self, introduction: JoinOffer, files: dict[str, str]) -> None:
         """Store the received files durably, or store nothing."""

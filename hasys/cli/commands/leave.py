@@ -13,7 +13,6 @@ import click
 
 from hasys.api.schema.kinds import wrap
 from hasys.cli.commands.install import remove_drop_ins, remove_service
-from hasys.cli.commands.operations import run_operation
 from hasys.cli.language import echo
 from hasys.config import NodeConfig
 from hasys.model.errors import Conflict, HasysError, Refused, TimedOut
@@ -22,6 +21,7 @@ from hasys.util.quarantine import Quarantine
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.operations import run_operation
 
 if TYPE_CHECKING:
     from hasys.api.client import Client

@@ -14,6 +14,7 @@ from hasys.api.schema.access import Role
 from hasys.api.schema.convert import format_time
 from hasys.api.schema.kinds import Ref, wrap
 from hasys.cli.context import context_option, current_cluster_dir
+from hasys.cli.join_tokens import JOIN_PORT_OPTION
 from hasys.cli.language import echo
 from hasys.cli.name_completion import ObjectNameParam
 from hasys.cli.output.printing import output_option, print_json, print_table
@@ -24,7 +25,7 @@ from hasys.model import cluster_level
 from hasys.model.errors import ConfigRefused, NotFound
 from hasys.node.cluster_plan import api_endpoints
 from hasys.node.invitations import MANAGER_SUFFIX
-from hasys.node.join_server_launcher import JOIN_PORT_OPTION, invite_members
+from hasys.node.join_server_launcher import invite_members
 from hasys.node.member_directories import write_client_dir
 from hasys.node.pki import CertificateAuthority, fingerprint
 from hasys.v1 import objects_pb2 as pb

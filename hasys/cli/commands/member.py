@@ -13,8 +13,9 @@ from typing import Any
 
 import click
 
-from hasys.cli import context, session
+from hasys.cli import session
 from hasys.cli.context import context_option, context_path, current_cluster_dir
+from hasys.cli.join_tokens import print_tokens
 from hasys.cli.language import echo
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.join_status import probe_raft_port
@@ -25,9 +26,10 @@ from hasys.config.members import member_from
 from hasys.config.reading import load
 from hasys.lease.wire import parse_secret
 from hasys.model.errors import ConfigRefused, HasysError, Refused, TimedOut, Unavailable, Unknown
+from hasys.node import paths as node_paths
 from hasys.node.cluster_plan import ClusterPlan, check_label, parse_member
 from hasys.node.etcd_settings import ETCD_PROFILE, access_from_config
-from hasys.node.join_server_launcher import invite_members, load_local_member, print_tokens
+from hasys.node.join_server_launcher import invite_members, load_local_member
 from hasys.node.machine_identity import load_local_members
 from hasys.node.member_directories import start_command, write_member_dir
 from hasys.node.pki import CertificateAuthority
@@ -92,7 +94,7 @@ def here(output: str) -> None:
     from hasys.cli.commands.processes import member_roles
 
     rows = []
-    for config in load_local_members(context.CLUSTERS_DIR.glob("*/*/node.yaml")):
+    for config in load_local_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml")):
         marker = JoinMarker.read(config.path.parent)
         if marker is None or marker.confirmed:  # Otherwise 'hasys join' was interrupted.
             is_running = any(RoleLock(config.run_dir, role).is_held() for role in member_roles(config))

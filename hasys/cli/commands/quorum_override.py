@@ -20,7 +20,6 @@ import click
 
 from hasys.api.client import load_context
 from hasys.cli.context import context_path
-from hasys.cli.session import with_timeout
 from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.guard.client import GuardClient, GuardUnavailable, connect
@@ -31,6 +30,7 @@ from hasys.reconciler import disk_cache
 from hasys.util import group_state_files
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.progress import with_timeout
 
 POLL_SECONDS = 0.1
 """Interval between two polls of the guard's status."""

@@ -22,7 +22,6 @@ from pathlib import Path
 import click
 
 import hasys
-from hasys.cli import context
 from hasys.cli.commands.install import UNIT_DIR, node_unit_name, remove_service, render_units
 from hasys.cli.commands.processes import member_roles
 from hasys.cli.output.printing import output_option, print_json
@@ -31,6 +30,7 @@ from hasys.config.reading import load
 from hasys.guard.restart_watchdog import BACK, READY
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.errors import ConfigRefused, HasysError, Refused, TimedOut
+from hasys.node import paths as node_paths
 from hasys.node import systemd, unit_files
 from hasys.node.machine_identity import filter_local_addresses
 from hasys.node.process_entry import hasys_command
@@ -170,7 +170,7 @@ def _configs_without_service(unit_dir: Path) -> list[Path]:
     This happens when the package was removed and then installed again.
     """
     paths = []
-    for path in sorted(context.CLUSTERS_DIR.glob("*/*/node.yaml")):
+    for path in sorted(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml")):
         with suppress(ConfigRefused):  # Reported when the file is actually used.
             config = load(path)
             is_running = any(RoleLock(config.run_dir, role).is_held() for role in member_roles(config))

@@ -5,16 +5,13 @@ from __future__ import annotations
 import click
 
 from hasys.api.schema.convert import parse_duration
-from hasys.cli.commands.operations import run_operation
 from hasys.cli.context import context_option
 from hasys.cli.name_completion import NODE
 from hasys.cli.session import run_with_client
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
-
-TIMEOUT_MARGIN_SECONDS = 35.0
-"""How much longer than the remote command's own timeout the client waits for the result."""
+from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
 
 
 @click.command("run", context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})

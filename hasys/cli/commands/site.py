@@ -17,18 +17,21 @@ import click
 
 from hasys.api.schema.convert import seconds
 from hasys.cli.commands.site_checklist import checklist
-from hasys.cli.context import CLUSTERS_DIR, context_option, require_context_path
+from hasys.cli.commands.site_move import move
+from hasys.cli.context import context_option, require_context_path
 from hasys.cli.language import echo
-from hasys.cli.session import ClusterClient, run_with_client, timeout_option, with_timeout
+from hasys.cli.session import ClusterClient, run_with_client, timeout_option
 from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.model.errors import HasysError, Refused
 from hasys.model.timing import format_seconds
+from hasys.node import paths as node_paths
 from hasys.node.machine_identity import load_local_members
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.site_switchover import FIRST_SITE_LABEL, advance_generation, move, restart_groups
+from hasys.workflows.progress import with_timeout
+from hasys.workflows.site_switchover import FIRST_SITE_LABEL, advance_generation, restart_groups
 
 _Result = TypeVar("_Result")
 _POLL_SECONDS = 0.2
@@ -235,11 +238,11 @@ def _serving_groups(status: api.StatusResponse) -> list[str]:
 
 def _load_recovering_member(path: Path | None) -> NodeConfig:
     """Return the configuration of the local member. Raise :class:`Refused` unless it can start a takeover."""
-    members = [load(path)] if path is not None else load_local_members(CLUSTERS_DIR.glob("*/*/node.yaml"))
+    members = [load(path)] if path is not None else load_local_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml"))
     if len(members) != 1:
         raise Refused(
-            f"type it on a member of the site that is to take over: {len(members)} members are found in {CLUSTERS_DIR},"
-            " --config names another one"
+            f"type it on a member of the site that is to take over: {len(members)} members are found in"
+            f" {node_paths.CLUSTERS_DIR}, --config names another one"
         )
     if not members[0].me.has_store:
         raise Refused(f"{members[0].name} has no copy of the log: type it on a member that has ('hasys member list')")

@@ -11,7 +11,7 @@ from textual.binding import Binding
 from textual.coordinate import Coordinate
 from textual.widgets import DataTable, Footer, Input, Static
 
-from hasys.cli.commands.operations import describe_operation, format_outcome, operation_errors, run_operation
+from hasys.cli.commands.operations import format_outcome, operation_errors
 from hasys.cli.language import translate
 from hasys.cli.output.printing import styled_state
 from hasys.cli.session import ClusterClient
@@ -22,6 +22,7 @@ from hasys.cli.top.screens import AskScreen, DetailScreen
 from hasys.cli.top.status_feed import SnapshotFeed
 from hasys.model.errors import HasysError
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.operations import describe_operation, run_operation
 
 _OPERATION_TIMEOUT_SECONDS = 90.0
 """How long to wait for an operation. After that it continues and is reported as in progress."""

@@ -10,11 +10,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from hasys.cli.commands.operations import run_operation
-from hasys.cli.commands.run_command import TIMEOUT_MARGIN_SECONDS
 from hasys.cli.session import ClusterClient
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
 
 SHORT_STEP_SECONDS = 120.0
 """The timeout for a step that does not read or write a whole disk."""

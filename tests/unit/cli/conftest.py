@@ -33,7 +33,7 @@ def hasys(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Run:
     """
     monkeypatch.delenv("HASYS_CONTEXT", raising=False)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
-    monkeypatch.setattr("hasys.cli.context.CLUSTERS_DIR", tmp_path / "etc")
+    monkeypatch.setattr("hasys.node.paths.CLUSTERS_DIR", tmp_path / "etc")
 
     def run(*args: object, text: str | None = None) -> Result:
         return CliRunner().invoke(app, [str(a) for a in args], input=text, prog_name="hasys")

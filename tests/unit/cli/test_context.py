@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli import context
+from hasys.node import paths as node_paths
 from tests.unit.cli.conftest import Run
 
 
 def write_settings(cluster: str) -> Path:
     """Write client settings where they are located on a member, and return their path."""
-    directory = context.CLUSTERS_DIR / cluster / "client"
+    directory = node_paths.CLUSTERS_DIR / cluster / "client"
     directory.mkdir(parents=True)
     file = directory / "client.yaml"
     file.write_text(f"cluster: {cluster}\nservers: ['127.0.0.1:1']\n")
@@ -47,9 +47,9 @@ def test_user_settings_take_precedence(hasys: Run, tmp_path: Path) -> None:
 @pytest.mark.parametrize("root_only", [True, False])
 def test_non_root_user_is_advised_to_use_sudo(hasys: Run, monkeypatch: pytest.MonkeyPatch, root_only: bool) -> None:
     if root_only:  # The packages create the directory this way.
-        context.CLUSTERS_DIR.mkdir()
+        node_paths.CLUSTERS_DIR.mkdir()
         monkeypatch.setattr("hasys.cli.context.os.access", lambda path, mode: False)
     else:
         write_settings("shop")
     monkeypatch.setattr("hasys.cli.context.os.geteuid", lambda: 1000)
-    assert f"the settings in {context.CLUSTERS_DIR} are for root: type it with sudo" in hasys("status").stderr
+    assert f"the settings in {node_paths.CLUSTERS_DIR} are for root: type it with sudo" in hasys("status").stderr

@@ -11,13 +11,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.cli import context
 from hasys.cli.commands.doctor import has_directory_replica
 from hasys.config.reading import load
 from hasys.guard import arbiter_disk
 from hasys.guard.nft import NftError
 from hasys.linux import cgroup
 from hasys.model.errors import ConfigRefused
+from hasys.node import paths as node_paths
 from hasys.node.doctor import host_checks
 from hasys.node.doctor.dns import check_dns_names
 from hasys.node.doctor.file_owners import check_file_owners
@@ -39,7 +39,7 @@ def test_every_problem_comes_with_a_fix(hasys: Run, cluster_dir: Path) -> None:
 
 
 def test_members_own_config_is_checked_by_default(hasys: Run, cluster_dir: Path) -> None:
-    shutil.copytree(cluster_dir / "n1", context.CLUSTERS_DIR / "demo" / "n1")
+    shutil.copytree(cluster_dir / "n1", node_paths.CLUSTERS_DIR / "demo" / "n1")
     findings = json.loads(hasys("doctor", "-o", "json").stdout)
     assert "n1 of demo, 3 members" in [finding["found"] for finding in findings]
 

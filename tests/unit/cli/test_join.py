@@ -62,7 +62,7 @@ def test_node_gets_own_admin_certificate_and_witness_uses_node_certificate(
 def test_invite_and_member_here_print_json(
     hasys: Run, joinable: JoinableCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("hasys.cli.context.CLUSTERS_DIR", tmp_path / "etc")
+    monkeypatch.setattr("hasys.node.paths.CLUSTERS_DIR", tmp_path / "etc")
     args = ("member", "here", "-o", "json")
     assert json.loads(hasys(*args).stdout) == {"members": []}
     invitation = json.loads(joinable.run("invite", "n2", "--door-port", joinable.port, "-o", "json").stdout)

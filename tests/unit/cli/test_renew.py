@@ -218,7 +218,7 @@ def test_reinstalled_package_prints_command_to_start_existing_member(
 ) -> None:
     nodes = ["--node", "n1=192.0.2.11", "--node", "n2=192.0.2.12", "--witness", "w=192.0.2.13"]
     assert hasys("init", "--cluster", "shop", *nodes, "--out", tmp_path / "base/shop").exit_code == 0
-    monkeypatch.setattr("hasys.cli.context.CLUSTERS_DIR", tmp_path / "base")
+    monkeypatch.setattr("hasys.node.paths.CLUSTERS_DIR", tmp_path / "base")
     monkeypatch.setattr(renew, "filter_local_addresses", lambda addresses: "192.0.2.12" in addresses)
     assert "--start" not in hasys("renew", "--unit-dir", unit_dir).output
     for unit in unit_dir.iterdir():

@@ -10,11 +10,11 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.cli.commands.operations import run_operation
 from hasys.cli.session import ClusterClient
 from hasys.model.errors import Refused
 from hasys.util.files import replace_file
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.operations import run_operation
 
 POSTGRES_LIB_DIR = Path("/usr/lib/postgresql")
 """The directory in which Debian installs each version of PostgreSQL."""

@@ -11,11 +11,11 @@ from hasys.cli.commands.new.common import eligible_nodes
 from hasys.cli.commands.volume.status import query_states
 from hasys.cli.output.printing import print_message
 from hasys.cli.session import ClusterClient
-from hasys.cli.wait import wait_until_gone
 from hasys.model.drbd import PRIMARY, UP_TO_DATE
 from hasys.model.errors import NotFound, Refused
 from hasys.node.volumes.plan import format_size, from_json
 from hasys.workflows.volumes.remote_steps import MAX_STEP_SECONDS, VolumeInfo, list_volumes, run_remote_step
+from hasys.workflows.wait import wait_until_gone
 
 RELEASE_TIMEOUT_SECONDS = 90.0
 """How long to wait for a group to release its volume."""

@@ -9,11 +9,12 @@ from collections.abc import Callable, Iterable
 
 from hasys.api.schema.farms import has_same_config
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref, ref_of, resource_in
-from hasys.cli.session import ClusterClient, with_timeout
+from hasys.cli.session import ClusterClient
 from hasys.model.errors import Refused, TimedOut, Unavailable, Unknown
 from hasys.model.farms import instance_name
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.progress import with_timeout
 
 _WATCHED_KINDS = ("Group", *MEMBER_KINDS)
 

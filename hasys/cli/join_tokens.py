@@ -1,0 +1,25 @@
+"""The option and the output that the commands which issue join tokens share."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import click
+
+from hasys.api.join import token as join_token
+from hasys.api.join.token import JoinToken
+from hasys.cli.language import echo
+
+JOIN_PORT_OPTION = click.option(
+    "--door-port", type=click.IntRange(1, 65535), metavar="PORT",
+    help=f"Where the others come with their tokens. Default: {join_token.JOIN_PORT}.",
+)  # fmt: skip
+
+
+def print_tokens(tokens: Iterable[tuple[str, JoinToken]]) -> None:
+    """Print the ``hasys join`` command for each machine, on one line that fits into 80 columns."""
+    tokens = list(tokens)
+    width = max((len(name) for name, _ in tokens), default=0) + 1
+    echo("Type there, as root, within an hour:")
+    for name, token in tokens:
+        echo(f"  on {name + ':':{width}}  hasys join {token}")

@@ -1,0 +1,26 @@
+"""Progress callbacks and time limits for workflows."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, TypeVar
+
+from hasys.model.errors import TimedOut
+
+if TYPE_CHECKING:
+    pass  # Slow to import, so it is loaded only on use.
+
+
+_Result = TypeVar("_Result")
+
+
+async def with_timeout(timeout: float, work: Awaitable[_Result], describe_pending: Callable[[], str]) -> _Result:
+    """Await ``work`` for at most ``timeout`` seconds, then raise :class:`TimedOut` with the text of
+    ``describe_pending``.
+    """
+    try:
+        async with asyncio.timeout(timeout):
+            return await work
+    except TimeoutError:
+        raise TimedOut(f"timed out after {timeout:g}s: {describe_pending()}") from None
