@@ -23,9 +23,15 @@ def main() -> None:
     if IS_GUARD and len(sys.argv) == 5 and sys.argv[3] == "--config":
         from pathlib import Path
 
+        from hasys.model.errors import HasysError
         from hasys.node.process_entry import run_guard
 
-        run_guard(Path(sys.argv[4]))
+        try:
+            run_guard(Path(sys.argv[4]))
+        except (HasysError, OSError) as error:
+            from hasys.cli.lazy_group import exit_with_error
+
+            exit_with_error(error)
     else:
         from hasys.cli.main import main as run_command
 

@@ -27,6 +27,11 @@ def echo(text: str, *, err: bool = False) -> None:
     click.echo(translate(text, err=err), err=err)
 
 
+def warn(text: str) -> None:
+    """Translate a line and print it to standard error."""
+    echo(text, err=True)
+
+
 def prompt_input(prompt: str) -> str:
     """Show a translated click prompt, such as ``Write it [Y/n]: ``, and return the user's input.
 

@@ -6,14 +6,13 @@ cannot delay the store's heartbeats.
 
 from __future__ import annotations
 
+import argparse
 import os
 import re
 import sys
 import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-
-import click
 
 from hasys.config import NodeConfig
 from hasys.config.reading import load
@@ -29,15 +28,7 @@ _ROLES = ("store", "guard", "agent", "telemetry", "health")
 _TIMESTAMP = re.compile(rb"\d{4}-\d\d-\d\d[ T][\d:.,]+")
 
 
-@click.group()
-def tell() -> None:
-    """Collect diagnostics for this node's store. For internal use only."""
-
-
-@tell.command("inventory")
-@click.argument("config", type=click.Path(path_type=Path))
-@click.argument("paths", nargs=-1)
-def tell_inventory(config: Path, paths: Sequence[str]) -> None:
+def write_inventory(config: Path, paths: Sequence[str]) -> None:
     """Write this machine's inventory to standard output as a protobuf message."""
     from hasys.monitors.inventory import collect_inventory
 
@@ -49,9 +40,7 @@ def tell_inventory(config: Path, paths: Sequence[str]) -> None:
     os._exit(0)  # A thread may be stuck on a hung file system.
 
 
-@tell.command("monitor")
-@click.argument("config", type=click.Path(path_type=Path))
-def tell_monitor(config: Path) -> None:
+def write_monitor_result(config: Path) -> None:
     """Run a monitor once and write the result to standard output.
 
     The monitor is the first object on standard input. The other objects are those that it may refer to.
@@ -68,11 +57,7 @@ def tell_monitor(config: Path) -> None:
     os._exit(0)  # A thread may be stuck on a hung file system.
 
 
-@tell.command("log")
-@click.argument("config", type=click.Path(path_type=Path))
-@click.argument("lines", type=click.IntRange(1))
-@click.option("--follow", is_flag=True)
-def tell_log(config: Path, lines: int, follow: bool) -> None:
+def write_log(config: Path, lines: int, follow: bool) -> None:
     """Print the newest log lines of hasys's own processes. With --follow, print new lines until killed."""
     os.setpriority(os.PRIO_PROCESS, 0, NICENESS)
     node = load(config)
@@ -154,5 +139,26 @@ def _read_tail(path: Path) -> bytes:
         return file.read() if size <= TAIL_BYTES else file.read().partition(b"\n")[2]
 
 
+def main() -> None:
+    """Run the subcommand in ``sys.argv``."""
+    parser = argparse.ArgumentParser(description="Collect diagnostics for this node's store. For internal use only.")
+    commands = parser.add_subparsers(dest="command", required=True)
+    inventory, monitor, log = (commands.add_parser(name) for name in ("inventory", "monitor", "log"))
+    for command in (inventory, monitor, log):
+        command.add_argument("config", type=Path)
+    inventory.add_argument("paths", nargs=argparse.REMAINDER)
+    log.add_argument("lines", type=int)
+    log.add_argument("--follow", action="store_true")
+    args = parser.parse_args()
+    if args.command == "inventory":
+        write_inventory(args.config, args.paths)
+    elif args.command == "monitor":
+        write_monitor_result(args.config)
+    elif args.lines < 1:
+        log.error("lines must be at least 1")
+    else:
+        write_log(args.config, args.lines, args.follow)
+
+
 if __name__ == "__main__":
-    tell()
+    main()

@@ -7,7 +7,6 @@ import traceback
 from collections.abc import Callable
 from pathlib import Path
 
-from hasys.cli import exit_codes
 from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.model.errors import HasysError
@@ -47,16 +46,11 @@ def run_role(role: str, config: NodeConfig, run: Callable[[NodeConfig], object])
         return
     except Exception:
         traceback.print_exc()
-        sys.exit(exit_codes.REFUSED)
+        sys.exit(1)
 
 
 def run_guard(path: Path) -> None:
-    """Run the guard with the node.yaml at ``path``. On an error, exit in the same way as any other command."""
+    """Run the guard with the node.yaml at ``path``."""
     from hasys.guard.main import run
 
-    try:
-        run_role("guard", load(path), run)
-    except (HasysError, OSError) as error:
-        from hasys.cli.lazy_group import exit_with_error
-
-        exit_with_error(error)
+    run_role("guard", load(path), run)

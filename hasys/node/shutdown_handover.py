@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-
-import click
+from typing import TYPE_CHECKING
 
 from hasys.api.schema.convert import seconds
 from hasys.api.schema.rules import seconds_of
-from hasys.cli.session import ClusterClient
 from hasys.config import NodeCommand, NodeConfig
 from hasys.guard import client as guard
 from hasys.model.errors import HasysError, Unavailable
 from hasys.node import systemd
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
+from hasys.workflows.progress import ProgressCallback
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
 
 DRAIN_REASON = "shutdown"
 """A drain with this reason ends automatically when the node is back."""
@@ -28,17 +31,17 @@ _POLL_SECONDS = 1.0
 """Interval between two checks whether the cluster still has a majority."""
 
 
-def hand_over(config: NodeConfig) -> None:
+def hand_over(config: NodeConfig, on_progress: ProgressCallback) -> None:
     """Drain this node within the longest stop timeout of its groups, then run its common stop command.
 
-    The results are printed to stderr. A failure is not raised, so that the shutdown continues.
+    The results are passed to ``on_progress``. A failure is not raised, so that the shutdown continues.
     """
     try:
-        click.echo(f"hand-over: {asyncio.run(_drain_node(config))}", err=True)
+        on_progress(f"hand-over: {asyncio.run(_drain_node(config, on_progress))}")
     except HasysError as error:
-        click.echo(f"hand-over: given up, stopping all the same: {error}", err=True)
+        on_progress(f"hand-over: given up, stopping all the same: {error}")
     if config.common_stop is not None:
-        click.echo(f"common stop: {_run_common_stop(config.common_stop)}", err=True)
+        on_progress(f"common stop: {_run_common_stop(config.common_stop)}")
 
 
 def _run_common_stop(stop_command: NodeCommand) -> str:
@@ -54,7 +57,7 @@ def _run_common_stop(stop_command: NodeCommand) -> str:
     return f"exit status {result.returncode}"
 
 
-async def _drain_node(config: NodeConfig) -> str:
+async def _drain_node(config: NodeConfig, on_progress: ProgressCallback) -> str:
     """Drain the node and return a description of the result."""
     async with _create_client(config) as cluster:
         try:
@@ -63,7 +66,8 @@ async def _drain_node(config: NodeConfig) -> str:
         except TimeoutError:
             raise Unavailable("no majority answers") from None
         _extend_shutdown_timeout(
-            stop_timeout + _TIMEOUT_MARGIN_SECONDS + (config.common_stop.timeout if config.common_stop else 0.0)
+            stop_timeout + _TIMEOUT_MARGIN_SECONDS + (config.common_stop.timeout if config.common_stop else 0.0),
+            on_progress,
         )
         spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=config.name, reason=DRAIN_REASON)
         operation = await _drain_while_useful(cluster, config, spec, stop_timeout + _TIMEOUT_MARGIN_SECONDS)
@@ -72,7 +76,7 @@ async def _drain_node(config: NodeConfig) -> str:
 
 
 async def _drain_while_useful(
-    cluster: ClusterClient, config: NodeConfig, spec: pb.OperationSpec, timeout: float
+    cluster: Client, config: NodeConfig, spec: pb.OperationSpec, timeout: float
 ) -> pb.Operation:
     """Run the drain to completion.
 
@@ -95,7 +99,7 @@ async def _drain_while_useful(
         await asyncio.gather(drain, abandon, return_exceptions=True)
 
 
-async def _wait_until_idle_without_majority(cluster: ClusterClient, config: NodeConfig) -> None:
+async def _wait_until_idle_without_majority(cluster: Client, config: NodeConfig) -> None:
     """Return when the majority has been gone for a while and the guard no longer lets any group run."""
     clock = asyncio.get_running_loop().time
     last_majority = clock()
@@ -107,7 +111,7 @@ async def _wait_until_idle_without_majority(cluster: ClusterClient, config: Node
             return
 
 
-async def _has_majority(cluster: ClusterClient) -> bool:
+async def _has_majority(cluster: Client) -> bool:
     try:
         return (await cluster.status(timeout=_POLL_SECONDS)).cluster.quorum
     except HasysError:
@@ -127,20 +131,20 @@ async def _may_run_groups(config: NodeConfig) -> bool:
     return any(group["permitted"] or group["remaining_ms"] for group in status["groups"])
 
 
-def _extend_shutdown_timeout(needed_seconds: float) -> None:
+def _extend_shutdown_timeout(needed_seconds: float, on_progress: ProgressCallback) -> None:
     try:
         systemd.extend_shutdown_timeout(needed_seconds)
     except HasysError as error:
-        click.echo(f"hand-over: a shutdown may cut it after 30 min: {error}", err=True)
+        on_progress(f"hand-over: a shutdown may cut it after 30 min: {error}")
 
 
-def _create_client(config: NodeConfig) -> ClusterClient:
+def _create_client(config: NodeConfig) -> Client:
     from hasys.api.client import Client, from_node_config
 
     return Client(from_node_config(config))
 
 
-async def _local_groups(cluster: ClusterClient, node: str) -> tuple[list[str], float]:
+async def _local_groups(cluster: Client, node: str) -> tuple[list[str], float]:
     """Return the groups that this node holds or is releasing, and their longest stop time in seconds."""
     response = await cluster.list("Group")
     groups = [o.group for o in response.objects]

@@ -7,8 +7,8 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-from hasys.cli.language import echo
 from hasys.util.files import PUBLIC_MODE, replace_files
+from hasys.workflows.progress import ProgressCallback
 
 _HEADER = re.compile(r"# Written by hasys \((\w+)\).*\n")
 
@@ -19,7 +19,7 @@ def with_header(name: str, text: str) -> str:
     return f"# Written by hasys ({_checksum(text)}), anew at each upgrade: change it by 'systemctl edit {name}'\n{text}"
 
 
-def write_units(units: Mapping[str, str], unit_dir: Path, backup_dir: Path) -> None:
+def write_units(units: Mapping[str, str], unit_dir: Path, backup_dir: Path, on_warning: ProgressCallback) -> None:
     """Replace the given units, keyed by file name. Save any that were edited by hand in ``backup_dir``.
 
     Raises ``OSError``.
@@ -33,9 +33,8 @@ def write_units(units: Mapping[str, str], unit_dir: Path, backup_dir: Path) -> N
     for path in files:
         if path.parent == backup_dir:
             name = path.name.removesuffix(".changed")
-            echo(
-                f"{name} is written anew; what was changed by hand is in {path}: 'systemctl edit {name}' keeps it",
-                err=True,
+            on_warning(
+                f"{name} is written anew; what was changed by hand is in {path}: 'systemctl edit {name}' keeps it"
             )
 
 

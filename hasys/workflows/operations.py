@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Callable
+from typing import TYPE_CHECKING
 
-from hasys.cli.language import translate
-from hasys.cli.output.printing import print_message
-from hasys.cli.session import ClusterClient
 from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
 from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
 
 TIMEOUT_MARGIN_SECONDS = 35.0
 """How much longer than the remote command's own timeout the client waits for the result."""
@@ -34,12 +37,19 @@ def describe_operation(spec: pb.OperationSpec) -> str:
     return f"{spellings.get(name, name.lower())}{subject}{step}{target}"
 
 
-async def run_operation(cluster: ClusterClient, spec: pb.OperationSpec, timeout: float) -> pb.Operation:
+async def run_operation(
+    cluster: Client,
+    spec: pb.OperationSpec,
+    timeout: float,
+    on_update: Callable[[pb.Operation], None] = lambda _: None,
+) -> pb.Operation:
     """Create an operation, wait until it has finished, and return it.
 
     A stored operation is carried out even if the client goes away. From then on, unreachable servers no longer imply
     that nothing changed, so this function raises ``TimedOut``. The message states what is still in progress, or that
     the result cannot be observed.
+
+    ``on_update`` receives the operation whenever its progress message changes. Only a rolling restart reports progress.
     """
     latest = await cluster.create_operation(spec)
 
@@ -54,8 +64,8 @@ async def run_operation(cluster: ClusterClient, spec: pb.OperationSpec, timeout:
                     previous_message, latest = latest.status.message, change.object.operation
                     if latest.status.state in _FINAL_STATES:
                         return latest
-                    if latest.status.message not in ("", previous_message):  # Progress of a rolling restart.
-                        print_message(f"{translate(latest.status.message)}: 'hasys cancel {name}' spares the rest")
+                    if latest.status.message not in ("", previous_message):
+                        on_update(latest)
         raise Refused(f"{describe_operation(spec)}: the watch ended before operation {name} did")
 
     try:
@@ -72,7 +82,7 @@ async def run_operation(cluster: ClusterClient, spec: pb.OperationSpec, timeout:
         raise TimedOut(f"{stored}; its end cannot be seen: {error}; look with: hasys get operation {name}") from None
 
 
-async def _describe_blocker(cluster: ClusterClient, group: str) -> str:
+async def _describe_blocker(cluster: Client, group: str) -> str:
     """Describe what the group is waiting for, including its resources in transition.
 
     Returns "" if no server answers in time.

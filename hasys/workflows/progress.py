@@ -14,6 +14,13 @@ if TYPE_CHECKING:
 
 _Result = TypeVar("_Result")
 
+ProgressCallback = Callable[[str], None]
+"""Receives one line of English text for the user. The wording is not a stable interface."""
+
+
+def ignore_progress(line: str) -> None:
+    """Discard the line. This is the default of every optional callback."""
+
 
 async def with_timeout(timeout: float, work: Awaitable[_Result], describe_pending: Callable[[], str]) -> _Result:
     """Await ``work`` for at most ``timeout`` seconds, then raise :class:`TimedOut` with the text of

@@ -6,15 +6,18 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from hasys.api.schema.convert import duration
-from hasys.cli.language import echo
-from hasys.cli.session import ClusterClient
 from hasys.model.errors import Conflict, HasysError, Refused, Unavailable, Unknown
 from hasys.placement.destinations import SYNC_TIMEOUT_SECONDS
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.progress import with_timeout
+from hasys.workflows.progress import ProgressCallback, ignore_progress, with_timeout
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
 
 _POLL_SECONDS = 0.2
 _READY_TIMEOUT_SECONDS = 10.0
@@ -37,7 +40,7 @@ class MovePlan:
     """The node at the new site on which each group can start. An older leader reports none."""
 
 
-async def advance_generation(cluster: ClusterClient, timeout: float) -> None:
+async def advance_generation(cluster: Client, timeout: float, on_progress: ProgressCallback = ignore_progress) -> None:
     """Wait until the competing site has stopped serving, then run a site move to the site that already leads.
 
     The move advances the cluster generation beyond that of the other site, whose members can then follow it.
@@ -51,16 +54,22 @@ async def advance_generation(cluster: ClusterClient, timeout: float) -> None:
     leader = (
         await with_timeout(timeout, wait_for_competing_site(), lambda: "the other site still serves")
     ).cluster.leader
-    await execute_move(cluster, await plan_move(cluster, leader), STOP_TIMEOUT_SECONDS, timeout)
+    await execute_move(cluster, await plan_move(cluster, leader), STOP_TIMEOUT_SECONDS, timeout, on_progress)
 
 
-async def execute_move(cluster: ClusterClient, plan: MovePlan, stop_timeout: float, timeout: float) -> None:
+async def execute_move(
+    cluster: Client,
+    plan: MovePlan,
+    stop_timeout: float,
+    timeout: float,
+    on_progress: ProgressCallback = ignore_progress,
+) -> None:
     """Synchronize the replicas, stop the groups, move the leadership, and wait until the groups run again."""
     target = plan.leader
     await _sync_replicas(cluster, target.name)
     groups = [group for group in (await cluster.status()).groups if not should_stay_stopped(group)]
     await _stop_and_move(cluster, target.name, [group.name for group in groups], stop_timeout)
-    echo(f"{target.site or FIRST_SITE_LABEL} leads from now on: the groups start")
+    on_progress(f"{target.site or FIRST_SITE_LABEL} leads from now on: the groups start")
     expected = [group.name for group in groups if group.name in plan.destinations or group.phase != "Blocked"]
     await _wait_until_running(cluster, target.site, expected, timeout)
 
@@ -69,7 +78,7 @@ def should_stay_stopped(group: api.GroupView) -> bool:
     return group.stopped or (group.paused and group.phase == "Stopped")
 
 
-async def _sync_replicas(cluster: ClusterClient, target: str) -> None:
+async def _sync_replicas(cluster: Client, target: str) -> None:
     """Bring the replicas at the site in sync while the groups still run. Raises ``Refused`` after a timeout."""
     clock = asyncio.get_running_loop().time
     deadline = clock() + SYNC_TIMEOUT_SECONDS
@@ -85,7 +94,7 @@ async def _sync_replicas(cluster: ClusterClient, target: str) -> None:
         await asyncio.sleep(_POLL_SECONDS)
 
 
-async def plan_move(cluster: ClusterClient, site: str) -> MovePlan:
+async def plan_move(cluster: Client, site: str) -> MovePlan:
     """Plan the move without changing anything. Raises ``Refused`` when something prevents it."""
     status = await cluster.status()
     site_name = next((node.site for node in status.nodes if node.name == site), site)
@@ -112,7 +121,7 @@ async def plan_move(cluster: ClusterClient, site: str) -> MovePlan:
         await asyncio.sleep(_POLL_SECONDS)
 
 
-async def _stop_and_move(cluster: ClusterClient, target: str, names: Sequence[str], stop_timeout: float) -> None:
+async def _stop_and_move(cluster: Client, target: str, names: Sequence[str], stop_timeout: float) -> None:
     """Stop the groups and move the leadership to ``target``.
 
     Each stop has a time limit, so the groups run again even if this client disappears. Raises ``Refused`` if the move
@@ -138,7 +147,7 @@ async def _stop_and_move(cluster: ClusterClient, target: str, names: Sequence[st
         raise
 
 
-async def _are_all_stopped(cluster: ClusterClient, names: Sequence[str]) -> bool:
+async def _are_all_stopped(cluster: Client, names: Sequence[str]) -> bool:
     try:
         groups = (await cluster.status()).groups
     except HasysError:
@@ -149,7 +158,7 @@ async def _are_all_stopped(cluster: ClusterClient, names: Sequence[str]) -> bool
     )
 
 
-async def _try_move(cluster: ClusterClient, target: str, can_retry: bool) -> str:
+async def _try_move(cluster: Client, target: str, can_retry: bool) -> str:
     """Request the move, and return what it is waiting for or "" if it is complete.
 
     With ``can_retry``, a lost response is reported as an obstacle, so that the caller repeats the request.
@@ -164,14 +173,14 @@ async def _try_move(cluster: ClusterClient, target: str, can_retry: bool) -> str
         return _NO_ANSWER
 
 
-async def restart_groups(cluster: ClusterClient, names: Sequence[str]) -> None:
+async def restart_groups(cluster: Client, names: Sequence[str]) -> None:
     """Start groups again that were stopped for a step that did not happen."""
     for name in names:
         with suppress(HasysError):  # A stop with a time limit then ends by itself.
             await cluster.create_operation(pb.OperationSpec(type=pb.OperationSpec.Start, group=name))
 
 
-async def _wait_until_running(cluster: ClusterClient, site: str, names: Sequence[str], timeout: float) -> None:
+async def _wait_until_running(cluster: Client, site: str, names: Sequence[str], timeout: float) -> None:
     obstacles = ["it does not lead yet"]
 
     async def poll() -> None:

@@ -1,4 +1,4 @@
-"""The ``--wait`` option: wait until applied objects are running or deleted objects are gone.
+"""Wait until applied objects are running or deleted objects are gone.
 
 The conditions are evaluated whenever a watch reports a change. Nothing is polled.
 """
@@ -6,15 +6,19 @@ The conditions are evaluated whenever a watch reports a change. Nothing is polle
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING
 
 from hasys.api.schema.farms import has_same_config
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref, ref_of, resource_in
-from hasys.cli.session import ClusterClient
 from hasys.model.errors import Refused, TimedOut, Unavailable, Unknown
 from hasys.model.farms import instance_name
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.progress import with_timeout
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
 
 _WATCHED_KINDS = ("Group", *MEMBER_KINDS)
 
@@ -26,7 +30,7 @@ Raises ``Refused`` if a condition can no longer be met.
 """
 
 
-async def wait_until_running(cluster: ClusterClient, applied: Iterable[Ref], timeout: float) -> list[str]:
+async def wait_until_running(cluster: Client, applied: Iterable[Ref], timeout: float) -> list[str]:
     """Wait until every group and resource in ``applied`` runs with its current spec, on any node.
 
     Returns a line for each node on which a group has failed.
@@ -49,7 +53,7 @@ async def wait_until_running(cluster: ClusterClient, applied: Iterable[Ref], tim
     ]
 
 
-async def wait_until_gone(cluster: ClusterClient, deleted: Iterable[Ref], timeout: float) -> None:
+async def wait_until_gone(cluster: Client, deleted: Iterable[Ref], timeout: float) -> None:
     """Wait until no node can have any of the ``deleted`` objects."""
     refs = tuple(deleted)
     progress = "the deletion is stored; whether it is done"
@@ -141,7 +145,7 @@ def _describe_state(ref: Ref, state: str, reason: str) -> str:
     return f"{ref} is {state or 'Stopped'}" + (f": {reason}" if reason else "")
 
 
-async def _wait_for(cluster: ClusterClient, condition: WaitCondition, timeout: float, progress: str) -> ObjectCache:
+async def _wait_for(cluster: Client, condition: WaitCondition, timeout: float, progress: str) -> ObjectCache:
     """Watch the groups and their members until ``condition`` is met, and return the objects.
 
     ``progress`` describes what has been done and what is awaited. Unreachable servers also cause ``TimedOut``, because

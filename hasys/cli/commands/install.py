@@ -17,7 +17,7 @@ import click
 
 from hasys.cli.commands.processes import member_roles
 from hasys.cli.context import context_option, context_path
-from hasys.cli.language import echo
+from hasys.cli.language import echo, warn
 from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.model.errors import Refused
@@ -86,7 +86,7 @@ def install_service(
         raise Refused(f"{unit_dir}: cannot be written: run 'hasys install --config {path} --start' as root")
     if command_dir:
         command_dir.mkdir(mode=0o750, parents=True, exist_ok=True)
-    unit_files.write_units(units, unit_dir, config.path.parent)
+    unit_files.write_units(units, unit_dir, config.path.parent, warn)
     for name in () if brief else units:
         click.echo(f"{unit_dir / name} written")
     if start:

@@ -12,7 +12,7 @@ from pathlib import Path
 import click
 
 from hasys.cli.commands.install import UNIT_DIR
-from hasys.cli.language import echo
+from hasys.cli.language import echo, warn
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.model.errors import Refused
 from hasys.node import systemd, unit_files
@@ -74,7 +74,7 @@ WantedBy=multi-user.target
         """Write the unit, enable it and start it."""
         if not os.access(UNIT_DIR, os.W_OK):
             raise Refused(f"{UNIT_DIR}: cannot be written: type the same as root")
-        unit_files.write_units({self.unit: text}, UNIT_DIR, Path("/etc/hasys"))
+        unit_files.write_units({self.unit: text}, UNIT_DIR, Path("/etc/hasys"), warn)
         systemd.enable_and_start(self.unit)
         echo(f"{self.unit} runs; its log: journalctl -u {self.unit}")
 

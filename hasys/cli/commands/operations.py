@@ -331,8 +331,13 @@ def _execute(spec: pb.OperationSpec, timeout: float) -> None:
 
             print_dry_run(spec, describe_operation(spec))
             return
-        operation = run_with_client(lambda cluster: run_operation(cluster, spec, timeout))
+        operation = run_with_client(lambda cluster: run_operation(cluster, spec, timeout, print_operation_progress))
         print_message(format_outcome(spec, operation))
+
+
+def print_operation_progress(operation: pb.Operation) -> None:
+    """Print the progress of a rolling restart."""
+    print_message(f"{translate(operation.status.message)}: 'hasys cancel {operation.metadata.name}' spares the rest")
 
 
 @contextlib.contextmanager

@@ -140,7 +140,7 @@ def node_hand_over(path: Path) -> None:
     """Move this node's groups to other nodes before it stops. 'hasys node run' and systemd run this command."""
     from hasys.node.shutdown_handover import hand_over
 
-    hand_over(load(path))
+    hand_over(load(path), lambda line: click.echo(line, err=True))
 
 
 @node.command("volume", hidden=True)

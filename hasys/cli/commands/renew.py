@@ -24,6 +24,7 @@ import click
 import hasys
 from hasys.cli.commands.install import UNIT_DIR, node_unit_name, remove_service, render_units
 from hasys.cli.commands.processes import member_roles
+from hasys.cli.language import warn
 from hasys.cli.output.printing import output_option, print_json
 from hasys.config import NodeConfig
 from hasys.config.reading import load
@@ -211,7 +212,7 @@ def _read_command_files_unit(config: NodeConfig, unit_dir: Path) -> str:
 def _renew_member(member: InstalledMember, unit_dir: Path, roles: Sequence[str]) -> Sequence[str]:
     """Rewrite a member's units and restart its roles. Return the restarted roles: none if the node is not running."""
     config, unit_texts = member.config, render_units(member.config, member.command_files_unit)
-    unit_files.write_units(unit_texts, unit_dir, config.path.parent)
+    unit_files.write_units(unit_texts, unit_dir, config.path.parent, warn)
     if systemd.is_running():
         systemd.reload()
     if not systemd.is_active(node_unit_name(config)):

@@ -161,7 +161,7 @@ def yield_(site: str, yes: bool, timeout: float) -> None:
     successor = asyncio.run(_run_on_servers(servers, lambda cluster: _stop_and_yield(cluster, timeout))).to
     echo(f"{site_name} makes room for {successor}: in a minute 'hasys status' shows it from there too")
     if surviving_servers:
-        asyncio.run(_run_on_servers(surviving_servers, lambda cluster: advance_generation(cluster, timeout)))
+        asyncio.run(_run_on_servers(surviving_servers, lambda cluster: advance_generation(cluster, timeout, echo)))
 
 
 site.add_command(move)

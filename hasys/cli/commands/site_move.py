@@ -42,7 +42,7 @@ def move(site: str, stop_time: float, yes: bool, timeout: float) -> None:
     echo(f"If they have not stopped within {format_seconds(stop_time)}, they start again where they were.", err=True)
     if not yes:
         click.confirm(f"Move everything to {site_name}", abort=True, err=True)
-    run_with_client(lambda cluster: execute_move(cluster, plan, stop_time, timeout))
+    run_with_client(lambda cluster: execute_move(cluster, plan, stop_time, timeout, echo))
     echo(f"everything has moved to {site_name}")
 
 

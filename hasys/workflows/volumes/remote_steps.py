@@ -8,12 +8,15 @@ from __future__ import annotations
 import json
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from hasys.cli.session import ClusterClient
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
 
 SHORT_STEP_SECONDS = 120.0
 """The timeout for a step that does not read or write a whole disk."""
@@ -32,7 +35,7 @@ class VolumeInfo:
 
 
 async def run_remote_step(
-    cluster: ClusterClient,
+    cluster: Client,
     node: str,
     step: str,
     description: str,
@@ -56,7 +59,7 @@ async def run_remote_step(
     return json.loads(lines[-1])
 
 
-async def list_volumes(cluster: ClusterClient, name: str = "", group: str = "") -> Sequence[VolumeInfo]:
+async def list_volumes(cluster: Client, name: str = "", group: str = "") -> Sequence[VolumeInfo]:
     """Return all replicated volumes, or those with the given name or in the given group."""
     groups = {item.group.metadata.name: item.group.spec for item in (await cluster.list("Group")).objects}
     volumes = []
@@ -69,7 +72,7 @@ async def list_volumes(cluster: ClusterClient, name: str = "", group: str = "") 
     return volumes
 
 
-async def get_volume(cluster: ClusterClient, name: str, group: str) -> VolumeInfo:
+async def get_volume(cluster: Client, name: str, group: str) -> VolumeInfo:
     """Return the volume called ``name``. Raises :class:`NotFound`, or :class:`Refused` if the name is ambiguous."""
     matches = await list_volumes(cluster, name, group)
     if not matches:
@@ -81,8 +84,6 @@ async def get_volume(cluster: ClusterClient, name: str, group: str) -> VolumeInf
     return matches[0]
 
 
-async def with_volume(
-    cluster: ClusterClient, name: str, group: str, action: Callable[[VolumeInfo], Awaitable[None]]
-) -> None:
+async def with_volume(cluster: Client, name: str, group: str, action: Callable[[VolumeInfo], Awaitable[None]]) -> None:
     """Look up a volume with :func:`get_volume` and pass it to ``action``."""
     await action(await get_volume(cluster, name, group))

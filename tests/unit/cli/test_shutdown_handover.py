@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import re
+import sys
 from pathlib import Path
 
 import pytest
 
-from hasys.config import CommonStart
+from hasys.config import CommonStart, NodeConfig
 from hasys.config.reading import load
 from hasys.model.errors import ConfigRefused, Unreached
-from hasys.node.shutdown_handover import hand_over
+from hasys.node import shutdown_handover
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.cli.fake_cluster import FakeCluster, operation_ends, web_group
 from tests.unit.cli.fake_systemctl import FakeSystemctl
+
+
+def hand_over(config: NodeConfig) -> None:
+    shutdown_handover.hand_over(config, lambda line: print(line, file=sys.stderr))
 
 
 @pytest.fixture

@@ -30,12 +30,12 @@ def shutdown_time(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, *, majorit
         yield SimpleNamespace(status=status)
 
     monkeypatch.setattr("hasys.node.shutdown_handover._create_client", lambda _config: cluster)
-    monkeypatch.setattr("hasys.node.shutdown_handover._extend_shutdown_timeout", lambda _seconds: None)
+    monkeypatch.setattr("hasys.node.shutdown_handover._extend_shutdown_timeout", lambda *_: None)
     monkeypatch.setattr("hasys.guard.client.connect", connect)
 
     async def shut_down() -> float:
         with pytest.raises(HasysError):
-            await shutdown_handover._drain_node(load(cluster_dir / "n1"))
+            await shutdown_handover._drain_node(load(cluster_dir / "n1"), print)
         return virtual_time.now()
 
     return virtual_time.run(shut_down())
