@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from hasys.api.server import agent_reports
-from hasys.cli.commands import command_files
 from hasys.monitors import evaluation, interface_health, network_monitor, threads
-from hasys.node import supervisor
+from hasys.node import command_files, supervisor
 from hasys.placement import backoff, moves, outcomes, redundancy
 from hasys.reconciler import common_start, monitor_manager, process_restart, remote_commands
 from hasys.resources import fence_agent

@@ -16,7 +16,6 @@ from typing import Any, TypeVar, cast
 from hasys.api.client.auth import Authenticator
 from hasys.api.schema import manifest
 from hasys.api.schema.errors import Denied, decode_faults
-from hasys.cli.commands import command_files
 from hasys.guard import arbiter_disk, crash_log
 from hasys.guard.client import parse_fence_reports
 from hasys.guard.dependencies import CrashLogFile
@@ -26,6 +25,7 @@ from hasys.lease.disk_lock import ClaimBlock, ClaimTable, DiskRound, LockClaim
 from hasys.lease.wire import parse_secret
 from hasys.model import drbd, mounts
 from hasys.model.errors import ConfigRefused, Refused
+from hasys.node import command_files
 from hasys.node.cluster_plan import parse_member
 from hasys.node.telemetry.endpoint import MetricsEndpoint
 from hasys.reconciler.guard_reports import note_to_event

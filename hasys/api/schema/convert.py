@@ -165,3 +165,15 @@ def timing_message(timing: Timing) -> pb.Timing:
 def _from_nanoseconds(total: int) -> Duration:
     secs, nanos = divmod(abs(total), 1_000_000_000)
     return Duration(seconds=secs, nanos=nanos) if total >= 0 else Duration(seconds=-secs, nanos=-nanos)
+
+
+def format_elapsed(span: Duration) -> str:
+    """Return a duration rounded to milliseconds, or to microseconds if it is shorter than that.
+
+    A duration of zero means that it is unknown, and yields "".
+    """
+    total = nanoseconds(span)
+    step = 1_000_000 if total >= 1_000_000 else 1_000
+    rounded = Duration()
+    rounded.FromNanoseconds(round(total / step) * step)
+    return format_duration(rounded) if total else ""

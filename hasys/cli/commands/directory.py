@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 import click
 
 from hasys.api.schema.convert import format_duration
+from hasys.api.schema.json_output import replica_json
 from hasys.cli.context import context_option
 from hasys.cli.name_completion import fetch_object_names
 from hasys.cli.output.printing import (
@@ -17,7 +18,6 @@ from hasys.cli.output.printing import (
     print_message,
     print_table,
 )
-from hasys.cli.output.status import replica_json
 from hasys.cli.session import ClusterClient, DurationParam, run_with_client
 from hasys.model.errors import NotFound, Refused
 from hasys.model.rates import format_bytes

@@ -13,9 +13,10 @@ import click
 from google.protobuf.timestamp_pb2 import Timestamp
 from rich.text import Text
 
-from hasys.api.schema.convert import format_time
+from hasys.api.schema.convert import format_elapsed, format_time
 from hasys.api.schema.event_filter import EVENT_TYPES, compile_filter
 from hasys.api.schema.failover_timeline import START_REASONS, Timeline, build_timelines
+from hasys.api.schema.json_output import event_json
 from hasys.api.schema.kinds import metadata, wrap
 from hasys.cli.context import context_option
 from hasys.cli.language import translate
@@ -25,10 +26,8 @@ from hasys.cli.output.printing import (
     RowPrinter,
     TimeFormatter,
     exact_option,
-    format_elapsed,
     make_time_formatter,
     output_option,
-    pick_fields,
     print_all,
     print_json,
     print_table,
@@ -218,19 +217,6 @@ def _print_new_event(event: pb.Event, output: str, printer: RowPrinter, time_for
         print_json(event_json(event), compact=True)
     else:
         printer.print(event_row(event, time_formatter))
-
-
-def event_json(event: pb.Event) -> dict[str, Any]:
-    """Return the JSON representation of an event."""
-    return {
-        "name": event.metadata.name,
-        "time": format_time(event.time),
-        **pick_fields(event, "type", "reason"),
-        "regarding": pick_fields(event.regarding, "kind", "group", "name"),
-        **pick_fields(event, "node", "epoch", "actor", "message", "cause"),
-        "duration": format_elapsed(event.duration),
-        "clock": event.clock,
-    }
 
 
 async def _show_history(

@@ -13,19 +13,15 @@ from pathlib import Path
 import click
 
 from hasys.api.join.token import JOIN_PORT
-from hasys.cli.commands.install import install_service
-from hasys.cli.join_tokens import JOIN_PORT_OPTION, print_tokens
+from hasys.cli.join_tokens import JOIN_PORT_OPTION
 from hasys.cli.language import echo
-from hasys.config import ALONE_ALLOWED, ARBITER, POLICIES, SAFE, Member, endpoint
-from hasys.model.errors import HasysError, Refused
+from hasys.config import ALONE_ALLOWED, ARBITER, POLICIES, SAFE
 from hasys.model.timing import PROFILES
 from hasys.node import paths as node_paths
 from hasys.node import systemd
+from hasys.node.bootstrap import check_ports_free, find_local_member, require_local_member, start_and_invite
 from hasys.node.cluster_plan import ClusterPlan, assign_sites, parse_member, plan_cluster
-from hasys.node.doctor.host_checks import is_port_in_use
 from hasys.node.etcd_settings import ETCD_PROFILE, access_from_options, check_etcd_compatibility
-from hasys.node.join_server_launcher import invite_members
-from hasys.node.machine_identity import filter_local_addresses
 from hasys.node.member_directories import check_not_written, start_command, write_cluster
 from hasys.util.files import PUBLIC_MODE, write_new
 
@@ -120,7 +116,7 @@ def init(
     if cluster and (nodes or observers) and (out is not None or os.geteuid() == 0):
         plan, first_group = plan_cluster(cluster, members, profile or "default", policy, arbiter, etcd), None
         if out is None:
-            _require_local_member(plan)
+            require_local_member(plan)
         start = start if start is not None or out is None else False
         out = out or node_paths.CLUSTERS_DIR / cluster
         check_not_written(plan, out)
@@ -131,66 +127,24 @@ def init(
         plan, out, first_group = prompt_for_cluster(options, check_not_written)
     else:
         raise click.UsageError("--cluster, --node and --out are needed (on a terminal, init asks for them)")
-    local_member = _find_local_member(plan) if start is not False else None
+    local_member = find_local_member(plan) if start is not False else None
     if local_member and start is None and _is_interactive():
         question = "Install its service and start it now" if systemd.is_running() else "Let the others join from here"
         local_member = (
             local_member if click.confirm(f"This machine is {local_member.name}. {question}", default=True) else None
         )
     if local_member:
-        _check_ports_free(local_member, door_port or JOIN_PORT)
+        check_ports_free(local_member, door_port or JOIN_PORT)
     write_cluster(plan, out)
     _print_summary(plan, out)
     if first_group:
         write_new(out / first_group.filename, first_group.render_manifest(plan), PUBLIC_MODE)
     if local_member:
-        _start_and_invite(plan, out, local_member, door_port)
+        start_and_invite(plan, out, local_member, door_port)
     else:
         _print_copy_instructions(plan, out)
     if first_group:
         echo(f"  then: hasys apply -f {out / first_group.filename} --wait")
-
-
-def _find_local_member(plan: ClusterPlan) -> Member | None:
-    """Return the member that has an address on this machine, or None unless there is exactly one."""
-    matches = [m for m in plan.members if filter_local_addresses(m.addresses)]
-    return matches[0] if len(matches) == 1 else None
-
-
-def _require_local_member(plan: ClusterPlan) -> None:
-    """Raise :class:`Refused` unless this machine is a member, because only members keep a directory in /etc/hasys.
-
-    The usual cause is a mistyped address.
-    """
-    if not any(filter_local_addresses(m.addresses) for m in plan.members):
-        raise Refused(
-            "this machine has none of these addresses: type it on a member, or write the folders to --out DIR"
-        )
-
-
-def _check_ports_free(local_member: Member, join_port: int) -> None:
-    """Raise :class:`Refused` if a port that this machine needs is in use. Call this before anything is written."""
-    address = local_member.addresses[0]
-    for port in (local_member.api_port, local_member.raft_port):
-        if is_port_in_use(address, port):
-            raise Refused(f"{endpoint(address, port)} is in use: stop what uses it (ss -ltnp), or give ADDR:PORT")
-    if is_port_in_use(address, join_port):
-        raise Refused(f"{endpoint(address, join_port)} is in use: choose another --door-port")
-
-
-def _start_and_invite(plan: ClusterPlan, out: Path, local_member: Member, join_port: int | None) -> None:
-    """Start the service on this machine, and invite the other members."""
-    others = [m.name for m in plan.members if m is not local_member]
-    try:
-        if systemd.is_running():
-            install_service(out / local_member.name, start=True, brief=True)
-        else:
-            echo(f"this machine is {local_member.name}; start it: {start_command(local_member, out)}")
-        if others:
-            print_tokens(invite_members(out, others, join_port))
-    except HasysError as e:
-        remaining_steps = f"hasys install --config {out / local_member.name} --start; hasys invite {' '.join(others)}"
-        raise Refused(f"{e}. The cluster is written to {out}; go on with: {remaining_steps}") from None
 
 
 def _is_interactive() -> bool:

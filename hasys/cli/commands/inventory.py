@@ -2,28 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
 
 import click
-from google.protobuf.message import Message
 from rich.text import Text
 
-from hasys.api.schema.convert import format_time
+from hasys.api.schema.json_output import inventory_json
 from hasys.cli.language import translate
-from hasys.cli.output.printing import pick_fields, print_all, print_json, print_table
+from hasys.cli.output.printing import print_all, print_json, print_table
 from hasys.cli.session import run_with_client
 from hasys.v1 import api_pb2 as api
-
-_JSON_LIST_FIELDS: Mapping[str, tuple[str, ...]] = {
-    "interfaces": ("name", "link", "speed", "mac", "addresses"),
-    "disks": (
-        "path", "stable", "kind", "size", "model", "file_system", "label", "uuid", "mounted", "parent",
-    ),
-    "file_systems": ("point", "source", "type", "size", "free", "writable"),
-    "units": ("name", "state"),
-    "paths": ("path", "kind", "executable"),
-}  # fmt: skip
 
 
 def print_inventory(node: str, paths: Sequence[str], output: str) -> None:
@@ -44,31 +32,6 @@ def print_inventory(node: str, paths: Sequence[str], output: str) -> None:
             print_all([Text(f"{translate(label)}: {', '.join(names)}")])
     for line in inventory.missing:
         click.echo(translate(f"not found out: {line}"), err=True)
-
-
-def inventory_json(inventory: api.InventoryResponse) -> dict[str, Any]:
-    """Return the JSON representation of an inventory, as documented in docs/reference/json.md."""
-    return {
-        "node": inventory.node,
-        "time": format_time(inventory.time),
-        **{
-            _json_name(name): [_entry_json(entry, fields) for entry in getattr(inventory, name)]
-            for name, fields in _JSON_LIST_FIELDS.items()
-        },
-        "users": list(inventory.users),
-        "drbd": list(inventory.drbd),
-        "settings": inventory.settings,
-        "missing": list(inventory.missing),
-    }
-
-
-def _json_name(name: str) -> str:
-    return api.InventoryResponse.DESCRIPTOR.fields_by_name[name].json_name
-
-
-def _entry_json(entry: Message, fields: Sequence[str]) -> dict[str, Any]:
-    values = pick_fields(entry, *fields)
-    return {name: list(value) if name == "addresses" else value for name, value in values.items()}
 
 
 def _describe_path(entry: api.PathFacts) -> str:

@@ -3,36 +3,29 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import shutil
-import tempfile
 from collections.abc import Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import click
 
+from hasys.api.schema.json_output import pick_fields
 from hasys.cli import session
-from hasys.cli.context import context_option, context_path, current_cluster_dir
-from hasys.cli.join_tokens import print_tokens
+from hasys.cli.context import context_option, current_cluster_dir
 from hasys.cli.language import echo
 from hasys.cli.name_completion import NODE
-from hasys.cli.output.join_status import probe_raft_port
-from hasys.cli.output.printing import format_role, output_option, pick_fields, print_json, print_table
+from hasys.cli.output.printing import format_role, output_option, print_json, print_table
 from hasys.cli.session import ClusterClient, timeout_option
 from hasys.config import Member, endpoint
 from hasys.config.members import member_from
-from hasys.config.reading import load
-from hasys.lease.wire import parse_secret
-from hasys.model.errors import ConfigRefused, HasysError, Refused, TimedOut, Unavailable, Unknown
+from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
 from hasys.node import paths as node_paths
-from hasys.node.cluster_plan import ClusterPlan, check_label, parse_member
-from hasys.node.etcd_settings import ETCD_PROFILE, access_from_config
-from hasys.node.join_server_launcher import invite_members, load_local_member
+from hasys.node.cluster_plan import check_label, parse_member
+from hasys.node.join_server_launcher import load_local_member
+from hasys.node.join_status import probe_raft_port
 from hasys.node.machine_identity import load_local_members
-from hasys.node.member_directories import start_command, write_member_dir
-from hasys.node.pki import CertificateAuthority
+from hasys.node.new_member import NewMember, _create_member_dir
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -90,8 +83,8 @@ def here(output: str) -> None:
 
     The command does not contact any server.
     """
-    from hasys.cli.commands.join import JoinMarker
-    from hasys.cli.commands.processes import member_roles
+    from hasys.node.join import JoinMarker
+    from hasys.node.roles import member_roles
 
     rows = []
     for config in load_local_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml")):
@@ -103,26 +96,6 @@ def here(output: str) -> None:
         print_json({"members": [dict(zip(("name", "cluster", "config", "runs"), row, strict=True)) for row in rows]})
         return
     print_table(("NAME", "CLUSTER", "CONFIG", "RUNS"), [(*row[:3], "yes" if row[3] else "no") for row in rows])
-
-
-@dataclass(frozen=True, slots=True)
-class NewMember:
-    """A member to be added, and the paths that ``add`` and ``replace`` need to create its directory."""
-
-    member: Member
-    ca_dir: Path
-    out: Path
-    secret_file: Path
-    uses_token: bool
-    """True if the member fetches its directory with ``hasys join``; False if an administrator copies it."""
-
-    def print_instructions(self) -> None:
-        """Print how the directory gets to the member's machine, and issue a join token if the member uses one."""
-        name = self.member.name
-        if self.uses_token:
-            print_tokens(invite_members(self.out, [name]))
-        else:
-            echo(f"copy {self.out / name}/ to {name} and start it there: {start_command(self.member)}")
 
 
 @member.command()
@@ -323,43 +296,6 @@ async def _wait_until_voting(client: ClusterClient, name: str, timeout: float) -
 
 
 # ---------------------------------------------------------------- Member directory
-def _create_member_dir(new: NewMember, membership: api.ListMembersResponse) -> Path:
-    """Write the new member's directory atomically and return its path. Raises ``ConfigRefused``."""
-    authority = CertificateAuthority.load(new.ca_dir)
-    if authority.organization != f"hasys:{membership.cluster_id}":
-        raise ConfigRefused(f"{new.ca_dir} is the authority of another cluster")
-    target = new.out / new.member.name
-    if target.exists():
-        raise ConfigRefused(f"{target} exists: nothing is overwritten, choose another --out")
-    try:
-        secret = parse_secret(new.secret_file.read_bytes())
-    except OSError as e:
-        raise ConfigRefused(f"{new.secret_file}: {e.strerror}: give a voter's file with --lease-secret") from None
-    others = [member_from(view.name, view) for view in membership.members if view.name != new.member.name]
-    config_files = sorted(current_cluster_dir().glob("*/node.yaml"))
-    local_config = next(iter(load_local_members(config_files)), None)
-    plan = ClusterPlan(_cluster_name(), membership.cluster_id, (*others, new.member), "default")
-    if local_config is not None:
-        plan = dataclasses.replace(
-            plan, profile=local_config.profile, policy=local_config.policy, arbiter=str(local_config.arbiter or "")
-        )
-    etcd = next((config.etcd for config in map(load, config_files) if config.etcd is not None), None)
-    if etcd is not None:
-        plan = dataclasses.replace(plan, profile=ETCD_PROFILE, etcd=access_from_config(etcd))
-    new.out.mkdir(parents=True, exist_ok=True)
-    staging_dir = Path(tempfile.mkdtemp(prefix=".member-", dir=new.out))
-    try:
-        write_member_dir(staging_dir / new.member.name, new.member, authority, plan, secret)
-        (staging_dir / new.member.name).rename(target)
-    finally:
-        shutil.rmtree(staging_dir, ignore_errors=True)
-    return target
-
-
-def _cluster_name() -> str:
-    from hasys.api.client import load_context
-
-    return load_context(context_path()).cluster
 
 
 # ---------------------------------------------------------------- Output

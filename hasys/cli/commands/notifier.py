@@ -9,12 +9,12 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.commands import manager_service
 from hasys.cli.language import echo
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.cli.output.printing import output_option, print_json, print_table
 from hasys.model.errors import Refused
 from hasys.model.log_format import log_to_stderr
+from hasys.node.sandboxed_service import SandboxedService
 
 NOTIFIER_DIR = Path("/var/lib/hasys-notifier")
 _MANAGER_DATA_OPTION = click.option(
@@ -130,7 +130,7 @@ def install(start: bool, remove: bool) -> None:
 
     It runs as a user of its own that can write only to /var/lib/hasys-notifier.
     """
-    service = manager_service.SandboxedService(NOTIFIER_DIR.name, "notifier: sends alerts while the web manager cannot")
+    service = SandboxedService(NOTIFIER_DIR.name, "notifier: sends alerts while the web manager cannot")
     text = service.render_unit(["manager", "notifier", "run", "--data", str(NOTIFIER_DIR)])
     if remove:
         service.remove()

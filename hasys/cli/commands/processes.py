@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import signal
 import threading
 from collections.abc import Sequence
@@ -12,10 +11,10 @@ import click
 
 from hasys.cli.context import context_option
 from hasys.cli.terminal_encoding import decode_argument
-from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.model.errors import ConfigRefused
-from hasys.node.process_entry import hasys_command, run_guard, run_role
+from hasys.node.process_entry import run_guard, run_role
+from hasys.node.roles import supervise
 
 _CONFIG_OPTION = click.option(
     "--config", "path", required=True, type=click.Path(path_type=Path), metavar="FILE",
@@ -79,7 +78,7 @@ def node_run(path: Path) -> int:
     config = load(path)
     if config.me.role == "Witness":
         raise ConfigRefused(f"{config.path}: {config.name} is a witness: use 'hasys witness run'")
-    return _supervise(config)
+    return supervise(config)
 
 
 def _complete_node(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
@@ -131,7 +130,7 @@ def witness_run(path: Path) -> int:
     config = load(path)
     if config.me.role != "Witness":
         raise ConfigRefused(f"{config.path}: {config.name} is no witness: use 'hasys node run'")
-    return _supervise(config)
+    return supervise(config)
 
 
 @node.command("hand-over", hidden=True)
@@ -148,7 +147,7 @@ def node_hand_over(path: Path) -> None:
 @click.argument("arguments")
 def node_volume(step: str, arguments: str) -> None:
     """Run one step of 'hasys volume' on this node. That command invokes this one on each node."""
-    from hasys.cli.commands.volume.node_steps import run_step
+    from hasys.node.volumes.steps import run_step
 
     run_step(step, arguments)
 
@@ -224,60 +223,3 @@ def health_run(path: Path) -> None:
     from hasys.node.health.main import run
 
     run_role("health", load(path), run)
-
-
-def member_roles(config: NodeConfig) -> tuple[str, ...]:
-    """Return the process roles of this member in start order.
-
-    An observer at the primary site has no store, and a witness has no guard and no agent.
-    """
-    store = ("store",) if config.me.has_store else ()
-    telemetry = ("telemetry",) if config.telemetry is not None else ()
-    health = ("health",) if config.health is not None else ()
-    return (*store, "guard", "agent", *telemetry, *health) if config.me.runs_groups else (*store, *telemetry)
-
-
-def _supervise(config: NodeConfig) -> int:
-    """Run the member's processes under a supervisor, and return its exit status."""
-    from hasys.node.supervisor import RoleSpec, Supervisor, SupervisorConfig
-
-    names = member_roles(config)
-    plan = SupervisorConfig(
-        roles=[
-            RoleSpec(
-                name,
-                hasys_command(config, name, "run"),
-                realtime=name == "guard",
-                vital=name == ("guard" if "guard" in names else "store"),
-                max_restart_delay=max_restart_delay(config, name),
-            )
-            for name in names
-        ],
-        run_dir=config.run_dir,
-        log=config.log,
-        hand_over_command=hasys_command(config, "node", "hand-over") if config.me.runs_groups else (),
-        on_stopped={"agent": lambda: _kill_remaining_groups(config)},
-    )
-    return Supervisor(plan).run()
-
-
-def max_restart_delay(config: NodeConfig, role: str) -> float:
-    """Return the longest delay, in seconds, before the process of ``role`` is restarted.
-
-    The process must be back well before others react to its absence. The guard fences if the agent stays away for the
-    grace period, and an address is blocked if the guard stays away for one TTL. Starting takes time as well, especially
-    on a busy machine.
-    """
-    timing = config.seed_timing()
-    delays = {"guard": timing.ttl / 5, "agent": timing.agent_grace / 10, "store": 2.0, "telemetry": 30.0, "health": 2.0}
-    return delays[role]
-
-
-def _kill_remaining_groups(config: NodeConfig) -> None:
-    """Kill the processes of groups that no other node took over, while the guard still holds the lease."""
-    from hasys.linux import cgroup
-
-    root = cgroup.mount_point()
-    if root is not None:
-        with contextlib.suppress(OSError):  # The guard keeps its plan and fences the rest on its next start.
-            cgroup.kill(cgroup.node_path(root, config.instance) / "groups")

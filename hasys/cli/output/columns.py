@@ -9,9 +9,9 @@ from typing import Any, TypeAlias
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema.convert import format_duration, format_time
+from hasys.api.schema.convert import format_duration, format_elapsed, format_time
 from hasys.api.schema.monitor_rules import monitor_type
-from hasys.cli.output.printing import TimeFormatter, format_elapsed
+from hasys.cli.output.printing import TimeFormatter
 from hasys.config import endpoint
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb

@@ -10,14 +10,12 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, TypeAlias, TypeVar
 
 import click
-from google.protobuf.duration_pb2 import Duration
-from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 from rich.cells import cell_len
 from rich.console import Console, RenderableType
 from rich.text import Text
 
-from hasys.api.schema.convert import format_duration, format_time, nanoseconds
+from hasys.api.schema.convert import format_time
 from hasys.cli.language import translate
 from hasys.cli.output.tables import MESSAGE_INDENT, Table, TableLayout, wrap_text
 from hasys.v1.api_pb2 import MemberView, NodeView
@@ -58,18 +56,6 @@ def styled_state(state: str, *, english: bool = False) -> Text:
 def format_role(member: MemberView | NodeView) -> str:
     """Return a member's role, followed by its site if it has one."""
     return f"{member.role} at {member.site}" if member.site else member.role
-
-
-def format_elapsed(span: Duration) -> str:
-    """Return a duration rounded to milliseconds, or to microseconds if it is shorter than that.
-
-    A duration of zero means that it is unknown, and yields "".
-    """
-    total = nanoseconds(span)
-    step = 1_000_000 if total >= 1_000_000 else 1_000
-    rounded = Duration()
-    rounded.FromNanoseconds(round(total / step) * step)
-    return format_duration(rounded) if total else ""
 
 
 def make_time_formatter(*, exact: bool = False) -> TimeFormatter:
@@ -207,12 +193,6 @@ def render_to_text(console: Console, part: RenderableType) -> str:
     with console.capture() as captured:
         console.print(part, crop=False)
     return "\n".join(line.rstrip() for line in captured.get().splitlines())
-
-
-def pick_fields(message: Message, *fields: str) -> dict[str, Any]:
-    """Return the given fields of a protobuf message, keyed by their JSON names."""
-    descriptors = message.DESCRIPTOR.fields_by_name
-    return {descriptors[field].json_name: getattr(message, field) for field in fields}
 
 
 def print_json(value: object, *, compact: bool = False) -> None:

@@ -1,170 +1,23 @@
-"""Format a status response as JSON (see docs/reference/json.md) and as tables. This module does no I/O."""
+"""Format a status response as tables. This module does no I/O."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any
 
 from rich.console import Group as Stack
 from rich.text import Text
 
-from hasys.api.schema.convert import format_duration, format_time, nanoseconds
+from hasys.api.schema.convert import format_duration, format_elapsed, format_time, nanoseconds
+from hasys.api.schema.json_output import (
+    format_failover_bound,
+)
 from hasys.cli.language import translate
-from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE, drill_json, format_drill_summary
-from hasys.cli.output.printing import TimeFormatter, format_elapsed, format_role, make_table, pick_fields, styled_state
+from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE, format_drill_summary
+from hasys.cli.output.printing import TimeFormatter, format_role, make_table, styled_state
 from hasys.cli.output.tables import SummaryLine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
-
-
-def status_json(status: api.StatusResponse) -> dict[str, Any]:
-    """Return the status in the JSON form that scripts rely on (see docs/reference/json.md).
-
-    Keys may be added, but existing keys must not be renamed.
-    """
-    return {
-        "cluster": _cluster_json(status.cluster),
-        "nodes": [_node_json(node) for node in status.nodes],
-        "groups": [_group_json(group) for group in status.groups],
-    }
-
-
-def _cluster_json(cluster: api.ClusterView) -> dict[str, Any]:
-    return {
-        **pick_fields(
-            cluster,
-            "name",
-            "leader",
-            "term",
-            "quorum",
-            "voters",
-            "profile",
-            "policy",
-            "home",
-            "rival",
-            "heir",
-            "behind",
-        ),
-        "failoverBound": _format_failover_bound(cluster),
-        "time": format_time(cluster.time),
-    }
-
-
-def _format_failover_bound(view: api.ClusterView | api.GroupView) -> str:
-    """Return the upper bound on the failover time, or "" if it is unknown because the answering member is not the
-    leader.
-    """
-    return format_duration(view.failover_bound) if view.HasField("failover_bound") else ""
-
-
-def _node_json(node: api.NodeView) -> dict[str, Any]:
-    return {
-        **pick_fields(node, "name", "role", "site", "state"),
-        "lease": pick_fields(node.lease, "valid", "epoch"),
-        "version": node.version,
-        "guard": {"armed": node.guard.armed, "watchdog": node.guard.watchdog or "none"},
-        "message": node.message or node.guard.message,
-        "cut": list(node.cut),
-        "addresses": list(node.addresses),
-        **({"figures": _metrics_json(node.figures)} if node.HasField("figures") else {}),
-        "networks": dict(node.networks),
-        "certificateEnds": format_time(node.certificate_ends) if node.HasField("certificate_ends") else "",
-    }
-
-
-def _metrics_json(metrics: mpb.NodeFigures) -> dict[str, Any]:
-    """Return a node's live metrics. CPU and memory usage are in percent, and traffic is in bytes per second."""
-    host = metrics.host
-    return {
-        "cpu": round(metrics.cpu, 1),
-        "memory": round(metrics.memory, 1),
-        "processes": metrics.processes,
-        "traffic": {
-            name: {"received": round(traffic.received), "sent": round(traffic.sent)}
-            for name, traffic in sorted(metrics.traffic.items())
-        },
-        "monitors": [
-            {"group": m.group, "name": m.name, "value": round(m.value, 3), "unit": m.unit} for m in metrics.monitors
-        ],
-        "host": {
-            **pick_fields(host, "model", "os", "kernel", "processor", "processors", "memory"),
-            "uptime": format_duration(host.uptime),
-        },
-        "own": [_process_json(process) for process in metrics.own],
-        "time": format_time(metrics.time),
-    }  # fmt: skip
-
-
-def _process_json(process: mpb.OwnProcess) -> dict[str, Any]:
-    """Return one of hasys's own processes. Memory is in bytes, and a pid of 0 means that the process is not running."""
-    return {
-        **pick_fields(process, "role", "pid"),
-        "uptime": format_duration(process.uptime),
-        **pick_fields(process, "restarts", "memory"),
-    }
-
-
-def _group_json(group: api.GroupView) -> dict[str, Any]:
-    return {
-        **pick_fields(group, "name", "mode", "failover_mode", "paused", "active", "epoch", "phase"),
-        "failoverBound": _format_failover_bound(group),
-        **pick_fields(group, "redundant", "reason", "stopped"),
-        "since": format_time(group.since) if group.HasField("since") else "",
-        "pausedUntil": format_time(group.paused_until) if group.HasField("paused_until") else "",
-        "planned": [
-            {
-                **pick_fields(planned, "operation", "type", "node"),
-                "at": format_time(planned.at),
-                **pick_fields(planned, "actor", "reason"),
-            }
-            for planned in group.planned
-        ],
-        "addresses": list(group.addresses),
-        "labels": dict(sorted(group.labels.items())),
-        "nodes": dict(sorted(group.nodes.items())),
-        "hindered": dict(sorted(group.hindered.items())),
-        "alone": group.alone,
-        **({"drill": drill_json(group.drill)} if group.HasField("drill") else {}),
-        **({"drillOverdue": True} if group.drill_overdue else {}),
-        "resources": [_resource_json(resource) for resource in group.resources],
-        "monitors": _monitors_json(group.monitors),
-        **({"seats": [_instance_json(instance) for instance in group.seats]} if group.seats else {}),
-    }
-
-
-def _monitors_json(monitors: Iterable[api.MonitorView]) -> list[dict[str, Any]]:
-    return [pick_fields(m, "name", "watches", "node", "state", "message", "action") for m in monitors]
-
-
-def _instance_json(instance: api.SeatView) -> dict[str, Any]:
-    """Return the JSON representation of a farm instance."""
-    return {
-        **pick_fields(instance, "node", "phase", "percent", "weight", "relay", "why"),
-        "resources": [_resource_json(resource) for resource in instance.resources],
-        "monitors": _monitors_json(instance.monitors),
-    }
-
-
-def _resource_json(resource: api.ResourceView) -> dict[str, Any]:
-    replicas = [replica_json(replica) for replica in resource.copies]
-    return pick_fields(resource, "kind", "name", "node", "state", "message") | (
-        {"copies": replicas} if replicas else {}
-    )
-
-
-def replica_json(replica: api.CopyView) -> dict[str, Any]:
-    """Return the JSON representation of a replica. Sizes are in bytes, and the rate is in bytes per second."""
-    return {
-        **pick_fields(replica, "node", "state", "why"),
-        "since": format_time(replica.since) if replica.HasField("since") else "",
-        **pick_fields(replica, "bytes_left", "files_left", "rate", "listed"),
-        "timeLeft": format_duration(replica.time_left) if replica.HasField("time_left") else "",
-        "stillSince": format_time(replica.still_since) if replica.HasField("still_since") else "",
-        "until": format_time(replica.until) if replica.HasField("until") else "",
-        "age": format_duration(replica.age) if replica.HasField("age") else "",
-    }
-
 
 PROCESS_COLUMNS = ("PROCESS", "PID", "UPTIME", "RESTARTS", "MEMORY")
 
@@ -252,7 +105,7 @@ def _cluster_summary(cluster: api.ClusterView) -> SummaryLine:
     items += [_translated_text(f"{cluster.voters} voters"), _translated_text(f"profile {cluster.profile}")]
     if cluster.policy:
         items += [_translated_text(f"policy {cluster.policy}")]
-    if bound := _format_failover_bound(cluster):
+    if bound := format_failover_bound(cluster):
         items += [_translated_text(f"failover within {bound}")]
     return SummaryLine(items)
 
@@ -294,7 +147,7 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
     mode = styled_state("paused" if group.paused else group.failover_mode)
     yield [
         Text(group.name, style="bold"), styled_state(group.phase), Text(translate(active) or "-"),
-        Text(standby or "-"), mode, Text(_format_failover_bound(group) or "-"),
+        Text(standby or "-"), mode, Text(format_failover_bound(group) or "-"),
         Text(_group_notes(group, time_formatter), "" if group.redundant else "yellow"),
     ]  # fmt: skip
     if group.seats:

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli.commands import command_files
-from hasys.cli.commands.command_files import (
+from hasys.model.errors import Refused, Unreached
+from hasys.node import command_files
+from hasys.node.command_files import (
     COMMANDS,
     build_operations,
     check_directory,
@@ -16,7 +17,6 @@ from hasys.cli.commands.command_files import (
     execute_command,
     write_result,
 )
-from hasys.model.errors import Refused, Unreached
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli.commands.install import render_units
 from hasys.config import HealthConfig, NodeCommand
 from hasys.config.reading import load
 from hasys.model.errors import ConfigRefused
+from hasys.node.installer import render_units
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.fake_systemctl import FakeSystemctl
 

@@ -13,9 +13,9 @@ import pytest
 import yaml
 
 from hasys.api.client import load_context
-from hasys.cli.commands import join
 from hasys.config import reading as node_config
 from hasys.node import invitations as node_invitations
+from hasys.node import join
 from hasys.node.certificate_renewal import read_validity
 from hasys.node.pki import common_name, organizational_unit, read_certificate
 from hasys.util.files import exclusive_lock
@@ -156,7 +156,7 @@ def test_large_clock_skew_is_reported_before_download(
 ) -> None:
     [token] = joinable.invite("n2")
     now = time.time()
-    monkeypatch.setattr("hasys.cli.commands.join.time.time", lambda: now + skew)
+    monkeypatch.setattr("hasys.node.join.time.time", lambda: now + skew)
     result = hasys("join", token, "--home", tmp_path / "second")
     assert (result.exit_code, message in result.stderr) == (1, True), result.output
     assert not (tmp_path / "second").exists()

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from google.protobuf.duration_pb2 import Duration
 
-from hasys.cli.output.printing import format_elapsed
+from hasys.api.schema.convert import format_elapsed
 from hasys.model.cluster_view import ResourceState
 from hasys.model.records import NodeState, Phase
 from tests.proofs import proves

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli.commands.support import redact_secrets
 from hasys.model.errors import Refused
+from hasys.node.support_bundle import redact_secrets
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.conftest import Run

@@ -16,9 +16,9 @@ from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.rules import fill_defaults
 from hasys.api.schema.validation import check_objects
-from hasys.cli.commands.volume import commands, node_steps
+from hasys.cli.commands.volume import commands
 from hasys.model.errors import NotFound, Refused
-from hasys.node.volumes import data_import, plan, provisioning
+from hasys.node.volumes import data_import, plan, provisioning, steps
 from hasys.node.volumes import host as volumes_host
 from hasys.node.volumes.plan import ReplicaPlan, VolumePlan
 from hasys.v1 import api_pb2 as api
@@ -157,10 +157,10 @@ def test_interrupted_create_resumes_with_existing_plan(hasys: Run, monkeypatch: 
 
 def test_interrupted_create_identifies_disk_by_stable_name(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise ``--disk /dev/sdb1`` would not match the disk in the plan."""
-    monkeypatch.setattr(node_steps, "stable_name", lambda path, _: f"/dev/disk/by-id/wwn-{path[-4:]}")
+    monkeypatch.setattr(steps, "stable_name", lambda path, _: f"/dev/disk/by-id/wwn-{path[-4:]}")
     for name, response in {"drbd_version": 8, "numbers_in_use": ([], []), "read_plan": PLAN}.items():
         monkeypatch.setattr(volumes_host, name, lambda *_, response=response: response)
-    response = node_steps.check("data", "/dev/sdb1", 0, "ext4")
+    response = steps.check("data", "/dev/sdb1", 0, "ext4")
     assert (response["disk"], response["plan"]) == ("/dev/disk/by-id/wwn-sdb1", PLAN.to_json())
 
 

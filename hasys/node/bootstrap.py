@@ -1,0 +1,59 @@
+"""Start a new cluster on the member on which ``hasys init`` runs."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from hasys.cli.join_tokens import print_tokens
+from hasys.cli.language import echo
+from hasys.config import Member, endpoint
+from hasys.model.errors import HasysError, Refused
+from hasys.node import systemd
+from hasys.node.cluster_plan import ClusterPlan
+from hasys.node.doctor.host_checks import is_port_in_use
+from hasys.node.installer import install_service
+from hasys.node.join_server_launcher import invite_members
+from hasys.node.machine_identity import filter_local_addresses
+from hasys.node.member_directories import start_command
+
+
+def find_local_member(plan: ClusterPlan) -> Member | None:
+    """Return the member that has an address on this machine, or None unless there is exactly one."""
+    matches = [m for m in plan.members if filter_local_addresses(m.addresses)]
+    return matches[0] if len(matches) == 1 else None
+
+
+def require_local_member(plan: ClusterPlan) -> None:
+    """Raise :class:`Refused` unless this machine is a member, because only members keep a directory in /etc/hasys.
+
+    The usual cause is a mistyped address.
+    """
+    if not any(filter_local_addresses(m.addresses) for m in plan.members):
+        raise Refused(
+            "this machine has none of these addresses: type it on a member, or write the folders to --out DIR"
+        )
+
+
+def check_ports_free(local_member: Member, join_port: int) -> None:
+    """Raise :class:`Refused` if a port that this machine needs is in use. Call this before anything is written."""
+    address = local_member.addresses[0]
+    for port in (local_member.api_port, local_member.raft_port):
+        if is_port_in_use(address, port):
+            raise Refused(f"{endpoint(address, port)} is in use: stop what uses it (ss -ltnp), or give ADDR:PORT")
+    if is_port_in_use(address, join_port):
+        raise Refused(f"{endpoint(address, join_port)} is in use: choose another --door-port")
+
+
+def start_and_invite(plan: ClusterPlan, out: Path, local_member: Member, join_port: int | None) -> None:
+    """Start the service on this machine, and invite the other members."""
+    others = [m.name for m in plan.members if m is not local_member]
+    try:
+        if systemd.is_running():
+            install_service(out / local_member.name, start=True, brief=True)
+        else:
+            echo(f"this machine is {local_member.name}; start it: {start_command(local_member, out)}")
+        if others:
+            print_tokens(invite_members(out, others, join_port))
+    except HasysError as e:
+        remaining_steps = f"hasys install --config {out / local_member.name} --start; hasys invite {' '.join(others)}"
+        raise Refused(f"{e}. The cluster is written to {out}; go on with: {remaining_steps}") from None

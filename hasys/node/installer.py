@@ -1,0 +1,275 @@
+"""Render, install and remove the systemd units of a node or witness."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from hasys.cli.context import context_path
+from hasys.cli.language import echo, warn
+from hasys.config import NodeConfig
+from hasys.config.reading import load
+from hasys.model.errors import Refused
+from hasys.node import runtime_cleanup, systemd, unit_files
+from hasys.node.doctor.firewall import check_firewall
+from hasys.node.doctor.host_checks import find_blocking_problems
+from hasys.node.process_entry import hasys_command
+from hasys.node.roles import member_roles
+
+UNIT_DIR = Path("/etc/systemd/system")
+HAND_OVER_TIMEOUT_SECONDS = 3700.0
+"""How long a stopping node waits for its groups to move: the longest possible stop timeout plus a margin."""
+_COMMAND_FILES_ROLE = "command-files"
+_ROLE_DESCRIPTIONS = {
+    "store": "store: consensus, API, controllers",
+    "guard": "guard: keeps the lease, fences when it is lost",
+    "agent": "agent: runs the resources",
+    "telemetry": "telemetry: metrics and traces for others",
+    "health": "health: tells load balancers whether a group serves here",
+}
+
+
+def install_service(
+    path: Path, *, start: bool, command_dir: Path | None = None, unit_dir: Path | None = None, brief: bool = False
+) -> None:
+    """Write the units for the node.yaml at ``path``. With ``start``, the node is running when this function returns.
+
+    ``command_dir`` adds a unit that watches that directory for command files. ``brief`` suppresses the line that is
+    printed for each unit. Raises ``Refused`` with advice on how to fix the problem.
+    """
+    unit_dir = unit_dir or UNIT_DIR
+    config = load(path)
+    units = render_units(config, _render_command_files_unit(config, command_dir) if command_dir else "")
+    if start and not systemd.is_running():
+        raise Refused("systemd does not run on this machine: start the node in the foreground, 'hasys node run'")
+    if not os.access(unit_dir, os.W_OK):
+        raise Refused(f"{unit_dir}: cannot be written: run 'hasys install --config {path} --start' as root")
+    if command_dir:
+        command_dir.mkdir(mode=0o750, parents=True, exist_ok=True)
+    unit_files.write_units(units, unit_dir, config.path.parent, warn)
+    for name in () if brief else units:
+        click.echo(f"{unit_dir / name} written")
+    if start:
+        firewall_finding = check_firewall(config.me)
+        if firewall_finding is not None and firewall_finding.fix:
+            echo(f"look: {firewall_finding.detail}: {firewall_finding.fix}", err=True)
+        for line in find_blocking_problems() if config.me.runs_groups else ():
+            echo(f"look: no group can run here: {line}", err=True)
+        systemd.enable_and_start(node_unit_name(config))
+        echo(f"{node_unit_name(config)} runs; its log: journalctl -u 'hasys-{config.instance}*'")
+    else:
+        echo(f"now: systemctl daemon-reload && systemctl enable --now {node_unit_name(config)}")
+
+
+def remove_service(config: NodeConfig, unit_dir: Path | None = None) -> None:
+    """Stop the node, which hands over its groups, and remove its units. Do nothing if there are no units.
+
+    Raises ``Refused`` or ``TimedOut``, in which case the units remain.
+    """
+    unit_dir = unit_dir or UNIT_DIR
+    role_units = [unit for unit in _role_unit_names(config) if (unit_dir / unit).exists()]
+    installed = [unit for unit in (node_unit_name(config), *role_units) if (unit_dir / unit).exists()]
+    if not installed:
+        echo(f"no units of {config.name} in {unit_dir}")
+        return
+    if not os.access(unit_dir, os.W_OK):
+        raise Refused(f"{unit_dir}: cannot be written: type the same as root")
+    if systemd.is_running():
+        common_stop_timeout = config.common_stop.timeout if config.common_stop else 0.0
+        systemd.stop_and_disable(
+            node_unit_name(config),
+            role_units,
+            HAND_OVER_TIMEOUT_SECONDS + common_stop_timeout + systemd.TIMEOUT_SECONDS,
+        )
+    for unit in installed:
+        (unit_dir / unit).unlink()
+    if systemd.is_running():
+        systemd.reload()
+        runtime_cleanup.clean_up(config)
+    echo(f"{node_unit_name(config)} is stopped and removed")
+
+
+def remove_drop_ins(config: NodeConfig) -> None:
+    """Remove the overrides that ``systemctl edit`` created for the units of a node that has left permanently."""
+    for unit in (node_unit_name(config), *_role_unit_names(config)):
+        shutil.rmtree(UNIT_DIR / f"{unit}.d", ignore_errors=True)
+
+
+def _role_unit_names(config: NodeConfig) -> list[str]:
+    """Return the names of all units that a node can have, except the main unit."""
+    return [_role_unit_name(config, role) for role in (*_ROLE_DESCRIPTIONS, _COMMAND_FILES_ROLE)]
+
+
+def node_unit_name(config: NodeConfig) -> str:
+    """Return the name of the main unit, which starts and stops the whole node."""
+    return f"hasys-{config.instance}.service"
+
+
+def render_units(config: NodeConfig, command_files_unit: str = "") -> dict[str, str]:
+    """Return the content of each unit of this member, keyed by file name.
+
+    ``command_files_unit`` is the content of the optional unit for command files.
+    """
+    roles = member_roles(config)
+    units = {_role_unit_name(config, role): _render_role_unit(config, role) for role in roles}
+    if command_files_unit:
+        units[_role_unit_name(config, _COMMAND_FILES_ROLE)] = command_files_unit
+    units[node_unit_name(config)] = _render_node_unit(
+        config, [*roles, *([_COMMAND_FILES_ROLE] if command_files_unit else [])]
+    )
+    return {name: unit_files.with_header(name, text) for name, text in units.items()}
+
+
+def _role_unit_name(config: NodeConfig, role: str) -> str:
+    return f"hasys-{config.instance}-{role}.service"
+
+
+def _render_role_unit(config: NodeConfig, role: str) -> str:
+    after = "network.target"
+    if role == "agent":
+        after += f" {_role_unit_name(config, 'guard')}"
+    ordering = _GUARD_ORDERING if role == "guard" else f"After={after}\n"
+    return f"""\
+[Unit]
+Description=hasys {_ROLE_DESCRIPTIONS[role]} ({config.name} of {config.cluster})
+{ordering}PartOf={node_unit_name(config)}
+StartLimitIntervalSec=0
+
+[Service]
+Type=notify
+SyslogIdentifier=hasys
+ExecStart={_quote_for_unit(hasys_command(config, role, "run"))}
+Restart=always
+{_RESTART_SETTINGS.get(role, "RestartSec=200ms")}
+WatchdogSec={_watchdog_seconds(config, role):g}s
+WatchdogSignal=SIGKILL
+KillMode=process
+TimeoutStartSec=infinity
+TimeoutStopSec=10s
+{_RESOURCE_SETTINGS[role]}
+[Install]
+WantedBy={node_unit_name(config)}
+"""
+
+
+_GUARD_ORDERING = """\
+DefaultDependencies=no
+Conflicts=shutdown.target
+Before=network-pre.target shutdown.target
+Wants=network-pre.target
+After=local-fs.target nftables.service
+After=systemd-modules-load.service systemd-sysctl.service systemd-tmpfiles-setup.service
+"""
+"""The ordering that starts the guard before the network.
+
+By default a service starts after sysinit.target. On cloud images the network starts *before* that target (cloud-init),
+and systemd would break the resulting cycle by skipping the network, D-Bus or the guard.
+"""
+_STOPPED_AFTER_NODE = (
+    "network-online.target", "networking.service", "NetworkManager.service", "systemd-networkd.service",
+    "remote-fs.target", "dbus.service", "drbd.service", "iscsid.service", "open-iscsi.service", "iscsi.service",
+    "multipathd.service", "blk-availability.service", "libvirtd.service", "virtqemud.service", "libvirt-guests.service",
+    "virt-guest-shutdown.target", "sssd.service", "nslcd.service", "drbd-graceful-shutdown.service",
+    "drbd-graceful-disconnect.service", "drbd-graceful-down.service",
+)  # fmt: skip
+"""Units that systemd must stop only after the node's main unit during a shutdown.
+
+Groups may need these units until they have moved, also for their stop commands and user lookups. libvirt-guests would
+even save a virtual machine and later resume it on top of newer data. Docker is not listed, because a group may stop
+Docker itself, and that stop would wait for this ordering.
+"""
+_RESOURCE_SETTINGS = {
+    "store": "OOMScoreAdjust=-500\nLimitNOFILE=65536\nLimitMEMLOCK=infinity\nCPUWeight=1000\n",
+    "guard": "OOMScoreAdjust=-1000\nLimitMEMLOCK=infinity\nLimitRTPRIO=99\n"
+    "FileDescriptorStoreMax=2\nEnvironment=FDSTORE=2\n",  # Keeps the watchdog open during a restart.
+    "agent": "OOMScoreAdjust=-500\nDelegate=yes\n",
+    "telemetry": "OOMScoreAdjust=500\nMemoryMax=300M\nNice=10\n",
+    "health": "OOMScoreAdjust=-500\nMemoryMax=300M\n",
+}
+"""Resource settings for the unit of each role.
+
+The guard is the last process to be killed when memory is short. Its descriptor store is explained in
+:mod:`hasys.linux.sd_notify`. Stopping the agent's unit stops only the agent process, never the programs that it runs.
+"""
+_RESTART_SETTINGS = {
+    "guard": "RestartSec=0\nExecStopPost=/bin/sh -c 'case $$EXIT_STATUS in 0|KILL) ;; *) sleep 0.2 ;; esac'",
+}
+"""Restart settings for the roles that are not restarted after the default short delay.
+
+systemd may extend any restart delay by up to 250 ms (its timer accuracy, see sd_event_add_time(3)). A killed guard
+would then return too late to keep its lease under the ``fast`` profile. The guard therefore pauses only after it has
+exited with an error, which is likely to recur.
+"""
+
+
+def _watchdog_seconds(config: NodeConfig, role: str) -> float:
+    """Return the time without a keep-alive after which systemd kills and restarts a hung process.
+
+    The agent must be back before the guard's grace period for it expires. If the guard hangs, the kernel has blocked
+    the addresses long before this timeout, and the new guard fences whatever is left. A store may be waiting for a slow
+    disk.
+    """
+    agent_timeout = config.seed_timing().agent_grace / 2
+    return {"agent": agent_timeout, "guard": 10.0, "store": 30.0, "telemetry": 30.0, "health": 10.0}[role]
+
+
+def _render_command_files_unit(config: NodeConfig, directory: Path) -> str:
+    if not config.me.runs_groups:
+        raise Refused(f"--command-files: {config.name} is a witness, there is nothing to move on it")
+    settings_path = context_path().resolve()
+    if not settings_path.is_file():
+        raise Refused(f"--command-files: {settings_path}: no client settings there: name them with --context FILE")
+    command = [sys.executable, "-P", "-m", "hasys", "--context", str(settings_path), "command-files"]
+    return f"""\
+[Unit]
+Description=hasys command files in {directory} ({config.name} of {config.cluster})
+After={_role_unit_name(config, "agent")}
+PartOf={node_unit_name(config)}
+StartLimitIntervalSec=0
+
+[Service]
+SyslogIdentifier=hasys
+ExecStart={_quote_for_unit([*command, "--directory", str(directory.resolve()), "--node", config.name])}
+Restart=always
+RestartSec=5s
+
+[Install]
+WantedBy={node_unit_name(config)}
+"""
+
+
+def _render_node_unit(config: NodeConfig, roles: Sequence[str]) -> str:
+    wants = " ".join(_role_unit_name(config, role) for role in roles)
+    stop_command = hasys_command(config, "node", "hand-over")
+    common_stop_timeout = config.common_stop.timeout if config.common_stop else 0.0
+    hand_over = (
+        f"ExecStop={_quote_for_unit(stop_command)}\n"
+        f"TimeoutStopSec={HAND_OVER_TIMEOUT_SECONDS + common_stop_timeout:g}s\n"
+    )
+    description = "node: stopping it hands its groups over first" if config.me.runs_groups else "witness"
+    return f"""\
+[Unit]
+Description=hasys {description} ({config.name} of {config.cluster})
+Wants={wants} network-online.target virt-guest-shutdown.target
+After={wants} {" ".join(_STOPPED_AFTER_NODE)}
+
+[Service]
+Type=oneshot
+SyslogIdentifier=hasys
+RemainAfterExit=yes
+ExecStart=/bin/true
+{hand_over if config.me.runs_groups else ""}
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def _quote_for_unit(command: list[str]) -> str:
+    """Return a command line for ``ExecStart=`` or ``ExecStop=``, with ``%`` escaped for systemd."""
+    return shlex.join(command).replace("%", "%%")

@@ -1,0 +1,213 @@
+"""Fetch and store the member directory that a join token was issued for."""
+
+from __future__ import annotations
+
+import asyncio
+import datetime
+import hashlib
+import secrets
+import shutil
+import tempfile
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+import yaml
+
+from hasys.api.join.client import JoinHandler, JoinOffer, TokenUsed, fetch_files
+from hasys.api.join.token import JoinToken
+from hasys.cli.language import echo
+from hasys.config import NodeConfig, endpoint
+from hasys.config.reading import load
+from hasys.model.errors import Refused
+from hasys.node import paths as node_paths
+from hasys.node.cluster_plan import api_endpoints
+from hasys.node.doctor.host_checks import is_port_in_use
+from hasys.node.machine_identity import filter_local_addresses
+from hasys.util.files import PUBLIC_MODE, exclusive_lock, replace_file, sync_directory, write_new
+
+MAX_CLOCK_SKEW_SECONDS, WARN_CLOCK_SKEW_SECONDS = 3600.0, 30.0
+"""The clock difference to the inviting machine above which joining is refused, and above which it warns."""
+MARKER_FILE = "joined"
+"""The file in a member directory that stores its :class:`JoinMarker`."""
+_STAGING_PREFIX = ".join-"
+
+
+class JoinAttempt:
+    """Fetches and stores the member directory for one join token. An interrupted attempt can be resumed."""
+
+    def __init__(self, token: JoinToken, cluster_dir: Path | None) -> None:
+        self._token, self._cluster_dir = token, cluster_dir
+        self._token_id = hashlib.sha256(f"hasys join {token.secret}".encode()).hexdigest()[:16]
+        self._client_id = secrets.token_hex(16)
+        self._member_dir: Path | None = None
+
+    def run(self) -> NodeConfig:
+        """Fetch the member directory and return its configuration.
+
+        On success, the directory is complete on this machine and has been removed from the inviting machine. Raises
+        ``HasysError``, after which this machine has either nothing or a state from which the same command resumes.
+        """
+        base = self._cluster_dir.parent if self._cluster_dir else node_paths.CLUSTERS_DIR
+        base.mkdir(mode=0o755, parents=True, exist_ok=True)
+        with exclusive_lock(base, "another 'hasys join' is under way on this machine: wait for it, or end it"):
+            candidates = self._cluster_dir.glob("*") if self._cluster_dir else base.glob("*/*")
+            for directory in candidates:
+                marker = JoinMarker.read(directory)
+                if marker and marker.token_id == self._token_id and (directory / "node.yaml").exists():
+                    self._member_dir, self._client_id = directory, marker.client_id
+                    if marker.confirmed:
+                        return load(directory)
+            try:
+                asyncio.run(
+                    fetch_files(self._token, JoinHandler(self._client_id, self._check_machine, self._save_files))
+                )
+            except TokenUsed:
+                self._discard_files()
+                raise
+            assert self._member_dir is not None, "the door knows our number by what is written there"
+            JoinMarker(self._token_id, self._client_id, confirmed=True).write(self._member_dir)
+            (self._member_dir.parent / "client" / MARKER_FILE).unlink(missing_ok=True)
+            return load(self._member_dir)
+
+    def _check_machine(self, introduction: JoinOffer) -> None:
+        """Raise :class:`Refused` unless this is the right machine and it is ready to become the member."""
+        if introduction.manager:
+            raise Refused("this token lets a web manager in: paste it there, or type 'hasys manager join TOKEN'")
+        if not filter_local_addresses(introduction.addresses):
+            raise Refused(
+                f"this machine has no address of {introduction.member} ({', '.join(introduction.addresses)}): "
+                "type the line on"
+                f" {introduction.member}, or give this machine its address first"
+            )
+        skew = time.time() - introduction.time
+        if abs(skew) > MAX_CLOCK_SKEW_SECONDS:
+            raise Refused(
+                f"the clocks differ by {_format_skew(skew)}: here it is {_format_utc(time.time())}, "
+                f"at {self._token.address}"
+                f" {_format_utc(introduction.time)}: set the wrong one (timedatectl), certificates depend on it"
+            )
+        if abs(skew) > WARN_CLOCK_SKEW_SECONDS:
+            echo(f"look: the clocks differ by {_format_skew(skew)}: run an NTP client on both machines", err=True)
+        cluster_dir = self._cluster_dir_for(introduction)
+        for directory in (cluster_dir / introduction.member, cluster_dir / "client"):
+            if directory.exists() and not _is_replaceable(directory):
+                raise Refused(
+                    f"{directory} exists: this machine was set up before; 'hasys leave' takes it out of its cluster,"
+                    " or remove the folder if nothing needs it"
+                )
+        ports_in_use = [
+            endpoint(a, port) for a in introduction.addresses for port in introduction.ports if is_port_in_use(a, port)
+        ]
+        if ports_in_use:
+            raise Refused(
+                f"{', '.join(ports_in_use)} in use by another program: stop it (ss -ltnp), then type the line again"
+            )
+
+    def _cluster_dir_for(self, introduction: JoinOffer) -> Path:
+        return self._cluster_dir or node_paths.CLUSTERS_DIR / introduction.cluster
+
+    def _save_files(self, introduction: JoinOffer, files: dict[str, str]) -> None:
+        """Store the received files durably, or store nothing."""
+        cluster_dir = self._cluster_dir_for(introduction)
+        cluster_dir.mkdir(mode=0o755, exist_ok=True)
+        for leftover in cluster_dir.glob(f"{_STAGING_PREFIX}*"):
+            shutil.rmtree(leftover, ignore_errors=True)
+        staging_dir = Path(tempfile.mkdtemp(prefix=_STAGING_PREFIX, dir=cluster_dir))
+        try:
+            self._write_staging(staging_dir, introduction, files)
+            for name in ("client", introduction.member):  # The member directory comes last and marks completion.
+                shutil.rmtree(cluster_dir / name, ignore_errors=True)
+                (staging_dir / name).rename(cluster_dir / name)
+            sync_directory(cluster_dir)
+            sync_directory(cluster_dir.parent)
+        except OSError as e:
+            raise Refused(
+                f"{e.filename or cluster_dir}: {e.strerror}: nothing was kept, the token stays good"
+            ) from None
+        finally:
+            shutil.rmtree(staging_dir, ignore_errors=True)
+            with suppress(OSError):  # Only if it is empty.
+                cluster_dir.rmdir()
+        self._member_dir = cluster_dir / introduction.member
+
+    def _write_staging(self, staging_dir: Path, introduction: JoinOffer, files: dict[str, str]) -> None:
+        for name in (introduction.member, "client"):
+            (staging_dir / name).mkdir(mode=0o755)
+            JoinMarker(self._token_id, self._client_id, confirmed=False).write(staging_dir / name)
+        for name, text in files.items():
+            write_new(staging_dir / name, text, 0o600 if name.endswith((".key", ".secret")) else PUBLIC_MODE)
+        config = load(staging_dir / introduction.member)
+        if "client/client.yaml" not in files:
+            write_new(staging_dir / "client" / "client.yaml", _render_read_only_settings(config), PUBLIC_MODE)
+        for name in (introduction.member, "client"):
+            sync_directory(staging_dir / name)
+
+    def _discard_files(self) -> None:
+        """Remove the unconfirmed local files, because another machine has received the member directory."""
+        if self._member_dir is not None:
+            cluster_dir = self._member_dir.parent
+            for directory in (self._member_dir, cluster_dir / "client"):
+                if _is_replaceable(directory):
+                    shutil.rmtree(directory, ignore_errors=True)
+            with suppress(OSError):
+                cluster_dir.rmdir()
+
+
+def _render_read_only_settings(config: NodeConfig) -> str:
+    """Return a client.yaml that uses the member's node certificate, which allows reading but no changes."""
+    member_dir = f"../{config.name}"
+    settings = {
+        "cluster": config.cluster,
+        "servers": api_endpoints(config.members),
+        "tls": {"ca": f"{member_dir}/ca.crt", "certificate": f"{member_dir}/node.crt", "key": f"{member_dir}/node.key"},
+    }
+    return f"# To look at the cluster with the certificate of {config.name}.\n" + yaml.safe_dump(
+        settings, sort_keys=False
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class JoinMarker:
+    """Records which join attempt created a directory, and whether the join server has confirmed the transfer."""
+
+    token_id: str
+    """A hash that identifies the token without revealing it."""
+    client_id: str
+    confirmed: bool
+    """The join server knows that the directory is here, and has removed its own copy."""
+
+    def write(self, directory: Path) -> None:
+        """Write the marker into ``directory`` durably. Raises ``OSError``."""
+        replace_file(
+            directory / MARKER_FILE,
+            f"{self.token_id} {self.client_id} {'known' if self.confirmed else 'unknown'}\n".encode(),
+        )
+
+    @classmethod
+    def read(cls, directory: Path) -> JoinMarker | None:
+        """Return the marker in ``directory``, or None if no join attempt created the directory."""
+        try:
+            token_id, client_id, state = (directory / MARKER_FILE).read_text("ascii").split()
+        except (OSError, ValueError):
+            return None
+        return cls(token_id, client_id, state == "known")
+
+
+def _is_replaceable(directory: Path) -> bool:
+    """Return whether the directory is left over from an unfinished attempt, so that no process has ever used it."""
+    marker = JoinMarker.read(directory)
+    return marker is not None and not marker.confirmed
+
+
+def _format_skew(seconds: float) -> str:
+    seconds = abs(seconds)
+    for size, unit in ((86_400, "days"), (3600, "hours"), (60, "minutes")):
+        if seconds >= 2 * size:
+            return f"{seconds / size:.0f} {unit}"
+    return f"{seconds:.0f} seconds"
+
+
+def _format_utc(unix_time: float) -> str:
+    return datetime.datetime.fromtimestamp(unix_time, datetime.UTC).strftime("%Y-%m-%d %H:%M UTC")

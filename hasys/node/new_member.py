@@ -1,0 +1,84 @@
+"""Create the directory of a member that is added to a running cluster."""
+
+from __future__ import annotations
+
+import dataclasses
+import shutil
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+
+from hasys.api.client import load_context
+from hasys.cli.context import context_path, current_cluster_dir
+from hasys.cli.join_tokens import print_tokens
+from hasys.cli.language import echo
+from hasys.config import Member
+from hasys.config.members import member_from
+from hasys.config.reading import load
+from hasys.lease.wire import parse_secret
+from hasys.model.errors import ConfigRefused
+from hasys.node.cluster_plan import ClusterPlan
+from hasys.node.etcd_settings import ETCD_PROFILE, access_from_config
+from hasys.node.join_server_launcher import invite_members
+from hasys.node.machine_identity import load_local_members
+from hasys.node.member_directories import start_command, write_member_dir
+from hasys.node.pki import CertificateAuthority
+from hasys.v1 import api_pb2 as api
+
+
+@dataclass(frozen=True, slots=True)
+class NewMember:
+    """A member to be added, and the paths that ``add`` and ``replace`` need to create its directory."""
+
+    member: Member
+    ca_dir: Path
+    out: Path
+    secret_file: Path
+    uses_token: bool
+    """True if the member fetches its directory with ``hasys join``; False if an administrator copies it."""
+
+    def print_instructions(self) -> None:
+        """Print how the directory gets to the member's machine, and issue a join token if the member uses one."""
+        name = self.member.name
+        if self.uses_token:
+            print_tokens(invite_members(self.out, [name]))
+        else:
+            echo(f"copy {self.out / name}/ to {name} and start it there: {start_command(self.member)}")
+
+
+def _create_member_dir(new: NewMember, membership: api.ListMembersResponse) -> Path:
+    """Write the new member's directory atomically and return its path. Raises ``ConfigRefused``."""
+    authority = CertificateAuthority.load(new.ca_dir)
+    if authority.organization != f"hasys:{membership.cluster_id}":
+        raise ConfigRefused(f"{new.ca_dir} is the authority of another cluster")
+    target = new.out / new.member.name
+    if target.exists():
+        raise ConfigRefused(f"{target} exists: nothing is overwritten, choose another --out")
+    try:
+        secret = parse_secret(new.secret_file.read_bytes())
+    except OSError as e:
+        raise ConfigRefused(f"{new.secret_file}: {e.strerror}: give a voter's file with --lease-secret") from None
+    others = [member_from(view.name, view) for view in membership.members if view.name != new.member.name]
+    config_files = sorted(current_cluster_dir().glob("*/node.yaml"))
+    local_config = next(iter(load_local_members(config_files)), None)
+    plan = ClusterPlan(_cluster_name(), membership.cluster_id, (*others, new.member), "default")
+    if local_config is not None:
+        plan = dataclasses.replace(
+            plan, profile=local_config.profile, policy=local_config.policy, arbiter=str(local_config.arbiter or "")
+        )
+    etcd = next((config.etcd for config in map(load, config_files) if config.etcd is not None), None)
+    if etcd is not None:
+        plan = dataclasses.replace(plan, profile=ETCD_PROFILE, etcd=access_from_config(etcd))
+    new.out.mkdir(parents=True, exist_ok=True)
+    staging_dir = Path(tempfile.mkdtemp(prefix=".member-", dir=new.out))
+    try:
+        write_member_dir(staging_dir / new.member.name, new.member, authority, plan, secret)
+        (staging_dir / new.member.name).rename(target)
+    finally:
+        shutil.rmtree(staging_dir, ignore_errors=True)
+    return target
+
+
+def _cluster_name() -> str:
+
+    return load_context(context_path()).cluster

@@ -1,0 +1,90 @@
+"""The systemd services of the web manager and the notifier."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+from hasys.cli.language import echo, warn
+from hasys.model.errors import Refused
+from hasys.node import systemd, unit_files
+from hasys.node.installer import UNIT_DIR
+
+
+@dataclass(frozen=True, slots=True)
+class SandboxedService:
+    """A systemd service that runs as a user of its own and can write only to /var/lib/NAME."""
+
+    name: str
+    description: str
+
+    @property
+    def unit(self) -> str:
+        return f"{self.name}.service"
+
+    def render_unit(self, arguments: list[str], certificate: tuple[Path, Path] | None = None) -> str:
+        """Return the unit that runs hasys with these arguments."""
+        command = [sys.executable, "-P", "-m", "hasys", *arguments]
+        credentials, tls_options = "", ""
+        if certificate is not None:  # The service user cannot read root's files, so systemd passes them in.
+            credentials = f"LoadCredential=page.crt:{certificate[0]}\nLoadCredential=page.key:{certificate[1]}\n"
+            tls_options = " --certificate %d/page.crt --key %d/page.key"
+        text = f"""\
+[Unit]
+Description=hasys {self.description}
+Wants=network-online.target
+After=network-online.target
+StartLimitIntervalSec=0
+
+[Service]
+Type=notify
+SyslogIdentifier={self.name}
+ExecStart={shlex.join(command).replace("%", "%%")}{tls_options}
+{credentials}Restart=always
+RestartSec=1s
+DynamicUser=yes
+StateDirectory={self.name}
+StateDirectoryMode=0700
+AmbientCapabilities=CAP_NET_BIND_SERVICE
+CapabilityBoundingSet=CAP_NET_BIND_SERVICE
+NoNewPrivileges=yes
+ProtectSystem=strict
+ProtectHome=read-only
+PrivateTmp=yes
+PrivateDevices=yes
+ProtectKernelTunables=yes
+ProtectKernelModules=yes
+ProtectControlGroups=yes
+RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK
+MemoryMax=1G
+
+[Install]
+WantedBy=multi-user.target
+"""
+        return unit_files.with_header(self.unit, text)
+
+    def start(self, text: str) -> None:
+        """Write the unit, enable it and start it."""
+        if not os.access(UNIT_DIR, os.W_OK):
+            raise Refused(f"{UNIT_DIR}: cannot be written: type the same as root")
+        unit_files.write_units({self.unit: text}, UNIT_DIR, Path("/etc/hasys"), warn)
+        systemd.enable_and_start(self.unit)
+        echo(f"{self.unit} runs; its log: journalctl -u {self.unit}")
+
+    def remove(self) -> None:
+        """Stop the service and remove its unit."""
+        file = UNIT_DIR / self.unit
+        if not file.exists():
+            echo(f"no {self.unit} in {UNIT_DIR}")
+            return
+        if not os.access(UNIT_DIR, os.W_OK):
+            raise Refused(f"{UNIT_DIR}: cannot be written: type the same as root")
+        if systemd.is_running():
+            systemd.stop_and_disable(self.unit, [self.unit], systemd.TIMEOUT_SECONDS)
+        file.unlink()
+        if systemd.is_running():
+            systemd.reload()
+        echo(f"{self.unit} is stopped and removed; its data stay in /var/lib/{self.name}")
