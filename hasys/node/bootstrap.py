@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from hasys.cli.join_tokens import print_tokens
-from hasys.cli.language import echo
+from hasys.api.join.token import JoinToken
 from hasys.config import Member, endpoint
 from hasys.model.errors import HasysError, Refused
 from hasys.node import systemd
@@ -15,6 +14,7 @@ from hasys.node.installer import install_service
 from hasys.node.join_server_launcher import invite_members
 from hasys.node.machine_identity import filter_local_addresses
 from hasys.node.member_directories import start_command
+from hasys.workflows.progress import ProgressCallback
 
 
 def find_local_member(plan: ClusterPlan) -> Member | None:
@@ -44,16 +44,22 @@ def check_ports_free(local_member: Member, join_port: int) -> None:
         raise Refused(f"{endpoint(address, join_port)} is in use: choose another --door-port")
 
 
-def start_and_invite(plan: ClusterPlan, out: Path, local_member: Member, join_port: int | None) -> None:
-    """Start the service on this machine, and invite the other members."""
+def start_and_invite(
+    plan: ClusterPlan,
+    out: Path,
+    local_member: Member,
+    join_port: int | None,
+    on_progress: ProgressCallback,
+    on_warning: ProgressCallback,
+) -> list[tuple[str, JoinToken]]:
+    """Start the service on this machine, and return a join token for each of the other members."""
     others = [m.name for m in plan.members if m is not local_member]
     try:
         if systemd.is_running():
-            install_service(out / local_member.name, start=True, brief=True)
+            install_service(out / local_member.name, start=True, on_progress=on_progress, on_warning=on_warning)
         else:
-            echo(f"this machine is {local_member.name}; start it: {start_command(local_member, out)}")
-        if others:
-            print_tokens(invite_members(out, others, join_port))
+            on_progress(f"this machine is {local_member.name}; start it: {start_command(local_member, out)}")
+        return invite_members(out, others, join_port) if others else []
     except HasysError as e:
         remaining_steps = f"hasys install --config {out / local_member.name} --start; hasys invite {' '.join(others)}"
         raise Refused(f"{e}. The cluster is written to {out}; go on with: {remaining_steps}") from None

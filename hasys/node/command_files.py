@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import os
 import stat
+import time
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
 
-from hasys.cli.session import ClusterClient
 from hasys.model.encodings import decode
 from hasys.model.errors import HasysError, Refused, Unknown
 from hasys.model.log_format import one_line
@@ -22,6 +22,11 @@ from hasys.util.files import replace_file
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import describe_operation, run_operation
+from hasys.workflows.progress import ProgressCallback
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
 
 POLL_SECONDS = 1.0
 """Interval between two scans of the directory."""
@@ -29,7 +34,7 @@ MAX_FILE_BYTES = 4096
 """Only this many bytes of a command file are read."""
 OPERATION_TIMEOUT_SECONDS = 90.0
 """Time to wait for one operation to finish."""
-ClientTask: TypeAlias = Callable[[ClusterClient], Coroutine[Any, Any, None]]
+ClientTask: TypeAlias = Callable[["Client"], Coroutine[Any, Any, None]]
 _OperationType = pb.OperationSpec.Type
 
 
@@ -55,6 +60,24 @@ COMMANDS = {
     "HA_STRONG_FAILOVER_ONLINE.DAT": FileCommand(_OperationType.Failover, True, force=True),
 }
 """The command for each file name: a switchover, the resolution of a partition, or an unconditional failover."""
+
+
+def watch_directory(
+    directory: Path, node: str, run_task: Callable[[ClientTask], None], on_result: ProgressCallback, *, once: bool
+) -> None:
+    """Execute the command files that appear in ``directory``. With ``once``, return after the first scan.
+
+    ``run_task`` runs a task with a new client.
+    """
+    check_directory(directory)
+    while True:
+        for name, groups in consume_command_files(directory):
+            results = execute_command(name, groups, node, run_task)
+            write_result(directory, name, results)
+            on_result(f"{name}: {'; '.join(results)}")
+        if once:
+            return
+        time.sleep(POLL_SECONDS)
 
 
 def check_directory(directory: Path) -> None:
@@ -105,7 +128,7 @@ def execute_command(name: str, groups: Sequence[str], node: str, run_task: Calla
     """
     lines: list[str] = []
 
-    async def run_operations(cluster: ClusterClient) -> None:
+    async def run_operations(cluster: Client) -> None:
         status = await cluster.status()
         specs = build_operations(name, groups, node, status)
         if not specs:

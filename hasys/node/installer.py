@@ -6,13 +6,10 @@ import os
 import shlex
 import shutil
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
-import click
-
-from hasys.cli.context import context_path
-from hasys.cli.language import echo, warn
 from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.model.errors import Refused
@@ -21,6 +18,7 @@ from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import find_blocking_problems
 from hasys.node.process_entry import hasys_command
 from hasys.node.roles import member_roles
+from hasys.workflows.progress import ProgressCallback
 
 UNIT_DIR = Path("/etc/systemd/system")
 HAND_OVER_TIMEOUT_SECONDS = 3700.0
@@ -35,39 +33,54 @@ _ROLE_DESCRIPTIONS = {
 }
 
 
+@dataclass(frozen=True, slots=True)
+class CommandFiles:
+    """A directory to watch for command files, and the client settings with which they are executed."""
+
+    directory: Path
+    settings: Path
+
+
 def install_service(
-    path: Path, *, start: bool, command_dir: Path | None = None, unit_dir: Path | None = None, brief: bool = False
+    path: Path,
+    *,
+    start: bool,
+    command_files: CommandFiles | None = None,
+    unit_dir: Path | None = None,
+    on_progress: ProgressCallback,
+    on_warning: ProgressCallback,
+    on_written: Callable[[Path], None] = lambda _: None,
 ) -> None:
     """Write the units for the node.yaml at ``path``. With ``start``, the node is running when this function returns.
 
-    ``command_dir`` adds a unit that watches that directory for command files. ``brief`` suppresses the line that is
-    printed for each unit. Raises ``Refused`` with advice on how to fix the problem.
+    ``command_files`` adds a unit that watches a directory for command files. ``on_written`` receives the path of each
+    unit. Raises ``Refused`` with advice on how to fix the problem.
     """
     unit_dir = unit_dir or UNIT_DIR
     config = load(path)
-    units = render_units(config, _render_command_files_unit(config, command_dir) if command_dir else "")
+    units = render_units(config, render_command_files_unit(config, command_files) if command_files else "")
     if start and not systemd.is_running():
         raise Refused("systemd does not run on this machine: start the node in the foreground, 'hasys node run'")
     if not os.access(unit_dir, os.W_OK):
         raise Refused(f"{unit_dir}: cannot be written: run 'hasys install --config {path} --start' as root")
-    if command_dir:
-        command_dir.mkdir(mode=0o750, parents=True, exist_ok=True)
-    unit_files.write_units(units, unit_dir, config.path.parent, warn)
-    for name in () if brief else units:
-        click.echo(f"{unit_dir / name} written")
+    if command_files:
+        command_files.directory.mkdir(mode=0o750, parents=True, exist_ok=True)
+    unit_files.write_units(units, unit_dir, config.path.parent, on_warning)
+    for name in units:
+        on_written(unit_dir / name)
     if start:
         firewall_finding = check_firewall(config.me)
         if firewall_finding is not None and firewall_finding.fix:
-            echo(f"look: {firewall_finding.detail}: {firewall_finding.fix}", err=True)
+            on_warning(f"look: {firewall_finding.detail}: {firewall_finding.fix}")
         for line in find_blocking_problems() if config.me.runs_groups else ():
-            echo(f"look: no group can run here: {line}", err=True)
+            on_warning(f"look: no group can run here: {line}")
         systemd.enable_and_start(node_unit_name(config))
-        echo(f"{node_unit_name(config)} runs; its log: journalctl -u 'hasys-{config.instance}*'")
+        on_progress(f"{node_unit_name(config)} runs; its log: journalctl -u 'hasys-{config.instance}*'")
     else:
-        echo(f"now: systemctl daemon-reload && systemctl enable --now {node_unit_name(config)}")
+        on_progress(f"now: systemctl daemon-reload && systemctl enable --now {node_unit_name(config)}")
 
 
-def remove_service(config: NodeConfig, unit_dir: Path | None = None) -> None:
+def remove_service(config: NodeConfig, on_progress: ProgressCallback, unit_dir: Path | None = None) -> None:
     """Stop the node, which hands over its groups, and remove its units. Do nothing if there are no units.
 
     Raises ``Refused`` or ``TimedOut``, in which case the units remain.
@@ -76,7 +89,7 @@ def remove_service(config: NodeConfig, unit_dir: Path | None = None) -> None:
     role_units = [unit for unit in _role_unit_names(config) if (unit_dir / unit).exists()]
     installed = [unit for unit in (node_unit_name(config), *role_units) if (unit_dir / unit).exists()]
     if not installed:
-        echo(f"no units of {config.name} in {unit_dir}")
+        on_progress(f"no units of {config.name} in {unit_dir}")
         return
     if not os.access(unit_dir, os.W_OK):
         raise Refused(f"{unit_dir}: cannot be written: type the same as root")
@@ -92,7 +105,7 @@ def remove_service(config: NodeConfig, unit_dir: Path | None = None) -> None:
     if systemd.is_running():
         systemd.reload()
         runtime_cleanup.clean_up(config)
-    echo(f"{node_unit_name(config)} is stopped and removed")
+    on_progress(f"{node_unit_name(config)} is stopped and removed")
 
 
 def remove_drop_ins(config: NodeConfig) -> None:
@@ -219,10 +232,11 @@ def _watchdog_seconds(config: NodeConfig, role: str) -> float:
     return {"agent": agent_timeout, "guard": 10.0, "store": 30.0, "telemetry": 30.0, "health": 10.0}[role]
 
 
-def _render_command_files_unit(config: NodeConfig, directory: Path) -> str:
+def render_command_files_unit(config: NodeConfig, command_files: CommandFiles) -> str:
+    """Return the content of the unit that watches a directory for command files. Raises ``Refused``."""
     if not config.me.runs_groups:
         raise Refused(f"--command-files: {config.name} is a witness, there is nothing to move on it")
-    settings_path = context_path().resolve()
+    directory, settings_path = command_files.directory, command_files.settings.resolve()
     if not settings_path.is_file():
         raise Refused(f"--command-files: {settings_path}: no client settings there: name them with --context FILE")
     command = [sys.executable, "-P", "-m", "hasys", "--context", str(settings_path), "command-files"]

@@ -17,7 +17,6 @@ import yaml
 
 from hasys.api.join.client import JoinHandler, JoinOffer, TokenUsed, fetch_files
 from hasys.api.join.token import JoinToken
-from hasys.cli.language import echo
 from hasys.config import NodeConfig, endpoint
 from hasys.config.reading import load
 from hasys.model.errors import Refused
@@ -26,6 +25,7 @@ from hasys.node.cluster_plan import api_endpoints
 from hasys.node.doctor.host_checks import is_port_in_use
 from hasys.node.machine_identity import filter_local_addresses
 from hasys.util.files import PUBLIC_MODE, exclusive_lock, replace_file, sync_directory, write_new
+from hasys.workflows.progress import ProgressCallback
 
 MAX_CLOCK_SKEW_SECONDS, WARN_CLOCK_SKEW_SECONDS = 3600.0, 30.0
 """The clock difference to the inviting machine above which joining is refused, and above which it warns."""
@@ -37,8 +37,8 @@ _STAGING_PREFIX = ".join-"
 class JoinAttempt:
     """Fetches and stores the member directory for one join token. An interrupted attempt can be resumed."""
 
-    def __init__(self, token: JoinToken, cluster_dir: Path | None) -> None:
-        self._token, self._cluster_dir = token, cluster_dir
+    def __init__(self, token: JoinToken, cluster_dir: Path | None, on_warning: ProgressCallback) -> None:
+        self._token, self._cluster_dir, self._on_warning = token, cluster_dir, on_warning
         self._token_id = hashlib.sha256(f"hasys join {token.secret}".encode()).hexdigest()[:16]
         self._client_id = secrets.token_hex(16)
         self._member_dir: Path | None = None
@@ -89,7 +89,7 @@ class JoinAttempt:
                 f" {_format_utc(introduction.time)}: set the wrong one (timedatectl), certificates depend on it"
             )
         if abs(skew) > WARN_CLOCK_SKEW_SECONDS:
-            echo(f"look: the clocks differ by {_format_skew(skew)}: run an NTP client on both machines", err=True)
+            self._on_warning(f"look: the clocks differ by {_format_skew(skew)}: run an NTP client on both machines")
         cluster_dir = self._cluster_dir_for(introduction)
         for directory in (cluster_dir / introduction.member, cluster_dir / "client"):
             if directory.exists() and not _is_replaceable(directory):

@@ -8,10 +8,6 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-from hasys.api.client import load_context
-from hasys.cli.context import context_path, current_cluster_dir
-from hasys.cli.join_tokens import print_tokens
-from hasys.cli.language import echo
 from hasys.config import Member
 from hasys.config.members import member_from
 from hasys.config.reading import load
@@ -19,9 +15,8 @@ from hasys.lease.wire import parse_secret
 from hasys.model.errors import ConfigRefused
 from hasys.node.cluster_plan import ClusterPlan
 from hasys.node.etcd_settings import ETCD_PROFILE, access_from_config
-from hasys.node.join_server_launcher import invite_members
 from hasys.node.machine_identity import load_local_members
-from hasys.node.member_directories import start_command, write_member_dir
+from hasys.node.member_directories import write_member_dir
 from hasys.node.pki import CertificateAuthority
 from hasys.v1 import api_pb2 as api
 
@@ -37,17 +32,14 @@ class NewMember:
     uses_token: bool
     """True if the member fetches its directory with ``hasys join``; False if an administrator copies it."""
 
-    def print_instructions(self) -> None:
-        """Print how the directory gets to the member's machine, and issue a join token if the member uses one."""
-        name = self.member.name
-        if self.uses_token:
-            print_tokens(invite_members(self.out, [name]))
-        else:
-            echo(f"copy {self.out / name}/ to {name} and start it there: {start_command(self.member)}")
 
+def create_member_dir(
+    new: NewMember, membership: api.ListMembersResponse, cluster_dir: Path, cluster_name: str
+) -> Path:
+    """Write the new member's directory atomically and return its path.
 
-def _create_member_dir(new: NewMember, membership: api.ListMembersResponse) -> Path:
-    """Write the new member's directory atomically and return its path. Raises ``ConfigRefused``."""
+    The settings of the cluster are taken from the members in ``cluster_dir``. Raises ``ConfigRefused``.
+    """
     authority = CertificateAuthority.load(new.ca_dir)
     if authority.organization != f"hasys:{membership.cluster_id}":
         raise ConfigRefused(f"{new.ca_dir} is the authority of another cluster")
@@ -59,9 +51,9 @@ def _create_member_dir(new: NewMember, membership: api.ListMembersResponse) -> P
     except OSError as e:
         raise ConfigRefused(f"{new.secret_file}: {e.strerror}: give a voter's file with --lease-secret") from None
     others = [member_from(view.name, view) for view in membership.members if view.name != new.member.name]
-    config_files = sorted(current_cluster_dir().glob("*/node.yaml"))
+    config_files = sorted(cluster_dir.glob("*/node.yaml"))
     local_config = next(iter(load_local_members(config_files)), None)
-    plan = ClusterPlan(_cluster_name(), membership.cluster_id, (*others, new.member), "default")
+    plan = ClusterPlan(cluster_name, membership.cluster_id, (*others, new.member), "default")
     if local_config is not None:
         plan = dataclasses.replace(
             plan, profile=local_config.profile, policy=local_config.policy, arbiter=str(local_config.arbiter or "")
@@ -77,8 +69,3 @@ def _create_member_dir(new: NewMember, membership: api.ListMembersResponse) -> P
     finally:
         shutil.rmtree(staging_dir, ignore_errors=True)
     return target
-
-
-def _cluster_name() -> str:
-
-    return load_context(context_path()).cluster

@@ -8,10 +8,10 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-from hasys.cli.language import echo, warn
 from hasys.model.errors import Refused
 from hasys.node import systemd, unit_files
 from hasys.node.installer import UNIT_DIR
+from hasys.workflows.progress import ProgressCallback
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,19 +66,19 @@ WantedBy=multi-user.target
 """
         return unit_files.with_header(self.unit, text)
 
-    def start(self, text: str) -> None:
+    def start(self, text: str, on_progress: ProgressCallback, on_warning: ProgressCallback) -> None:
         """Write the unit, enable it and start it."""
         if not os.access(UNIT_DIR, os.W_OK):
             raise Refused(f"{UNIT_DIR}: cannot be written: type the same as root")
-        unit_files.write_units({self.unit: text}, UNIT_DIR, Path("/etc/hasys"), warn)
+        unit_files.write_units({self.unit: text}, UNIT_DIR, Path("/etc/hasys"), on_warning)
         systemd.enable_and_start(self.unit)
-        echo(f"{self.unit} runs; its log: journalctl -u {self.unit}")
+        on_progress(f"{self.unit} runs; its log: journalctl -u {self.unit}")
 
-    def remove(self) -> None:
+    def remove(self, on_progress: ProgressCallback) -> None:
         """Stop the service and remove its unit."""
         file = UNIT_DIR / self.unit
         if not file.exists():
-            echo(f"no {self.unit} in {UNIT_DIR}")
+            on_progress(f"no {self.unit} in {UNIT_DIR}")
             return
         if not os.access(UNIT_DIR, os.W_OK):
             raise Refused(f"{UNIT_DIR}: cannot be written: type the same as root")
@@ -87,4 +87,4 @@ WantedBy=multi-user.target
         file.unlink()
         if systemd.is_running():
             systemd.reload()
-        echo(f"{self.unit} is stopped and removed; its data stay in /var/lib/{self.name}")
+        on_progress(f"{self.unit} is stopped and removed; its data stay in /var/lib/{self.name}")

@@ -9,15 +9,18 @@ import re
 import tarfile
 import time
 from collections.abc import Awaitable, Callable, Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from hasys import __version__
 from hasys.api.schema.json_output import event_json, inventory_json, status_json
 from hasys.api.schema.kinds import kind_of
 from hasys.api.schema.render import dump_yaml, message_to_json, to_json
-from hasys.cli.session import ClusterClient
 from hasys.model.errors import HasysError
 from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
 
 LOG_LINES = 20_000
 """The number of lines that are collected from each node's log."""
@@ -36,7 +39,7 @@ _URL_CREDENTIALS = re.compile(r"(?<=://)[^\s/@:]*:[^\s/@]+(?=@)")
 ArchiveFiles = dict[str, str | bytes]
 
 
-async def collect_files(cluster: ClusterClient) -> tuple[ArchiveFiles, list[str]]:
+async def collect_files(cluster: Client) -> tuple[ArchiveFiles, list[str]]:
     """Return the files of the archive by name, and a line for each part that could not be fetched.
 
     A missing part is not an error, because the cluster may be unhealthy.
@@ -80,11 +83,11 @@ async def collect_files(cluster: ClusterClient) -> tuple[ArchiveFiles, list[str]
     return files, failures
 
 
-async def _fetch_inventory(cluster: ClusterClient, node: str) -> str:
+async def _fetch_inventory(cluster: Client, node: str) -> str:
     return _dump_redacted(inventory_json(await cluster.inventory(node)))
 
 
-async def _fetch_log(cluster: ClusterClient, node: str) -> str:
+async def _fetch_log(cluster: Client, node: str) -> str:
     data = b"".join([response.text async for response in cluster.logs(node, lines=LOG_LINES)])
     return _redact_text(data.decode("utf-8", "replace"))
 

@@ -19,10 +19,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-import click
-
 import hasys
-from hasys.cli.language import warn
 from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.guard.restart_watchdog import BACK, READY
@@ -37,6 +34,7 @@ from hasys.node.roles import member_roles
 from hasys.util.files import exclusive_lock
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
+from hasys.workflows.progress import ProgressCallback, ignore_progress
 
 TURN_SECONDS = 15.0
 """The length of the time slot in which one member may begin a restart. The next member's turn follows."""
@@ -72,6 +70,32 @@ class InstalledMember:
     """The content of the member's unit for command files, or "" if it has none."""
 
 
+def renew_member(
+    member: InstalledMember,
+    unit_dir: Path,
+    on_progress: ProgressCallback,
+    on_warning: ProgressCallback,
+    *,
+    needed: bool,
+    dry_run: bool,
+) -> Sequence[str]:
+    """Renew a member, and return the roles that were restarted or, with ``dry_run``, would be.
+
+    With ``needed``, only the processes that are older than the installed files are restarted.
+    """
+    busy_message = f"another 'hasys renew' replaces {member.config.name} now, as after an installation: wait for it"
+    with exclusive_lock(member.config.path, busy_message):  # Two guard restarts in a row would cost the lease.
+        roles: Sequence[str] = _outdated_roles(member.config) if needed else member_roles(member.config)
+        if dry_run:
+            for role in roles:
+                on_progress(f"{member.config.name}: {role} would be replaced")
+        elif not roles:
+            on_progress(f"{member.config.name} runs the installed version")
+        else:
+            roles = _restart_member(member, unit_dir, roles, on_progress, on_warning)
+    return roles
+
+
 def _outdated_roles(config: NodeConfig) -> Sequence[str]:
     """Return the running roles whose process is older than the installed files.
 
@@ -88,7 +112,7 @@ def _outdated_roles(config: NodeConfig) -> Sequence[str]:
     ]
 
 
-def find_installed_members(unit_dir: Path) -> list[InstalledMember]:
+def find_installed_members(unit_dir: Path, on_skipped: ProgressCallback = ignore_progress) -> list[InstalledMember]:
     """Return every member whose units, as written by ``hasys install``, run the current Python interpreter."""
     members: dict[Path, InstalledMember] = {}
     for unit in sorted(unit_dir.glob("hasys-*.service")):
@@ -99,7 +123,7 @@ def find_installed_members(unit_dir: Path) -> list[InstalledMember]:
                 try:
                     members[path] = InstalledMember(load(path))
                 except ConfigRefused as error:
-                    click.echo(f"left as it is: {unit.name}: {error}", err=True)
+                    on_skipped(f"left as it is: {unit.name}: {error}")
     return [
         replace(member, command_files_unit=_read_command_files_unit(member.config, unit_dir))
         for member in members.values()
@@ -131,14 +155,14 @@ def configs_without_service(unit_dir: Path) -> list[Path]:
     return paths
 
 
-def remove_all_services(unit_dir: Path) -> None:
+def remove_all_services(unit_dir: Path, members: Sequence[InstalledMember], on_progress: ProgressCallback) -> None:
     """Stop every node that runs this installation and remove its units, before the program is uninstalled.
 
-    Each node hands over its groups first. Raises ``Refused`` or ``TimedOut``, in which case the remaining nodes keep
-    running.
+    ``members`` is the result of :func:`find_installed_members`. Each node hands over its groups first. Raises
+    ``Refused`` or ``TimedOut``, in which case the remaining nodes keep running.
     """
-    for member in find_installed_members(unit_dir):
-        remove_service(member.config, unit_dir)
+    for member in members:
+        remove_service(member.config, on_progress, unit_dir)
     for unit in sorted(unit_dir.glob("hasys-*.service"), key=lambda path: len(path.name)):  # The main unit comes first.
         if f"={sys.executable} " in unit.read_text("utf-8"):  # Its node.yaml is gone.
             if systemd.is_running():
@@ -156,21 +180,27 @@ def _read_command_files_unit(config: NodeConfig, unit_dir: Path) -> str:
     return unit.read_text("utf-8") if unit.exists() else ""
 
 
-def _renew_member(member: InstalledMember, unit_dir: Path, roles: Sequence[str]) -> Sequence[str]:
+def _restart_member(
+    member: InstalledMember,
+    unit_dir: Path,
+    roles: Sequence[str],
+    on_progress: ProgressCallback,
+    on_warning: ProgressCallback,
+) -> Sequence[str]:
     """Rewrite a member's units and restart its roles. Return the restarted roles: none if the node is not running."""
     config, unit_texts = member.config, render_units(member.config, member.command_files_unit)
-    unit_files.write_units(unit_texts, unit_dir, config.path.parent, warn)
+    unit_files.write_units(unit_texts, unit_dir, config.path.parent, on_warning)
     if systemd.is_running():
         systemd.reload()
     if not systemd.is_active(node_unit_name(config)):
-        click.echo(f"{config.name} does not run: it starts with the installed version")
+        on_progress(f"{config.name} does not run: it starts with the installed version")
         return []
     _verify_installation()
-    preconditions = RestartPreconditions(config)
+    preconditions = RestartPreconditions(config, on_progress=on_progress)
     for role in roles:
         preconditions.wait(role)
         restart_role(config, role)
-        click.echo(f"{config.name}: {role} replaced")
+        on_progress(f"{config.name}: {role} replaced")
     if member.command_files_unit:
         systemd.restart(f"hasys-{config.instance}-command-files.service")
     return roles
@@ -256,6 +286,7 @@ class RestartPreconditions:
         clock: Callable[[], float] = time.time,
         measure_start: Callable[[], float] = _measure_guard_start,
         fetch_ttl: Callable[[NodeConfig, str], float] = _fetch_lease_ttl,
+        on_progress: ProgressCallback = ignore_progress,
     ) -> None:
         self._config, self._fetch_status, self._sleep, self._clock, self._measure_start = (
             config,
@@ -264,7 +295,7 @@ class RestartPreconditions:
             clock,
             measure_start,
         )
-        self._fetch_ttl = fetch_ttl
+        self._fetch_ttl, self._on_progress = fetch_ttl, on_progress
         self._redundant: frozenset[str] = frozenset()
         """The groups that were redundant at any check so far. They must be redundant again before each step."""
         self._member_names: list[str] = []
@@ -289,7 +320,7 @@ class RestartPreconditions:
                     "type 'hasys renew' when all is well"
                 )
             if obstacle and not first_obstacle:
-                click.echo(f"{self._config.name}: {role} waits: {obstacle}")
+                self._on_progress(f"{self._config.name}: {role} waits: {obstacle}")
             first_obstacle = first_obstacle or obstacle
             self._sleep(_POLL_SECONDS)
 
@@ -368,26 +399,3 @@ def check_level_supported(level: int, config: NodeConfig) -> None:
             f"{config.name}: the cluster {config.cluster} needs level {needed}, that version understands {level}: "
             "it would not open the data here"
         )
-
-
-def renew_all(unit_dir: Path, *, needed: bool, dry_run: bool) -> Iterator[tuple[InstalledMember, Sequence[str]]]:
-    """Renew each member on this machine, and yield it with the roles that were, or would be, restarted."""
-    members = find_installed_members(unit_dir)
-    if not members:
-        click.echo(f"no node here is a service of this installation ({sys.executable}): nothing to replace")
-        for path in configs_of_other_installations(unit_dir):
-            click.echo(f"to change a node to it: hasys install --config {path} --apply && hasys renew")
-        for idle_path in configs_without_service(unit_dir):
-            click.echo(f"to start the node that was set up here before: hasys install --config {idle_path} --start")
-    for member in members:
-        busy_message = f"another 'hasys renew' replaces {member.config.name} now, as after an installation: wait for it"
-        with exclusive_lock(member.config.path, busy_message):  # Two guard restarts in a row would cost the lease.
-            roles: Sequence[str] = _outdated_roles(member.config) if needed else member_roles(member.config)
-            if dry_run:
-                for role in roles:
-                    click.echo(f"{member.config.name}: {role} would be replaced")
-            elif not roles:
-                click.echo(f"{member.config.name} runs the installed version")
-            else:
-                roles = _renew_member(member, unit_dir, roles)
-        yield member, roles

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+import shutil
+from collections.abc import Callable, Iterable
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import wrap
-from hasys.cli.language import echo
-from hasys.model.errors import Conflict, Refused, TimedOut
+from hasys.model.errors import Conflict, HasysError, Refused, TimedOut, Unavailable, Unknown
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
+from hasys.workflows.progress import ProgressCallback, ignore_progress
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -24,6 +26,121 @@ DRAIN_TIMEOUT_SECONDS = 600.0
 RELEASE_TIMEOUT_SECONDS = 60.0
 """Time limit for this node to release everything of the groups that have moved."""
 _POLL_SECONDS = 0.2
+VOTE_POLL_SECONDS = 0.5
+"""Interval between two status checks of a member that is catching up."""
+
+DirectoryFactory = Callable[[api.ListMembersResponse], Path]
+"""Creates the directory with a new member's keys and settings, given the current members, and returns its path."""
+
+
+async def add_member(
+    client: Client,
+    name: str,
+    spec: pb.NodeSpec,
+    create_directory: DirectoryFactory | None = None,
+    on_warning: ProgressCallback = ignore_progress,
+) -> tuple[api.ChangeMemberResponse, bool]:
+    """Add a member, and return the response and whether the member is new.
+
+    No directory is created for an existing member. The directory is removed again if the member was certainly not
+    added.
+    """
+    membership = await client.members()
+    is_new = all(view.name != name for view in membership.members)
+    directory = create_directory(membership) if is_new and create_directory else None
+    try:
+        return await client.add_member(name, spec), is_new
+    except (Refused, Unavailable):  # The member was certainly not added.
+        if directory is not None:
+            shutil.rmtree(directory, ignore_errors=True)
+        raise
+    except HasysError as error:
+        if directory is None:
+            raise
+        raise Unknown(f"{error}; {_unknown_outcome_advice(name, directory)}") from None
+    except BaseException:  # Typically Ctrl-C, which ends the wait but not the change.
+        if directory is not None:
+            on_warning(_unknown_outcome_advice(name, directory))
+        raise
+
+
+def _unknown_outcome_advice(name: str, directory: Path) -> str:
+    """Return advice for the case that it is unknown whether the member was added.
+
+    Its directory must not be deleted automatically, because it holds the only copy of the member's keys.
+    """
+    return (
+        f"{directory} is kept: if 'hasys member list' shows {name}, go on with it;"
+        " if not, remove the folder and repeat the command"
+    )
+
+
+async def replace_member(
+    client: Client,
+    old: str,
+    name: str,
+    spec: pb.NodeSpec,
+    timeout: float,
+    *,
+    create_directory: DirectoryFactory | None = None,
+    on_registered: Callable[[bool], None] = lambda _: None,
+    on_progress: ProgressCallback = ignore_progress,
+    on_warning: ProgressCallback = ignore_progress,
+) -> api.ChangeMemberResponse:
+    """Add the member ``name``, wait until it votes, and remove ``old``. An interrupted call can be repeated.
+
+    ``on_registered`` is called when the new member can be started. Its argument is False if an earlier call had added
+    the member.
+    """
+    added = not any(view.name == name for view in (await client.members()).members)
+    if added:
+        await add_member(client, name, spec, create_directory, on_warning)
+    on_registered(added)
+    try:
+        if spec.role != pb.NodeSpec.Observer and not spec.copies:
+            on_progress(f"waiting until {name} votes ...")
+            await _wait_until_voting(client, name, timeout)
+        response = await client.remove_member(old)
+    except Unavailable as error:
+        if not added:
+            raise
+        hint = "the same command again goes on"
+        raise TimedOut(f"{name} is added, {old} is not removed: {error}; {hint}") from None
+    on_progress(f"{old} is replaced by {name}")
+    return response
+
+
+async def _wait_until_voting(client: Client, name: str, timeout: float) -> None:
+    deadline = asyncio.get_running_loop().time() + timeout
+    while True:
+        states = {view.name: view.state for view in (await client.members()).members}
+        if states.get(name) in ("Follower", "Leader"):
+            return
+        if asyncio.get_running_loop().time() >= deadline:
+            raise TimedOut(f"{name} does not vote yet ({states.get(name, 'no member')}); nothing was removed")
+        await asyncio.sleep(VOTE_POLL_SECONDS)
+
+
+async def evacuate_and_remove(client: Client, name: str, on_progress: ProgressCallback = ignore_progress) -> bool:
+    """Move all groups off a member and end its membership. Return False if it is not a member.
+
+    If either step fails, the node is undrained again.
+    """
+    members = (await client.members()).members
+    if all(view.name != name for view in members):
+        return False  # An earlier attempt already removed the member.
+    groups = await _list_groups(client)
+    check_can_leave(name, members, groups, (await client.status()).cluster.policy)
+    try:
+        await _evacuate(client, name, on_progress)
+        await client.remove_member(name)
+    except HasysError:
+        with suppress(HasysError):
+            await client.create_operation(
+                pb.OperationSpec(type=pb.OperationSpec.Undrain, node=name, reason=DRAIN_REASON)
+            )
+        raise
+    return True
 
 
 def check_can_leave(name: str, members: Iterable[api.MemberView], groups: Iterable[pb.Group], policy: str) -> None:
@@ -43,7 +160,7 @@ def check_can_leave(name: str, members: Iterable[api.MemberView], groups: Iterab
         raise Refused(f"group {stranded[0]} can run on {name} alone: name another node in its spec.nodes, or delete it")
 
 
-async def _evacuate(client: Client, name: str) -> None:
+async def _evacuate(client: Client, name: str, on_progress: ProgressCallback) -> None:
     """Move all groups off the node, wait until it has released them, and remove it from their node lists."""
     spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=name, reason=DRAIN_REASON)
     operation = await run_operation(client, spec, DRAIN_TIMEOUT_SECONDS)
@@ -64,7 +181,7 @@ async def _evacuate(client: Client, name: str) -> None:
             changed.append(wrap(group))
         with suppress(Conflict):  # Changed concurrently; read the groups again.
             await client.apply(changed)
-            echo(f"{', '.join(g.metadata.name for g in listing)}: {name} is taken out of spec.nodes")
+            on_progress(f"{', '.join(g.metadata.name for g in listing)}: {name} is taken out of spec.nodes")
 
 
 async def _list_groups(client: Client) -> list[pb.Group]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 import click
@@ -10,11 +9,7 @@ import click
 from hasys.cli.context import context_option
 from hasys.cli.session import run_with_client
 from hasys.node.command_files import (
-    POLL_SECONDS,
-    check_directory,
-    consume_command_files,
-    execute_command,
-    write_result,
+    watch_directory,
 )
 
 
@@ -33,13 +28,4 @@ def command_files(directory: str, node: str, once: bool) -> None:
     A file may name groups, one per line. An empty file means every group that this node can run. The file is removed
     before it is executed, so it takes effect only once. The result is written to NAME.result in the same directory.
     """
-    path = Path(directory)
-    check_directory(path)
-    while True:
-        for name, groups in consume_command_files(path):
-            results = execute_command(name, groups, node, run_with_client)
-            write_result(path, name, results)
-            click.echo(f"{name}: {'; '.join(results)}")
-        if once:
-            return
-        time.sleep(POLL_SECONDS)
+    watch_directory(Path(directory), node, run_with_client, click.echo, once=once)

@@ -13,8 +13,8 @@ from pathlib import Path
 import click
 
 from hasys.api.join.token import JOIN_PORT
-from hasys.cli.join_tokens import JOIN_PORT_OPTION
-from hasys.cli.language import echo
+from hasys.cli.join_tokens import JOIN_PORT_OPTION, print_tokens
+from hasys.cli.language import echo, warn
 from hasys.config import ALONE_ALLOWED, ARBITER, POLICIES, SAFE
 from hasys.model.timing import PROFILES
 from hasys.node import paths as node_paths
@@ -140,7 +140,8 @@ def init(
     if first_group:
         write_new(out / first_group.filename, first_group.render_manifest(plan), PUBLIC_MODE)
     if local_member:
-        start_and_invite(plan, out, local_member, door_port)
+        if tokens := start_and_invite(plan, out, local_member, door_port, echo, warn):
+            print_tokens(tokens)
     else:
         _print_copy_instructions(plan, out)
     if first_group:

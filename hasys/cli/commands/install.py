@@ -10,14 +10,15 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.context import context_option
-from hasys.cli.language import echo
+from hasys.cli.context import context_option, context_path
+from hasys.cli.language import echo, warn
 from hasys.config.reading import load
 from hasys.node.installer import (
     UNIT_DIR,
-    _render_command_files_unit,
+    CommandFiles,
     install_service,
     remove_service,
+    render_command_files_unit,
     render_units,
 )
 
@@ -39,13 +40,23 @@ def install(path: Path, write: bool, start: bool, remove: bool, directory: Path 
     if remove:
         if write or start or directory:
             raise click.UsageError("--remove stands alone: leave --apply, --start and --command-files out")
-        remove_service(load(path), unit_dir)
+        remove_service(load(path), echo, unit_dir)
         echo(f"left as it is: {load(path).path.parent} (keys and data); 'hasys install --start' uses it again")
         return
+    command_files = CommandFiles(directory, context_path()) if directory else None
     if write or start:
-        install_service(path, start=start, command_dir=directory, unit_dir=unit_dir)
+        install_service(
+            path,
+            start=start,
+            command_files=command_files,
+            unit_dir=unit_dir,
+            on_progress=echo,
+            on_warning=warn,
+            on_written=lambda unit: click.echo(f"{unit} written"),
+        )
         return
     config = load(path)
-    for name, text in render_units(config, _render_command_files_unit(config, directory) if directory else "").items():
+    units = render_units(config, render_command_files_unit(config, command_files) if command_files else "")
+    for name, text in units.items():
         click.echo(f"# {unit_dir / name}\n{text}")
     click.echo("# dry run: nothing was written; add --apply, or --start", err=True)

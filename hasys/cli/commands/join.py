@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from hasys.api.join.token import parse_token
-from hasys.cli.language import echo
+from hasys.cli.language import echo, warn
 from hasys.config import NodeConfig
 from hasys.model.errors import Refused
 from hasys.node import systemd
@@ -33,7 +33,7 @@ def join(token: str | None, home: Path | None) -> None:
     parsed_token = parse_token(token or click.prompt("Token"))
     if home is None and os.geteuid() != 0:
         raise Refused("only root can install the service of a node: type it as root, or with sudo")
-    config = JoinAttempt(parsed_token, home).run()
+    config = JoinAttempt(parsed_token, home, warn).run()
     _start_member(config)
 
 
@@ -45,5 +45,5 @@ def _start_member(config: NodeConfig) -> None:
         verb = "node" if config.me.runs_groups else "witness"
         echo(f"systemd does not run here; start it with: hasys {verb} run --config {config.path}")
         return
-    install_service(config.path, start=True, brief=True)
+    install_service(config.path, start=True, on_progress=echo, on_warning=warn)
     echo(wait_for_cluster(config))

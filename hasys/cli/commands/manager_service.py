@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.language import echo
+from hasys.cli.language import echo, warn
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.node.sandboxed_service import SandboxedService
 
@@ -33,7 +33,7 @@ def install(listen: str, certificate: Path | None, key: Path | None, proxy: str,
     if (certificate is None) != (key is None):
         raise click.UsageError("give --certificate and --key together, or neither")
     if remove:
-        MANAGER_SERVICE.remove()
+        MANAGER_SERVICE.remove(echo)
         return
     options = ["--listen", listen, *(["--proxy", proxy] if proxy else [])]
     arguments = ["manager", "run", "--data", "/var/lib/hasys-manager", *options]
@@ -43,7 +43,7 @@ def install(listen: str, certificate: Path | None, key: Path | None, proxy: str,
         return
     with requires_extra("manager"):
         from hasys.manager.data_directory import DataDirectory, default_data_directory
-    MANAGER_SERVICE.start(text)
+    MANAGER_SERVICE.start(text, echo, warn)
     _print_link(DataDirectory(default_data_directory()), "", "")
 
 

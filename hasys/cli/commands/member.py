@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -12,26 +12,26 @@ import click
 
 from hasys.api.schema.json_output import pick_fields
 from hasys.cli import session
-from hasys.cli.context import context_option, current_cluster_dir
-from hasys.cli.language import echo
+from hasys.cli.context import context_option, context_path, current_cluster_dir
+from hasys.cli.join_tokens import print_tokens
+from hasys.cli.language import echo, warn
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import format_role, output_option, print_json, print_table
-from hasys.cli.session import ClusterClient, timeout_option
+from hasys.cli.session import timeout_option
 from hasys.config import Member, endpoint
 from hasys.config.members import member_from
-from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
+from hasys.model.errors import Refused, Unavailable
 from hasys.node import paths as node_paths
 from hasys.node.cluster_plan import check_label, parse_member
-from hasys.node.join_server_launcher import load_local_member
+from hasys.node.join_server_launcher import invite_members, load_local_member
 from hasys.node.join_status import probe_raft_port
 from hasys.node.machine_identity import load_local_members
-from hasys.node.new_member import NewMember, _create_member_dir
+from hasys.node.member_directories import start_command
+from hasys.node.new_member import NewMember, create_member_dir
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-
-POLL_SECONDS = 0.5
-"""Interval between two status checks of a member that is catching up."""
+from hasys.workflows.members import add_member, replace_member
 
 _ROLES = ("Voter", "Witness", "Observer")
 _CA_OPTION = click.option("--ca", type=click.Path(path_type=Path), metavar="FOLDER",
@@ -119,7 +119,7 @@ def add(name: str, role: str, site: str, address: str, ca: Path | None, out: Pat
     _print_membership(response)
     if not created:
         return
-    new.print_instructions()
+    _print_instructions(new)
     if new.member.is_voter:
         echo("it votes once it has caught up: 'hasys member list' shows Joining until then")
 
@@ -190,41 +190,9 @@ async def _list_members() -> api.ListMembersResponse:
 
 
 async def _add_member(new: NewMember) -> tuple[api.ChangeMemberResponse, bool]:
-    """Add the member, and return the response and whether a directory was created.
-
-    No directory is created for an existing member.
-    """
+    spec = pb.NodeSpec(**_member_fields(new.member))
     async with session.connect() as client:
-        membership = await client.members()
-        exists = any(view.name == new.member.name for view in membership.members)
-        directory = None if exists else _create_member_dir(new, membership)
-        try:
-            return await client.add_member(
-                new.member.name, pb.NodeSpec(**_member_fields(new.member))
-            ), directory is not None
-        except (Refused, Unavailable):  # The member was certainly not added.
-            if directory is not None:
-                shutil.rmtree(directory, ignore_errors=True)
-            raise
-        except HasysError as error:
-            if directory is None:
-                raise
-            raise Unknown(f"{error}; {_unknown_outcome_advice(new.member.name, directory)}") from None
-        except BaseException:  # Typically Ctrl-C, which ends the wait but not the change.
-            if directory is not None:
-                echo(_unknown_outcome_advice(new.member.name, directory), err=True)
-            raise
-
-
-def _unknown_outcome_advice(name: str, directory: Path) -> str:
-    """Return advice for the case that it is unknown whether the member was added.
-
-    Its directory must not be deleted automatically, because it holds the only copy of the member's keys.
-    """
-    return (
-        f"{directory} is kept: if 'hasys member list' shows {name}, go on with it;"
-        " if not, remove the folder and repeat the command"
-    )
+        return await add_member(client, new.member.name, spec, partial(_create_member_dir, new), warn)
 
 
 async def recreate_member_dir(name: str) -> None:
@@ -263,42 +231,42 @@ async def _remove_member(name: str) -> api.ChangeMemberResponse:
 
 
 async def _replace_member(old: str, new: NewMember, timeout: float) -> api.ChangeMemberResponse:
-    name = new.member.name
-    async with session.connect() as client:
-        added = not any(view.name == name for view in (await client.members()).members)
-        if added:
-            await _add_member(new)
+    name, spec = new.member.name, pb.NodeSpec(**_member_fields(new.member))
+
+    def on_registered(added: bool) -> None:
         if added or (new.uses_token and (new.out / name).exists()):  # The directory has not been fetched yet.
-            new.print_instructions()
-        try:
-            if new.member.is_voter:
-                echo(f"waiting until {name} votes ...")
-                await _wait_until_voting(client, name, timeout)
-            response = await client.remove_member(old)
-        except Unavailable as error:
-            if not added:
-                raise
-            hint = "the same command again goes on"
-            raise TimedOut(f"{name} is added, {old} is not removed: {error}; {hint}") from None
-        echo(f"{old} is replaced by {name}")
-        return response
+            _print_instructions(new)
+
+    async with session.connect() as client:
+        return await replace_member(
+            client,
+            old,
+            name,
+            spec,
+            timeout,
+            create_directory=partial(_create_member_dir, new),
+            on_registered=on_registered,
+            on_progress=echo,
+            on_warning=warn,
+        )
 
 
-async def _wait_until_voting(client: ClusterClient, name: str, timeout: float) -> None:
-    deadline = asyncio.get_running_loop().time() + timeout
-    while True:
-        states = {view.name: view.state for view in (await client.members()).members}
-        if states.get(name) in ("Follower", "Leader"):
-            return
-        if asyncio.get_running_loop().time() >= deadline:
-            raise TimedOut(f"{name} does not vote yet ({states.get(name, 'no member')}); nothing was removed")
-        await asyncio.sleep(POLL_SECONDS)
+def _create_member_dir(new: NewMember, membership: api.ListMembersResponse) -> Path:
+    from hasys.api.client import load_context
 
-
-# ---------------------------------------------------------------- Member directory
+    return create_member_dir(new, membership, current_cluster_dir(), load_context(context_path()).cluster)
 
 
 # ---------------------------------------------------------------- Output
+def _print_instructions(new: NewMember) -> None:
+    """Print how the directory gets to the member's machine, and issue a join token if the member uses one."""
+    name = new.member.name
+    if new.uses_token:
+        print_tokens(invite_members(new.out, [name]))
+    else:
+        echo(f"copy {new.out / name}/ to {name} and start it there: {start_command(new.member)}")
+
+
 def _print_membership(response: api.ChangeMemberResponse) -> None:
     if not response.members:  # An earlier attempt succeeded; its response was lost in a leader change.
         return

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.language import echo
+from hasys.cli.language import echo, warn
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.cli.output.printing import output_option, print_json, print_table
 from hasys.model.errors import Refused
@@ -133,12 +133,12 @@ def install(start: bool, remove: bool) -> None:
     service = SandboxedService(NOTIFIER_DIR.name, "notifier: sends alerts while the web manager cannot")
     text = service.render_unit(["manager", "notifier", "run", "--data", str(NOTIFIER_DIR)])
     if remove:
-        service.remove()
+        service.remove(echo)
     elif start:
         with requires_extra("manager"):
             from hasys.manager.notifier.process import read_invitation
         read_invitation(NOTIFIER_DIR)
-        service.start(text)
+        service.start(text, echo, warn)
     else:
         click.echo(text)
 

@@ -149,7 +149,7 @@ def node_volume(step: str, arguments: str) -> None:
     """Run one step of 'hasys volume' on this node. That command invokes this one on each node."""
     from hasys.node.volumes.steps import run_step
 
-    run_step(step, arguments)
+    click.echo(run_step(step, arguments))
 
 
 @store.command("hold")

@@ -13,8 +13,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeAlias
 
-import click
-
 from hasys.linux.disks.device import number_of
 from hasys.linux.disks.stable_names import stable_name
 from hasys.linux.drbd import VolumeDown
@@ -185,8 +183,8 @@ STEPS: dict[str, Callable[..., Reply]] = {
 }  # fmt: skip
 
 
-def run_step(step: str, arguments: str) -> None:
-    """Run a step with JSON-encoded ``arguments`` and print its reply. Raises ``HasysError``."""
+def run_step(step: str, arguments: str) -> str:
+    """Run a step with JSON-encoded ``arguments`` and return its reply as JSON. Raises ``HasysError``."""
     if os.geteuid() != 0:
         raise Refused("only root can do this: type it as root, or with sudo")
     if step not in STEPS:
@@ -198,4 +196,4 @@ def run_step(step: str, arguments: str) -> None:
         raise Refused(f"{step}: this node has another version of hasys: install the same on all") from e
     except OSError as e:
         raise Refused(f"{e.filename or step}: {e.strerror or e}") from None
-    click.echo(json.dumps(reply))
+    return json.dumps(reply)
