@@ -14,6 +14,8 @@ from dataclasses import dataclass, fields, replace
 
 RHO = 0.01
 """The largest assumed rate error of a monotonic clock (1%)."""
+SYNC_TIMEOUT_SECONDS = 30.0
+"""The time for which a planned move waits for the replicas at its destination before it is refused."""
 
 
 class InvalidTiming(ValueError):

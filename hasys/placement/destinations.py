@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType
 from hasys.model.records import GroupRecord, Phase
-from hasys.model.timing import format_seconds
+from hasys.model.timing import SYNC_TIMEOUT_SECONDS, format_seconds
 from hasys.placement import node_selection, scheduled_operations
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import condition_of
@@ -20,8 +20,6 @@ LIFETIME_SECONDS = 20
 """The time after which a destination expires."""
 RENEW_MARGIN_SECONDS = 15
 """A destination is renewed when it has less time left than this."""
-SYNC_TIMEOUT_SECONDS = 30.0
-"""The time for which a planned move waits for the replicas at its destination before it is refused."""
 _STREAMING_STATES = ("Following", "InStep")
 
 

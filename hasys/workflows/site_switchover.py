@@ -1,4 +1,4 @@
-"""The planned switchover of the whole cluster to another site or back."""
+"""The planned switchover of the whole cluster to another site, and the step-down of a competing site."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.convert import duration
+from hasys.cli.session import ClusterClient
 from hasys.model.errors import Conflict, HasysError, Refused, Unavailable, Unknown
-from hasys.placement.destinations import SYNC_TIMEOUT_SECONDS
+from hasys.model.timing import SYNC_TIMEOUT_SECONDS
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.progress import ProgressCallback, ignore_progress, with_timeout
@@ -199,3 +200,35 @@ async def _wait_until_running(cluster: Client, site: str, names: Sequence[str], 
                 await asyncio.sleep(_POLL_SECONDS)
 
     await with_timeout(timeout, poll(), lambda: "; ".join(obstacles))
+
+
+async def stop_and_yield(cluster: ClusterClient, timeout: float) -> api.YieldSiteResponse:
+    """Stop the groups gracefully, so that their data is consistent, and then make the site step down.
+
+    On any error the groups are started again. If the site has meanwhile stepped down by itself, the other site answers,
+    and the groups start there.
+    """
+    status = await cluster.status()
+    stopping = serving_groups(status) if status.cluster.rival else []
+
+    async def wait_until_stopped() -> None:
+        nonlocal status
+        while serving_groups(status := await cluster.status()):  # noqa: ASYNC110  # There is no event to wait for.
+            await asyncio.sleep(_POLL_SECONDS)
+
+    try:
+        for name in stopping:
+            spec = pb.OperationSpec(type=pb.OperationSpec.Stop, group=name, reason="another site goes on")
+            await cluster.create_operation(spec)
+        if stopping:
+            await with_timeout(
+                timeout, wait_until_stopped(), lambda: f"{', '.join(serving_groups(status))} not stopped yet"
+            )
+        return await cluster.yield_site()  # Its error explains a refusal.
+    except BaseException:
+        await restart_groups(cluster, stopping)
+        raise
+
+
+def serving_groups(status: api.StatusResponse) -> list[str]:
+    return [group.name for group in status.groups if group.phase not in ("Stopped", "Blocked")]

@@ -14,9 +14,8 @@ from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import load
 from hasys.api.schema.validation import check_object
 from hasys.cli.commands.new import mariadb
-from hasys.cli.commands.new.common import parse_virtual_address
-from hasys.cli.commands.new.sites import GroupAddresses
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.group_addresses import GroupAddresses, parse_virtual_address
 from hasys.workflows.volumes.remote_steps import VolumeInfo
 from tests.proofs import proves
 

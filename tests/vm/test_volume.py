@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.node.volumes.plan import from_resource_file, render_resource_file
+from hasys.model.volume_plan import from_resource_file, render_resource_file
 from tests.proofs import proves
 from tests.vm.guests import NODES
 from tests.vm.test_drbd import DrbdEnv

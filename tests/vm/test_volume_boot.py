@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from hasys.node.volumes.plan import ReplicaPlan, VolumePlan
+from hasys.model.volume_plan import ReplicaPlan, VolumePlan
 from tests.proofs import proves
 from tests.vm.guests import NET, missing_prerequisite
 from tests.vm.systemd_guests import SystemdEnv

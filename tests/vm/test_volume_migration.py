@@ -11,9 +11,9 @@ from collections.abc import Iterator
 import pytest
 
 from hasys.cli import session
-from hasys.cli.commands.module import volumes
 from hasys.lab.shell import until
 from hasys.model.errors import Refused
+from hasys.workflows.volumes import migration
 from hasys.workflows.volumes.remote_steps import run_remote_step
 from tests.proofs import proves
 from tests.vm.guests import NODES, SLOW_TIMEOUT
@@ -46,17 +46,17 @@ def test_d1_service_files_are_copied_to_new_volume_and_survive_power_loss(env: D
     cluster = session.connect()
     env.sh("n1", CREATE_DATA)
     before = env.sh("n1", DESCRIBE_DATA)
-    new_volume = asyncio.run(volumes.plan_volume(cluster, "db", ANSWERS, NODES))
+    new_volume = asyncio.run(migration.plan_volume(cluster, "db", ANSWERS, NODES))
     assert env.sh("n1", "ls /etc/drbd.d/r0.res 2>/dev/null || true") == ""
-    asyncio.run(volumes.create_volume(cluster, new_volume))
+    asyncio.run(migration.create_volume(cluster, new_volume))
     for name in NODES:
         speed_up_resync(env, name)
-    asyncio.run(volumes.copy_data(cluster, new_volume))
+    asyncio.run(migration.copy_data(cluster, new_volume))
     env.wait_disks("n1", "UpToDate/UpToDate")
     assert env.run_driver("n1", "start")["state"] == "Running"
     assert env.sh("n1", DESCRIBE_DATA) == before
     with pytest.raises(Refused, match="is in use at /srv/data"):
-        asyncio.run(volumes.copy_data(cluster, new_volume))
+        asyncio.run(migration.copy_data(cluster, new_volume))
     env.sh("n1", f"echo new >>{DATA_DIR}/db/rows && sync {DATA_DIR}/db/rows")
     env.guests["n1"].power_cut()
     until(

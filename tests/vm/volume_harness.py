@@ -20,7 +20,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.cli import session
 from hasys.cli.main import app
 from hasys.model.errors import NotFound
-from hasys.node.volumes.plan import ReplicaPlan, VolumePlan, from_resource_file, render_resource_file, render_unit
+from hasys.model.volume_plan import ReplicaPlan, VolumePlan, from_resource_file, render_resource_file, render_unit
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.fake_cluster import FakeCluster

@@ -17,11 +17,12 @@ from hasys.cli.lazy_group import KubectlFlagsCommand
 from hasys.cli.manifest_sources import file_option, read_manifest_files
 from hasys.cli.name_completion import group_option
 from hasys.cli.object_selection import Selection, complete_selection, parse_targets, raise_if_not_found
-from hasys.cli.output.manifest_warnings import find_warnings
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.session import ClusterClient, run_with_client, timeout_option
 from hasys.model.errors import NotFound, Refused, TimedOut, Unavailable
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.apply import _format_faults, _wait_for_release
+from hasys.workflows.manifest_warnings import find_warnings
 from hasys.workflows.wait import wait_until_gone, wait_until_running
 
 
@@ -160,26 +161,10 @@ def _group_names(refs: Iterable[Ref]) -> set[str]:
     return {ref.name if ref.kind == "Group" else ref.group for ref in refs}
 
 
-async def _wait_for_release(cluster: ClusterClient, blockers: Collection[Ref], timeout: float) -> None:
-    """Wait until the objects that another group gives up are gone.
-
-    Raises ``TimedOut``, in which case only a part of the input is stored.
-    """
-    try:
-        await wait_until_gone(cluster, blockers, timeout)
-    except TimedOut as error:
-        raise TimedOut(f"applied in part: {error}; the same command again does the rest") from None
-
-
 async def _fetch_current(cluster: ClusterClient, refs: Iterable[Ref]) -> dict[Ref, pb.Object]:
     """Return the stored objects of every kind and group that occurs in ``refs``."""
     responses = [await cluster.list(kind, group) for kind, group in sorted({(ref.kind, ref.group) for ref in refs})]
     return {ref_of(obj): obj for response in responses for obj in response.objects}
-
-
-def _format_faults(error: Invalid, manifests: Manifests) -> str:
-    """Return the validation errors that the server found, each with its file and line."""
-    return "\n".join(manifests.format_fault(fault) for fault in error.faults) or str(error)
 
 
 def _change_json(ref: Ref, action: str, before: pb.Object | None, after: pb.Object | None) -> dict[str, object]:

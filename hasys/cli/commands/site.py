@@ -29,9 +29,13 @@ from hasys.node import paths as node_paths
 from hasys.node.machine_identity import load_local_members
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
-from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.progress import with_timeout
-from hasys.workflows.site_switchover import FIRST_SITE_LABEL, advance_generation, restart_groups
+from hasys.workflows.site_switchover import (
+    FIRST_SITE_LABEL,
+    advance_generation,
+    serving_groups,
+    stop_and_yield,
+)
 
 _Result = TypeVar("_Result")
 _POLL_SECONDS = 0.2
@@ -149,7 +153,7 @@ def yield_(site: str, yes: bool, timeout: float) -> None:
     SITE is the name of the site or of one of its nodes. The first site may have no name.
     """
     servers, status = asyncio.run(_find_yielding_site(site))
-    site_name, groups = status.cluster.home or FIRST_SITE_LABEL, ", ".join(_serving_groups(status)) or "no group"
+    site_name, groups = status.cluster.home or FIRST_SITE_LABEL, ", ".join(serving_groups(status)) or "no group"
     if status.cluster.rival:
         echo(f"{site_name} ends, where {groups} runs now; {status.cluster.rival} goes on at the other site.", err=True)
         echo("What clients wrote there since both serve is set aside.", err=True)
@@ -158,7 +162,7 @@ def yield_(site: str, yes: bool, timeout: float) -> None:
         echo(f"Then the groups at the other site stop and start once: else {site_name} could not follow it.", err=True)
     if not yes:
         click.confirm(f"End {site_name}", abort=True, err=True)
-    successor = asyncio.run(_run_on_servers(servers, lambda cluster: _stop_and_yield(cluster, timeout))).to
+    successor = asyncio.run(_run_on_servers(servers, lambda cluster: stop_and_yield(cluster, timeout))).to
     echo(f"{site_name} makes room for {successor}: in a minute 'hasys status' shows it from there too")
     if surviving_servers:
         asyncio.run(_run_on_servers(surviving_servers, lambda cluster: advance_generation(cluster, timeout, echo)))
@@ -202,38 +206,6 @@ async def _run_on_servers(servers: tuple[str, ...], task: Callable[[ClusterClien
 
     async with Client(replace(load_context(require_context_path()), servers=servers)) as cluster:
         return await task(cluster)
-
-
-async def _stop_and_yield(cluster: ClusterClient, timeout: float) -> api.YieldSiteResponse:
-    """Stop the groups gracefully, so that their data is consistent, and then make the site step down.
-
-    On any error the groups are started again. If the site has meanwhile stepped down by itself, the other site answers,
-    and the groups start there.
-    """
-    status = await cluster.status()
-    stopping = _serving_groups(status) if status.cluster.rival else []
-
-    async def wait_until_stopped() -> None:
-        nonlocal status
-        while _serving_groups(status := await cluster.status()):  # noqa: ASYNC110  # There is no event to wait for.
-            await asyncio.sleep(_POLL_SECONDS)
-
-    try:
-        for name in stopping:
-            spec = pb.OperationSpec(type=pb.OperationSpec.Stop, group=name, reason="another site goes on")
-            await cluster.create_operation(spec)
-        if stopping:
-            await with_timeout(
-                timeout, wait_until_stopped(), lambda: f"{', '.join(_serving_groups(status))} not stopped yet"
-            )
-        return await cluster.yield_site()  # Its error explains a refusal.
-    except BaseException:
-        await restart_groups(cluster, stopping)
-        raise
-
-
-def _serving_groups(status: api.StatusResponse) -> list[str]:
-    return [group.name for group in status.groups if group.phase not in ("Stopped", "Blocked")]
 
 
 def _load_recovering_member(path: Path | None) -> NodeConfig:

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from hasys.model import mounts
 from hasys.model.errors import Refused
+from hasys.model.volume_plan import VolumePlan
 from hasys.node.volumes import host as volumes_host
 from hasys.node.volumes import provisioning
-from hasys.node.volumes.plan import VolumePlan
 from hasys.util.files import sync_directory
 
 TEMP_MOUNT_PREFIX = "/run/hasys-volume-"

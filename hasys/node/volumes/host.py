@@ -18,12 +18,10 @@ from hasys.linux.disks import device as devices
 from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES, stable_name
 from hasys.model.drbd import Volume, major_version
 from hasys.model.errors import Refused
-from hasys.node.volumes.plan import FIRST_LOOP_NUMBER, VolumePlan, format_size, from_resource_file
+from hasys.model.volume_plan import FIRST_LOOP_NUMBER, VolumePlan, format_size, from_resource_file
 
 DRBD_CONFIG_DIR = Path("/etc/drbd.d")
 PROC_DRBD = Path("/proc/drbd")
-IMAGE_DIR = Path("/var/lib/hasys/volumes")
-"""The directory that holds the image files of file-backed volumes."""
 RESERVE_DIVISOR = 20
 """When a large file is created, one twentieth of the file system must remain free."""
 COMMAND_TIMEOUT_SECONDS = 60.0

@@ -11,9 +11,9 @@ from pathlib import Path
 from hasys.linux.disks import device as devices
 from hasys.model.drbd import UP_TO_DATE, Volume
 from hasys.model.errors import Refused
+from hasys.model.volume_plan import ReplicaPlan, VolumePlan, render_resource_file, render_unit, unit_name
 from hasys.node import systemd
 from hasys.node.volumes import host as volumes_host
-from hasys.node.volumes.plan import ReplicaPlan, VolumePlan, render_resource_file, render_unit, unit_name
 from hasys.util.files import PUBLIC_MODE, replace_file
 
 SYSTEMD_UNIT_DIR = Path("/etc/systemd/system")

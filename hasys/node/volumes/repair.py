@@ -14,6 +14,7 @@ from pathlib import Path
 
 from hasys.model.drbd import STAND_ALONE, Volume
 from hasys.model.errors import Refused
+from hasys.model.volume_plan import SPLIT_BRAIN
 from hasys.node.volumes import host as volumes_host
 from hasys.node.volumes.provisioning import find_mount_point
 from hasys.util.files import sync_directory
@@ -21,7 +22,6 @@ from hasys.util.files import sync_directory
 CHUNK_BYTES = 1 << 20
 """The size of one read. A chunk that contains only zeros becomes a hole in the backup image."""
 _DIVERGENCE_PATTERN = re.compile(r"^.*\bdrbd.*: (Split-Brain detected but unresolved|Unrelated data).*$", re.MULTILINE)
-SPLIT_BRAIN = "split brain"
 
 
 def connect(resource: str, device: str, tries: int, every: float) -> str:

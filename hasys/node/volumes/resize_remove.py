@@ -7,10 +7,10 @@ from pathlib import Path
 
 from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES
 from hasys.model.errors import Refused
+from hasys.model.volume_plan import ReplicaPlan, VolumePlan, format_size, unit_name
 from hasys.node import systemd
 from hasys.node.volumes import host as volumes_host
 from hasys.node.volumes import provisioning
-from hasys.node.volumes.plan import ReplicaPlan, VolumePlan, format_size, unit_name
 from hasys.util.files import sync_directory
 
 

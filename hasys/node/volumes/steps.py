@@ -16,10 +16,12 @@ from typing import Any, TypeAlias
 from hasys.linux.disks.device import number_of
 from hasys.linux.disks.stable_names import stable_name
 from hasys.linux.drbd import VolumeDown
+from hasys.model import volume_plan
 from hasys.model.drbd import Volume
 from hasys.model.errors import Refused
+from hasys.model.volume_plan import IMAGE_DIR
 from hasys.node.local_config import load_local_config
-from hasys.node.volumes import data_import, plan, provisioning, resize_remove
+from hasys.node.volumes import data_import, provisioning, resize_remove
 from hasys.node.volumes import host as volumes_host
 from hasys.node.volumes import repair as volumes_repair
 from hasys.util.quarantine import Origin, Quarantine
@@ -45,19 +47,19 @@ def check(name: str, disk: str, size: int, fs: str) -> Reply:
     if disk:
         reply["disk"], reply["size"] = volumes_host.check_free_disk(disk)
     else:
-        provisioning.check_new_image(str(volumes_host.IMAGE_DIR / f"{name}.img"), size)
+        provisioning.check_new_image(str(IMAGE_DIR / f"{name}.img"), size)
     return reply
 
 
 def make(text: str, node: str) -> Reply:
     """Provision this node's replica. ``text`` is the plan as JSON."""
-    provisioning.provision_replica(plan.from_json(text), node)
+    provisioning.provision_replica(volume_plan.from_json(text), node)
     return {}
 
 
 def first(text: str) -> Reply:
     """Make this node's replica the authoritative one and create the file system. ``text`` is the plan as JSON."""
-    provisioning.initialize_first_replica(plan.from_json(text))
+    provisioning.initialize_first_replica(volume_plan.from_json(text))
     return {}
 
 
@@ -68,7 +70,7 @@ def used(folder: str) -> Reply:
 
 def fill(text: str, folder: str) -> Reply:
     """Copy a directory onto the new volume. ``text`` is the plan as JSON."""
-    return {"filled": data_import.import_directory(plan.from_json(text), folder)}
+    return {"filled": data_import.import_directory(volume_plan.from_json(text), folder)}
 
 
 def state(resource: str, device: str) -> Reply:
@@ -166,7 +168,7 @@ def unmake(name: str, node: str, erase: bool) -> Reply:
     return {"left": resize_remove.remove_replica(_require_plan(name), node, erase=erase)}
 
 
-def _require_plan(name: str) -> plan.VolumePlan:
+def _require_plan(name: str) -> volume_plan.VolumePlan:
     """Return the plan of a volume. Raises :class:`Refused` if hasys did not create the volume."""
     existing = volumes_host.read_plan(name)
     if existing is None:

@@ -5,11 +5,13 @@ Each step is an operation of type ``Run``, so all steps appear in the operation 
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from hasys.cli.session import ClusterClient
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
@@ -87,3 +89,31 @@ async def get_volume(cluster: Client, name: str, group: str) -> VolumeInfo:
 async def with_volume(cluster: Client, name: str, group: str, action: Callable[[VolumeInfo], Awaitable[None]]) -> None:
     """Look up a volume with :func:`get_volume` and pass it to ``action``."""
     await action(await get_volume(cluster, name, group))
+
+
+async def query_states(cluster: ClusterClient, volume: VolumeInfo) -> dict[str, Any]:
+    """Return the state that each node reports. The entry of a node whose step fails has only the key ``down``."""
+
+    async def query_node(node: str) -> Any:
+        try:
+            return await run_remote_step(
+                cluster,
+                node,
+                "state",
+                f"status {volume.name}",
+                30,
+                resource=volume.spec.drbd_resource,
+                device=volume.spec.device,
+            )
+        except Refused as e:
+            return {"down": str(e).removeprefix(f"{node}: ")}
+
+    return dict(zip(volume.nodes, await asyncio.gather(*map(query_node, volume.nodes)), strict=True))
+
+
+def format_time_left(seconds: int) -> str:
+    """Format a duration as ``1h12m``, ``3m20s`` or ``8s``."""
+    minutes, rest = divmod(seconds, 60)
+    if minutes >= 60:
+        return f"{minutes // 60}h{minutes % 60}m"
+    return f"{minutes}m{rest}s" if minutes else f"{rest}s"

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from hasys.cli.output.manifest_warnings import find_warnings
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.manifest_warnings import find_warnings
 from tests.unit.cli.fake_cluster import web_group
 
 

@@ -9,8 +9,8 @@ import pytest
 
 from hasys.api.schema.manifest import load
 from hasys.cli.commands.new import directory
-from hasys.cli.commands.new.sites import GroupAddresses, resolve_addresses
 from hasys.model.errors import Refused
+from hasys.workflows.group_addresses import GroupAddresses, resolve_addresses
 from tests.proofs import proves
 from tests.unit.cli.fake_cluster import FakeCluster
 

@@ -17,10 +17,11 @@ from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.rules import fill_defaults
 from hasys.api.schema.validation import check_objects
 from hasys.cli.commands.volume import commands
+from hasys.model import volume_plan
 from hasys.model.errors import NotFound, Refused
-from hasys.node.volumes import data_import, plan, provisioning, steps
+from hasys.model.volume_plan import ReplicaPlan, VolumePlan
+from hasys.node.volumes import data_import, provisioning, steps
 from hasys.node.volumes import host as volumes_host
-from hasys.node.volumes.plan import ReplicaPlan, VolumePlan
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -143,7 +144,7 @@ def test_interrupted_create_resumes_with_existing_plan(hasys: Run, monkeypatch: 
 
     def respond(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | str:
         if step == "make":
-            plans.append(plan.from_json(arguments["text"]))
+            plans.append(volume_plan.from_json(arguments["text"]))
         response = respond_ready(step, node, arguments)
         assert isinstance(response, dict)
         return {**response, "plan": PLAN.to_json()} if step == "check" and node == "n1" else response
@@ -183,31 +184,33 @@ def test_invalid_options_are_refused_before_contacting_nodes(hasys: Run, args: l
 def test_resource_file_embeds_plan_and_disables_automatic_drbd_decisions() -> None:
     for version in (8, 9):
         versioned_plan = replace(PLAN, drbd=version)
-        text = plan.render_resource_file(versioned_plan)
-        assert plan.from_resource_file(text) == versioned_plan
+        text = volume_plan.render_resource_file(versioned_plan)
+        assert volume_plan.from_resource_file(text) == versioned_plan
         assert text.count("disconnect;") == 4
         assert "address ipv6 [fd00::2]:7789;" in text
         assert ("auto-promote no;" in text) is (version == 9)
-    assert plan.from_resource_file("resource data { }") is None
+    assert volume_plan.from_resource_file("resource data { }") is None
     with pytest.raises(Refused, match="somebody changed it"):
-        plan.from_resource_file("# plan: {}")
+        volume_plan.from_resource_file("# plan: {}")
 
 
 def test_unit_attaches_image_before_drbd_and_stops_after_hasys() -> None:
     side = replace(PLAN.sides[0], disk="/dev/loop1003", image="/var/lib/hasys/volumes/data.img")
-    lines = plan.render_unit(PLAN, side).splitlines()
+    lines = volume_plan.render_unit(PLAN, side).splitlines()
     assert "Before=remote-fs.target drbd.service" in lines
     starts = [line for line in lines if line.startswith("ExecStart=")]
     assert "losetup /dev/loop1003 /var/lib/hasys/volumes/data.img" in starts[1]
     assert starts[2] == "ExecStart=drbdadm adjust data"
-    starts = [line for line in plan.render_unit(PLAN, PLAN.sides[1]).splitlines() if line.startswith("ExecStart=")]
+    starts = [
+        line for line in volume_plan.render_unit(PLAN, PLAN.sides[1]).splitlines() if line.startswith("ExecStart=")
+    ]
     assert "until test -b /dev/vg0/data" in starts[1], "a logical volume may appear late"
 
 
 def test_allocation_fails_when_no_minor_is_free() -> None:
-    assert plan.allocate_numbers([0, 1, 3], [7788]) == (2, 7789)
+    assert volume_plan.allocate_numbers([0, 1, 3], [7788]) == (2, 7789)
     with pytest.raises(Refused, match="no number is free"):
-        plan.allocate_numbers(range(1000), [])
+        volume_plan.allocate_numbers(range(1000), [])
 
 
 def test_unsuitable_disk_or_image_is_refused_and_left_unchanged(tmp_path: Path) -> None:

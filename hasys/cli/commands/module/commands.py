@@ -2,51 +2,43 @@
 
 from __future__ import annotations
 
-import shlex
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 import click
 
-from hasys.api.schema.manifest import Manifests, load
+from hasys.api.schema.manifest import Manifests
 from hasys.cli.commands.apply import ApplyRequest
-from hasys.cli.commands.module import parameters, sources, volumes
+from hasys.cli.commands.module import parameters, sources
 from hasys.cli.commands.module.sources import localized
-from hasys.cli.commands.new import sites
-from hasys.cli.commands.new.common import check_servers, eligible_nodes, parse_virtual_address
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
-from hasys.cli.commands.new.sites import GroupAddresses, site_address_option
+from hasys.cli.commands.new.sites import site_address_option
 from hasys.cli.context import context_option, current_cluster_dir
 from hasys.cli.output.printing import print_message, print_table
-from hasys.cli.session import ClusterClient, run_with_client, timeout_option
-from hasys.model.errors import NotFound, Refused
+from hasys.cli.session import run_with_client, timeout_option
+from hasys.model.errors import Refused
 from hasys.modules import builtin, signed_archive, templates
 from hasys.modules.definition import Module, is_condition_met
 from hasys.modules.site_addresses import add_site_addresses
 from hasys.modules.test_spec import parse_tests
 from hasys.modules.test_spec import values_for_test as lab_values
 from hasys.util.files import PUBLIC_MODE, write_new
-from hasys.v1 import objects_pb2 as pb
-
-READY_TIMEOUT_SECONDS = 60
-"""The timeout for each readiness command on a server. Such a command may have to start a daemon."""
-SITE_ADDRESS_KEY = "site-address"
-"""The key under which a group's addresses at other sites are saved with its parameter values."""
-PREPARE_TIMEOUT_SECONDS = 600
-"""The timeout for each preparation command before the first apply. A database must flush its data before it stops."""
-
-_ADDRESS_FREE_COMMAND = (
-    "bash", "-c",
-    'ip neigh flush to "$0"; echo >"/dev/udp/$0/9"; sleep 1;'
-    ' ! { ip -o address show to "$0"; ip neigh show to "$0"; } | grep -E "inet|lladdr"',
-)  # fmt: skip
-"""Fails if a host has the address that is appended as an argument.
-
-Sending a packet makes that host reveal its MAC address.
-"""
+from hasys.workflows.group_addresses import GroupAddresses, parse_virtual_address, resolve_addresses
+from hasys.workflows.modules import (
+    PREPARE_TIMEOUT_SECONDS,
+    READY_TIMEOUT_SECONDS,
+    SITE_ADDRESS_KEY,
+    _free_address_checks,
+    _render_command,
+    installed_module,
+    load_manifest,
+    select_nodes,
+)
+from hasys.workflows.servers import check_servers
+from hasys.workflows.volumes import migration
 
 
 def _complete_module_name(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
@@ -155,7 +147,7 @@ def upgrade(
 
     Use --set to change parameters. Only new parameters are prompted for.
     """
-    installed = run_with_client(lambda cluster: _installed_module(cluster, group))
+    installed = run_with_client(lambda cluster: installed_module(cluster, group))
     if not installed.name:
         raise Refused(f"{group} was made from no module: change its manifest, 'hasys get group {group} -o yaml'")
     definition = sources.load_module(name or installed.name, partial(_confirm_signer, key))
@@ -245,7 +237,7 @@ def _install(
         raise Refused(f"{out} exists: nothing is overwritten; choose another --out")
     local_node = "" if requested_nodes or is_upgrade else local_node_name()
     nodes, saved = run_with_client(
-        lambda cluster: _select_nodes(cluster, group, requested_nodes, local_node, is_upgrade=is_upgrade)
+        lambda cluster: select_nodes(cluster, group, requested_nodes, local_node, is_upgrade=is_upgrade)
     )
     explicit = parameters.parse_settings(settings, definition)
     values = parameters.resolve_values(
@@ -266,7 +258,7 @@ def _install(
     if templates.needs_new_volume(values):
         if is_upgrade or out is not None:
             raise Refused(f"{values['device']} is no volume of DRBD yet: 'hasys module install' without --out makes it")
-        volume = run_with_client(lambda cluster: volumes.plan_volume(cluster, group, values, nodes))
+        volume = run_with_client(lambda cluster: migration.plan_volume(cluster, group, values, nodes))
         values["device"] = volume.plan.device
     text = templates.render_manifest(definition, values, group, nodes)
     if addresses is not None and addresses.remote_nodes:
@@ -283,7 +275,7 @@ def _install(
             print_message(f"  on every server: {step}")
         print_message(f"  now: hasys apply -f {out} --wait")
         return
-    manifests = _load_manifest(definition, text)
+    manifests = load_manifest(definition, text)
     # Dry-run even with --yes: a rejection by the cluster must be known before any service is stopped.
     run_with_client(
         ApplyRequest(manifests, dry_run=True, prune=is_upgrade, wait=False, timeout=timeout).run_with_text_output
@@ -300,7 +292,7 @@ def _install(
             raise Refused("nothing was changed: type --yes to apply it")
         click.confirm("Apply this?", default=True, abort=True)
     if volume is not None:
-        run_with_client(lambda cluster: volumes.create_volume(cluster, volume))
+        run_with_client(lambda cluster: migration.create_volume(cluster, volume))
     if not is_upgrade:
         run_with_client(
             lambda cluster: check_servers(
@@ -308,7 +300,7 @@ def _install(
             )
         )
     if volume is not None:
-        run_with_client(lambda cluster: volumes.copy_data(cluster, volume))
+        run_with_client(lambda cluster: migration.copy_data(cluster, volume))
     run_with_client(
         ApplyRequest(manifests, dry_run=False, prune=is_upgrade, wait=True, timeout=timeout).run_with_text_output
     )
@@ -334,57 +326,9 @@ def _resolve_addresses(
     if site_addresses:
         values[SITE_ADDRESS_KEY] = " ".join(site_addresses)
     return run_with_client(
-        lambda cluster: sites.resolve_addresses(cluster, nodes, parse_virtual_address(address), site_addresses)
+        lambda cluster: resolve_addresses(cluster, nodes, parse_virtual_address(address), site_addresses)
     )
 
 
-def _free_address_checks(
-    definition: Module, values: Mapping[str, str], addresses: GroupAddresses | None
-) -> dict[str, str]:
-    """Return commands that check that no host uses the group's addresses, each with its error message.
-
-    Such a host would lose its connections, and clients would reach either it or the group.
-    """
-    message = "a machine has {} already: choose a free address, or take it away there"
-    hosts = [values.get(item.name, "").partition("/")[0] for item in definition.parameters if item.type == "address"]
-    hosts += [str(item.ip) for item in addresses.site_addresses.values()] if addresses is not None else []
-    return {shlex.join([*_ADDRESS_FREE_COMMAND, host]): message.format(host) for host in hosts if host}
-
-
 def _render_objects(definition: Module, values: dict[str, str], group: str, nodes: Sequence[str]) -> Manifests:
-    return _load_manifest(definition, templates.render_manifest(definition, values, group, nodes))
-
-
-def _load_manifest(definition: Module, text: str) -> Manifests:
-    return load([(f"{definition.name} (with these answers)", text)])
-
-
-async def _select_nodes(
-    cluster: ClusterClient, group: str, requested: Sequence[str], local_node: str, *, is_upgrade: bool
-) -> tuple[list[str], dict[str, str]]:
-    """Return the nodes of the group and its saved parameter values. Raises :class:`Refused`.
-
-    By default a new group gets all servers, starting with ``local_node``, which holds the authoritative data.
-    """
-    servers = list(await eligible_nodes(cluster))
-    unknown = [name for name in (*requested, *filter(None, [local_node])) if name not in servers]
-    if unknown:
-        raise Refused(f"{unknown[0]} runs no groups: choose from {', '.join(servers)}")
-    groups = {obj.group.metadata.name: obj.group for obj in (await cluster.list("Group")).objects}
-    if group in groups and not is_upgrade:
-        raise Refused(f"there is a group {group} already: 'hasys module upgrade {group}', or another --group")
-    if is_upgrade:
-        spec = groups[group].spec
-        return [node.name for node in sorted(spec.nodes, key=lambda n: -n.priority)], dict(spec.module.answers)
-    return list(requested) or [local_node, *(name for name in servers if name != local_node)], {}
-
-
-async def _installed_module(cluster: ClusterClient, group: str) -> pb.Module:
-    for obj in (await cluster.list("Group")).objects:
-        if obj.group.metadata.name == group:
-            return obj.group.spec.module
-    raise NotFound(f"there is no group {group!r}")
-
-
-def _render_command(argv: Sequence[str], values: Mapping[str, str]) -> str:
-    return shlex.join(templates.substitute(argument, values) for argument in argv)
+    return load_manifest(definition, templates.render_manifest(definition, values, group, nodes))

@@ -11,10 +11,10 @@ import click
 from hasys.api.schema.formats import check_label as label_fault
 from hasys.cli.commands.new import directory as directories
 from hasys.cli.commands.new import mariadb, replicated_postgresql, shared_disk_postgresql
-from hasys.cli.commands.new.common import parse_virtual_address
 from hasys.cli.commands.new.sites import site_address_option
 from hasys.cli.context import context_option
 from hasys.model.errors import Refused
+from hasys.workflows.group_addresses import parse_virtual_address
 
 APPLY_TIMEOUT_SECONDS = 600.0
 """How long to wait for a new database to run. Its server restarts and may have to recover."""

@@ -11,14 +11,15 @@ from pathlib import Path
 import click
 
 from hasys.api.schema.formats import check_directory, check_service_unit
-from hasys.cli.commands.new import sites
-from hasys.cli.commands.new.common import VirtualAddress, check_servers, eligible_nodes, format_priorities
+from hasys.cli.commands.new.common import format_priorities
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.session import ClusterClient, run_with_client
 from hasys.config import ALONE_ALLOWED
 from hasys.model.errors import Refused
 from hasys.resources.replicated_directory import mount_points
 from hasys.util.files import PUBLIC_MODE, write_new
+from hasys.workflows.group_addresses import GroupAddresses, VirtualAddress, resolve_addresses
+from hasys.workflows.servers import check_servers, eligible_nodes
 
 _MANIFEST = """\
 # {path}, the same on {nodes}: hasys apply -f {file} --wait
@@ -72,7 +73,7 @@ def prepare(
     if not Path(path).is_dir():
         raise Refused(f"{path} is no directory on {local_node}")
     addresses = (
-        run_with_client(lambda cluster: sites.resolve_addresses(cluster, nodes, address, site_addresses))
+        run_with_client(lambda cluster: resolve_addresses(cluster, nodes, address, site_addresses))
         if address is not None
         else None
     )
@@ -109,7 +110,7 @@ def render_manifest(
     group: str,
     nodes: list[str],
     unit: str,
-    addresses: sites.GroupAddresses | None,
+    addresses: GroupAddresses | None,
     *,
     both_may_write: bool = False,
 ) -> str:

@@ -12,12 +12,13 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.commands.new import sites
-from hasys.cli.commands.new.common import VirtualAddress, check_servers, run_command
+from hasys.cli.commands.new.common import run_command
 from hasys.cli.session import ClusterClient, run_with_client
 from hasys.model.errors import Refused
 from hasys.node.volumes.provisioning import find_mount_point
 from hasys.util.files import PUBLIC_MODE, replace_file, write_new
+from hasys.workflows.group_addresses import GroupAddresses, VirtualAddress, resolve_addresses
+from hasys.workflows.servers import check_servers
 from hasys.workflows.volumes.remote_steps import VolumeInfo, get_volume
 
 MARIADBD = Path("/usr/sbin/mariadbd")
@@ -80,9 +81,7 @@ def prepare(name: str, group: str, virtual_ip: VirtualAddress, file: Path, site_
         raise Refused(f"{name} is not mounted here: type it on the server that has the group {volume.group}")
     if directory.exists():
         raise Refused(f"{directory} is there already: nothing is overwritten")
-    addresses = run_with_client(
-        lambda cluster: sites.resolve_addresses(cluster, volume.nodes, virtual_ip, site_addresses)
-    )
+    addresses = run_with_client(lambda cluster: resolve_addresses(cluster, volume.nodes, virtual_ip, site_addresses))
     password = secrets.token_urlsafe(12)
     init_database(directory, "*" if addresses.remote_nodes else str(virtual_ip.ip), password)
     write_new(file, render_manifest(file, volume, directory, addresses), PUBLIC_MODE)
@@ -115,7 +114,7 @@ async def check_volume_nodes(cluster: ClusterClient, name: str, group: str) -> V
     return volume
 
 
-def render_manifest(file: Path, volume: VolumeInfo, directory: Path, addresses: sites.GroupAddresses) -> str:
+def render_manifest(file: Path, volume: VolumeInfo, directory: Path, addresses: GroupAddresses) -> str:
     """Return the manifest of the resources that are added to the volume's group."""
     text = _MANIFEST.format(
         file=file, volume=volume.name, group=volume.group, folder=directory, host=addresses.address.ip,

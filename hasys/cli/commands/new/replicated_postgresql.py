@@ -9,16 +9,7 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.commands.new import sites
-from hasys.cli.commands.new.common import (
-    VirtualAddress,
-    check_servers,
-    eligible_nodes,
-    format_priorities,
-    parse_virtual_address,
-    run_command,
-    save_password,
-)
+from hasys.cli.commands.new.common import format_priorities, run_command, save_password
 from hasys.cli.context import current_cluster_dir
 from hasys.cli.session import run_with_client
 from hasys.model.errors import HasysError, Refused
@@ -28,6 +19,8 @@ from hasys.resources.postgresql import adoption, unlogged
 from hasys.resources.postgresql import installation as clusters
 from hasys.resources.postgresql.settings import scram_verifier
 from hasys.util.files import PUBLIC_MODE, write_new
+from hasys.workflows.group_addresses import GroupAddresses, VirtualAddress, parse_virtual_address, resolve_addresses
+from hasys.workflows.servers import check_servers, eligible_nodes
 
 ALONE_CHOICES = ("GoOn", "Wait")
 POSTGRES_CONFIG_DIR = Path("/etc/postgresql")
@@ -96,7 +89,7 @@ def prepare(
     nodes = [local_node, *(node for node in nodes if node != local_node)]
     if len(nodes) == 1:
         raise Refused(f"{local_node} is the only server of the cluster: a copy needs a second one")
-    addresses = run_with_client(lambda cluster: sites.resolve_addresses(cluster, nodes, virtual_ip, site_addresses))
+    addresses = run_with_client(lambda cluster: resolve_addresses(cluster, nodes, virtual_ip, site_addresses))
     install_hint = f"apt install postgresql-{installation.version}, the version that {local_node} has"
     message = f"there is no PostgreSQL {name} ({installation.config}): {install_hint}"
     run_with_client(lambda others: check_servers(others, nodes[1:], {f"test -e {installation.config}": message}))
@@ -130,13 +123,13 @@ def render_manifest(
     virtual_ip: VirtualAddress,
     alone: str,
     read_ip: VirtualAddress | None = None,
-    addresses: sites.GroupAddresses | None = None,
+    addresses: GroupAddresses | None = None,
 ) -> str:
     """Return the manifest of the database's group, and of a group for readers if ``read_ip`` is given.
 
     ``addresses`` is needed if some nodes cannot hold ``virtual_ip``.
     """
-    addresses = addresses or sites.GroupAddresses(virtual_ip)
+    addresses = addresses or GroupAddresses(virtual_ip)
     text = _MANIFEST.format(
         file=file,
         group=group,

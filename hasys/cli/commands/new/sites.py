@@ -1,143 +1,20 @@
-"""Client addresses for a new group that has servers at other sites, in other networks."""
+"""The ``--site-address`` option of the commands that create a group."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import dataclass, field
-from ipaddress import ip_address
+from collections.abc import Callable
 from typing import Any, TypeVar
 
 import click
 
-from hasys.cli.commands.new.common import VirtualAddress, parse_virtual_address
-from hasys.cli.session import ClusterClient
-from hasys.model.errors import Refused
+from hasys.workflows.group_addresses import (
+    OPTION,
+)
 
-OPTION = "--site-address"
 _Command = TypeVar("_Command", bound=Callable[..., Any])
-_SITE_ADDRESS_MANIFEST = """\
----
-# Here clients find it while it runs at {site}.
-apiVersion: hasys/v1
-kind: VirtualIP
-metadata: {{name: {group}-ip-{site}, group: {group}}}
-spec: {{address: {address}, nodes: [{nodes}]{after}}}
-"""
-_SITE_ADDRESS_EXAMPLE = """\
-# {nodes}: at {site}, in another network than {address}. Take the '#' away, and write an address that is free there.
-#---
-#apiVersion: hasys/v1
-#kind: VirtualIP
-#metadata: {{name: {group}-ip-{site}, group: {group}}}
-#spec: {{address: 198.51.100.100/24, nodes: [{nodes}]{after}}}
-"""
-_DNS_NAME_EXAMPLE = """\
-# One name for all these addresses, if you have a name server that takes changes. Without one clients need each address:
-# hasys docs reference/names
-#---
-#apiVersion: hasys/v1
-#kind: DnsName
-#metadata: {{name: {group}-name, group: {group}}}
-#spec: {{name: {group}.example.com, servers: [192.0.2.53, 198.51.100.53], keyFile: /etc/hasys/dns.key}}
-"""
 
 
 def site_address_option(command: _Command) -> _Command:
     """Add the ``--site-address`` option, which gives the group's client address at another site."""
     text = "Where they find it at another site, which has a network of its own."
     return click.option(OPTION, "elsewhere", multiple=True, metavar="SITE=ADDR/PREFIX", help=text)(command)
-
-
-@dataclass(frozen=True, slots=True)
-class GroupAddresses:
-    """The client addresses of one group, at the primary site and at other sites."""
-
-    address: VirtualAddress
-    remote_nodes: Mapping[str, str] = field(default_factory=dict)
-    """The site of each node that cannot hold ``address``, by node name."""
-    site_addresses: Mapping[str, VirtualAddress] = field(default_factory=dict)
-    """The address at each other site for which the user has given one."""
-
-    def nodes_clause(self, nodes: Sequence[str]) -> str:
-        """Return the ``nodes`` field for the spec of the main address, or "" if all nodes can hold that address."""
-        local = [node for node in nodes if node not in self.remote_nodes]
-        return f", nodes: [{', '.join(local)}]" if len(local) < len(nodes) else ""
-
-    def render_site_objects(self, group: str, nodes: Sequence[str], after: str = "") -> str:
-        """Return the end of the manifest: an address, or a commented example, for each other site.
-
-        It is "" if there is none.
-        """
-        text = ""
-        for site in self.sites:
-            site_nodes = ", ".join(self.nodes_at(site))
-            address = self.site_addresses.get(site)
-            text += (_SITE_ADDRESS_MANIFEST if address else _SITE_ADDRESS_EXAMPLE).format(
-                site=site, nodes=site_nodes, group=group, address=address or self.address.ip,
-                after=f", after: [{after}]" if after else "",
-            )  # fmt: skip
-        return text + _DNS_NAME_EXAMPLE.format(group=group) if text else ""
-
-    def nodes_at(self, site: str) -> Sequence[str]:
-        """Return the nodes at ``site``."""
-        return [node for node, node_site in self.remote_nodes.items() if node_site == site]
-
-    @property
-    def sites(self) -> Sequence[str]:
-        return tuple(dict.fromkeys(self.remote_nodes.values()))
-
-    def print_hints(self, file: object = "") -> None:
-        """Print the client address at each other site, or how to add a missing one.
-
-        ``file`` is the manifest that contains an example address.
-        """
-        for site in self.sites:
-            site_nodes = ", ".join(self.nodes_at(site))
-            if site in self.site_addresses:
-                click.echo(f"  at {site} clients find it at {self.site_addresses[site].ip}: tell them both addresses")
-            else:
-                reason = f"{site_nodes} at {site} cannot have {self.address.ip}"
-                click.echo(
-                    f"  before: {reason}: add {OPTION} {site}=..." + f", or fill in the end of {file}" * bool(file)
-                )
-
-
-async def resolve_addresses(
-    cluster: ClusterClient, nodes: Sequence[str], address: VirtualAddress, options: Sequence[str]
-) -> GroupAddresses:
-    """Return the addresses of a group on ``nodes``, given the unparsed ``--site-address`` values.
-
-    Raises :class:`Refused`.
-    """
-    status = await cluster.status()
-    remote_nodes = {
-        node.name: node.site or "first"
-        for node in status.nodes
-        if node.name in nodes
-        and node.site != status.cluster.home
-        and not any(_is_in_network(node_address, address) for node_address in node.addresses)
-    }
-    return GroupAddresses(
-        address,
-        remote_nodes,
-        dict(_parse_site_address(option, tuple(dict.fromkeys(remote_nodes.values()))) for option in options),
-    )
-
-
-def _is_in_network(node_address: str, address: VirtualAddress) -> bool:
-    with suppress(ValueError):  # it may be a host name
-        return ip_address(node_address) in address.network
-    return False
-
-
-def _parse_site_address(option: str, sites: Sequence[str]) -> tuple[str, VirtualAddress]:
-    site, _, text = option.partition("=")
-    if site not in sites:
-        hint = f"there is {', '.join(sites)}" if sites else "all servers of the group have the same network"
-        raise Refused(f"{OPTION} {option}: no server stands at a site {site!r} with a network of its own: {hint}")
-    try:
-        return site, parse_virtual_address(text)
-    except Refused:
-        example = f"{site}=198.51.100.120/24"
-        raise Refused(f"{OPTION} {option}: an address with the prefix of its network is needed: {example}") from None

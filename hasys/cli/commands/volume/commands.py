@@ -12,7 +12,7 @@ from hasys.cli.context import context_option
 from hasys.cli.name_completion import GROUP, NODE, fetch_object_names
 from hasys.cli.output.printing import output_option
 from hasys.cli.session import DurationParam, run_with_client
-from hasys.node.volumes.plan import DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS
+from hasys.model.volume_plan import DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS
 
 
 class SizeType(click.ParamType[int]):
@@ -105,8 +105,8 @@ def create(
     hasys volume create data -g shop --mount /srv/shop --disk n1=/dev/sdb1 --disk n2=/dev/vg0/data
     hasys volume create data -g shop --mount /srv/shop --size 10G
     """
-    from hasys.cli.commands.volume.create import VolumeRequest
-    from hasys.cli.commands.volume.create import create as make
+    from hasys.workflows.volumes.create import VolumeRequest
+    from hasys.workflows.volumes.create import create as make
 
     if fault := label_fault(name) or label_fault(group):
         raise click.UsageError(fault)
@@ -152,7 +152,7 @@ def connect(name: str, group: str, tries: int, every: float) -> None:
 
     After a network outage DRBD reconnects by itself, at the interval set by 'hasys volume create --reconnect'.
     """
-    from hasys.cli.commands.volume import repair
+    from hasys.workflows.volumes import repair
     from hasys.workflows.volumes.remote_steps import with_volume
 
     run_with_client(
@@ -172,7 +172,7 @@ def resolve(name: str, group: str, victim: str, aside: str) -> None:
     The volume continues with the other node's data. Nothing is discarded before the image is complete. If there is not
     enough space for the image, nothing is discarded at all.
     """
-    from hasys.cli.commands.volume import repair
+    from hasys.workflows.volumes import repair
     from hasys.workflows.volumes.remote_steps import with_volume
 
     if not aside.startswith("/"):
@@ -192,7 +192,7 @@ def verify(name: str, group: str, repair: bool) -> None:
 
     The exit status is 1 if blocks differ.
     """
-    from hasys.cli.commands.volume import repair as repair_module
+    from hasys.workflows.volumes import repair as repair_module
     from hasys.workflows.volumes.remote_steps import with_volume
 
     run_with_client(
@@ -212,7 +212,7 @@ def grow(name: str, group: str, size: int | None) -> None:
 
     If the volume is on partitions or whole disks, enlarge them on both nodes first and omit --size.
     """
-    from hasys.cli.commands.volume import resize_remove
+    from hasys.workflows.volumes import resize_remove
     from hasys.workflows.volumes.remote_steps import with_volume
 
     run_with_client(
@@ -234,7 +234,7 @@ def remove(name: str, group: str, erase: str) -> None:
     hasys volume remove data
     hasys volume remove data --erase data
     """
-    from hasys.cli.commands.volume import resize_remove
+    from hasys.workflows.volumes import resize_remove
 
     if erase not in ("", name):
         raise click.UsageError(f"--erase {erase}: to erase the data of {name} type --erase {name}")

@@ -9,9 +9,14 @@ from typing import Any
 from hasys.cli.output.printing import print_json, print_message, print_table
 from hasys.cli.session import ClusterClient
 from hasys.model.drbd import STAND_ALONE
-from hasys.model.errors import NotFound, Refused
-from hasys.node.volumes.plan import format_size
-from hasys.workflows.volumes.remote_steps import VolumeInfo, list_volumes, run_remote_step
+from hasys.model.errors import NotFound
+from hasys.model.volume_plan import format_size
+from hasys.workflows.volumes.remote_steps import (
+    VolumeInfo,
+    format_time_left,
+    list_volumes,
+    query_states,
+)
 
 COLUMNS = ("VOLUME", "NODE", "ROLE", "DISK", "CONNECTION", "DIFFERS", "LEFT")
 
@@ -36,26 +41,6 @@ async def print_status(cluster: ClusterClient, name: str, group: str, output: st
             print_message(line)
 
 
-async def query_states(cluster: ClusterClient, volume: VolumeInfo) -> dict[str, Any]:
-    """Return the state that each node reports. The entry of a node whose step fails has only the key ``down``."""
-
-    async def query_node(node: str) -> Any:
-        try:
-            return await run_remote_step(
-                cluster,
-                node,
-                "state",
-                f"status {volume.name}",
-                30,
-                resource=volume.spec.drbd_resource,
-                device=volume.spec.device,
-            )
-        except Refused as e:
-            return {"down": str(e).removeprefix(f"{node}: ")}
-
-    return dict(zip(volume.nodes, await asyncio.gather(*map(query_node, volume.nodes)), strict=True))
-
-
 def table_rows(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[Sequence[str]]:
     """Yield one table row for each node."""
     for node, state in by_node.items():
@@ -66,14 +51,6 @@ def table_rows(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[Sequence
             amount = format_size(peer["behind"] * 1024) if peer["behind"] else "-"
             time_left = "-" if peer["left"] is None else format_time_left(peer["left"])
             yield volume.name, node, state["role"], state["disk"], peer["state"], amount, time_left
-
-
-def format_time_left(seconds: int) -> str:
-    """Format a duration as ``1h12m``, ``3m20s`` or ``8s``."""
-    minutes, rest = divmod(seconds, 60)
-    if minutes >= 60:
-        return f"{minutes // 60}h{minutes % 60}m"
-    return f"{minutes}m{rest}s" if minutes else f"{rest}s"
 
 
 def hint_lines(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[str]:

@@ -5,14 +5,19 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from hasys.cli.commands.volume.status import format_time_left, query_states
 from hasys.cli.output.printing import print_message
 from hasys.cli.session import ClusterClient
 from hasys.model.drbd import PRIMARY, STAND_ALONE, Peer
 from hasys.model.errors import Refused, TimedOut
-from hasys.node.volumes.plan import format_size
-from hasys.node.volumes.repair import SPLIT_BRAIN
-from hasys.workflows.volumes.remote_steps import MAX_STEP_SECONDS, SHORT_STEP_SECONDS, VolumeInfo, run_remote_step
+from hasys.model.volume_plan import SPLIT_BRAIN, format_size
+from hasys.workflows.volumes.remote_steps import (
+    MAX_STEP_SECONDS,
+    SHORT_STEP_SECONDS,
+    VolumeInfo,
+    format_time_left,
+    query_states,
+    run_remote_step,
+)
 
 
 async def connect(cluster: ClusterClient, volume: VolumeInfo, tries: int, every: float) -> None:

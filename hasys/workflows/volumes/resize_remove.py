@@ -7,14 +7,19 @@ from collections.abc import Sequence
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref
-from hasys.cli.commands.new.common import eligible_nodes
-from hasys.cli.commands.volume.status import query_states
 from hasys.cli.output.printing import print_message
 from hasys.cli.session import ClusterClient
 from hasys.model.drbd import PRIMARY, UP_TO_DATE
 from hasys.model.errors import NotFound, Refused
-from hasys.node.volumes.plan import format_size, from_json
-from hasys.workflows.volumes.remote_steps import MAX_STEP_SECONDS, VolumeInfo, list_volumes, run_remote_step
+from hasys.model.volume_plan import format_size, from_json
+from hasys.workflows.servers import eligible_nodes
+from hasys.workflows.volumes.remote_steps import (
+    MAX_STEP_SECONDS,
+    VolumeInfo,
+    list_volumes,
+    query_states,
+    run_remote_step,
+)
 from hasys.workflows.wait import wait_until_gone
 
 RELEASE_TIMEOUT_SECONDS = 90.0

@@ -10,6 +10,7 @@ import json
 import shlex
 from collections.abc import Collection, Iterable
 from dataclasses import asdict, dataclass
+from pathlib import Path
 
 from hasys.model.errors import Refused
 
@@ -23,6 +24,9 @@ DEVICE_WAIT_SECONDS = 30
 DEFAULT_RECONNECT_SECONDS = 10
 """The default interval between attempts to reconnect to a lost peer."""
 FILE_SYSTEMS = ("ext4", "xfs")
+IMAGE_DIR = Path("/var/lib/hasys/volumes")
+"""The directory that holds the image files of file-backed volumes."""
+SPLIT_BRAIN = "split brain"
 _PLAN_PREFIX = "# plan: "
 
 

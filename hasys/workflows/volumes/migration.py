@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from hasys.cli.commands.volume import create
 from hasys.cli.output.printing import print_message
 from hasys.cli.session import ClusterClient
 from hasys.model.errors import Refused
-from hasys.node.volumes.plan import DEFAULT_RECONNECT_SECONDS, VolumePlan, format_size
+from hasys.model.volume_plan import DEFAULT_RECONNECT_SECONDS, VolumePlan, format_size
+from hasys.workflows.volumes import create
 from hasys.workflows.volumes.remote_steps import MAX_STEP_SECONDS, run_remote_step
 
 

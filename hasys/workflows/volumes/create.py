@@ -13,12 +13,11 @@ from typing import Any
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import wrap
-from hasys.cli.commands.new.common import eligible_nodes
 from hasys.cli.output.printing import print_message
 from hasys.cli.session import ClusterClient
 from hasys.model.errors import Refused
-from hasys.node.volumes.host import IMAGE_DIR
-from hasys.node.volumes.plan import (
+from hasys.model.volume_plan import (
+    IMAGE_DIR,
     ReplicaPlan,
     VolumePlan,
     allocate_numbers,
@@ -28,6 +27,7 @@ from hasys.node.volumes.plan import (
     loop_device,
 )
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.servers import eligible_nodes
 from hasys.workflows.volumes.remote_steps import MAX_STEP_SECONDS, list_volumes, run_remote_step
 
 SIZE_TOLERANCE_BYTES = 1 << 26

@@ -1,0 +1,46 @@
+"""Select the servers of a new group, and check that they are ready."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping, Sequence
+
+from hasys.cli.session import ClusterClient
+from hasys.model.errors import Refused
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.operations import run_operation
+
+CHECK_TIMEOUT_SECONDS = 10
+"""The default timeout for a readiness command on another server."""
+MAX_GROUP_NODES = 10
+"""The maximum number of nodes in a generated group. Further nodes would have no priority above zero."""
+
+
+async def eligible_nodes(cluster: ClusterClient) -> Sequence[str]:
+    """Return the nodes that can run groups, those of the primary site first, up to :data:`MAX_GROUP_NODES`."""
+    primary_site, nodes = (
+        (await cluster.status()).cluster.home,
+        [obj.node for obj in (await cluster.list("Node")).objects],
+    )
+    eligible = [node for node in nodes if node.spec.role != pb.NodeSpec.Witness]
+    return [node.metadata.name for node in sorted(eligible, key=lambda node: node.spec.site != primary_site)][
+        :MAX_GROUP_NODES
+    ]
+
+
+async def check_servers(
+    cluster: ClusterClient, names: Sequence[str], requirements: Mapping[str, str], timeout: int = CHECK_TIMEOUT_SECONDS
+) -> None:
+    """Run each command of ``requirements`` on each server, with ``timeout`` in seconds.
+
+    ``requirements`` maps a command to the message with which :class:`Refused` is raised if the command fails.
+    """
+    for name in names:
+        for command, message in requirements.items():
+            spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=name, command=shlex.split(command))
+            spec.timeout.FromSeconds(timeout)
+            operation = await run_operation(cluster, spec, timeout + CHECK_TIMEOUT_SECONDS)
+            if operation.status.run.exited and operation.status.run.exit_code:
+                raise Refused(f"{name}: {message}")
+            if operation.status.state == "Failed":
+                raise Refused(f"{name} cannot be asked whether it is ready: {operation.status.message}")
