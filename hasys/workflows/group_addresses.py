@@ -7,11 +7,14 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from ipaddress import ip_address
+from typing import TYPE_CHECKING
 
-import click
-
-from hasys.cli.session import ClusterClient
 from hasys.model.errors import Refused
+from hasys.workflows.progress import ProgressCallback
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
 
 VirtualAddress = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 
@@ -90,24 +93,22 @@ class GroupAddresses:
     def sites(self) -> Sequence[str]:
         return tuple(dict.fromkeys(self.remote_nodes.values()))
 
-    def print_hints(self, file: object = "") -> None:
-        """Print the client address at each other site, or how to add a missing one.
+    def report_hints(self, on_hint: ProgressCallback, file: object = "") -> None:
+        """Report the client address at each other site, or how to add a missing one.
 
         ``file`` is the manifest that contains an example address.
         """
         for site in self.sites:
             site_nodes = ", ".join(self.nodes_at(site))
             if site in self.site_addresses:
-                click.echo(f"  at {site} clients find it at {self.site_addresses[site].ip}: tell them both addresses")
+                on_hint(f"  at {site} clients find it at {self.site_addresses[site].ip}: tell them both addresses")
             else:
                 reason = f"{site_nodes} at {site} cannot have {self.address.ip}"
-                click.echo(
-                    f"  before: {reason}: add {OPTION} {site}=..." + f", or fill in the end of {file}" * bool(file)
-                )
+                on_hint(f"  before: {reason}: add {OPTION} {site}=..." + f", or fill in the end of {file}" * bool(file))
 
 
 async def resolve_addresses(
-    cluster: ClusterClient, nodes: Sequence[str], address: VirtualAddress, options: Sequence[str]
+    cluster: Client, nodes: Sequence[str], address: VirtualAddress, options: Sequence[str]
 ) -> GroupAddresses:
     """Return the addresses of a group on ``nodes``, given the unparsed ``--site-address`` values.
 

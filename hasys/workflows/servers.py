@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
 
-from hasys.cli.session import ClusterClient
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
 
 CHECK_TIMEOUT_SECONDS = 10
 """The default timeout for a readiness command on another server."""
@@ -16,7 +20,7 @@ MAX_GROUP_NODES = 10
 """The maximum number of nodes in a generated group. Further nodes would have no priority above zero."""
 
 
-async def eligible_nodes(cluster: ClusterClient) -> Sequence[str]:
+async def eligible_nodes(cluster: Client) -> Sequence[str]:
     """Return the nodes that can run groups, those of the primary site first, up to :data:`MAX_GROUP_NODES`."""
     primary_site, nodes = (
         (await cluster.status()).cluster.home,
@@ -29,7 +33,7 @@ async def eligible_nodes(cluster: ClusterClient) -> Sequence[str]:
 
 
 async def check_servers(
-    cluster: ClusterClient, names: Sequence[str], requirements: Mapping[str, str], timeout: int = CHECK_TIMEOUT_SECONDS
+    cluster: Client, names: Sequence[str], requirements: Mapping[str, str], timeout: int = CHECK_TIMEOUT_SECONDS
 ) -> None:
     """Run each command of ``requirements`` on each server, with ``timeout`` in seconds.
 

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.convert import duration
-from hasys.cli.session import ClusterClient
 from hasys.model.errors import Conflict, HasysError, Refused, Unavailable, Unknown
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS
 from hasys.v1 import api_pb2 as api
@@ -202,7 +201,7 @@ async def _wait_until_running(cluster: Client, site: str, names: Sequence[str], 
     await with_timeout(timeout, poll(), lambda: "; ".join(obstacles))
 
 
-async def stop_and_yield(cluster: ClusterClient, timeout: float) -> api.YieldSiteResponse:
+async def stop_and_yield(cluster: Client, timeout: float) -> api.YieldSiteResponse:
     """Stop the groups gracefully, so that their data is consistent, and then make the site step down.
 
     On any error the groups are started again. If the site has meanwhile stepped down by itself, the other site answers,

@@ -19,9 +19,9 @@ from hasys.cli.name_completion import group_option
 from hasys.cli.object_selection import Selection, complete_selection, parse_targets, raise_if_not_found
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.session import ClusterClient, run_with_client, timeout_option
-from hasys.model.errors import NotFound, Refused, TimedOut, Unavailable
+from hasys.model.errors import NotFound, TimedOut, Unavailable
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.apply import _format_faults, _wait_for_release
+from hasys.workflows.apply import apply_manifests
 from hasys.workflows.manifest_warnings import find_warnings
 from hasys.workflows.wait import wait_until_gone, wait_until_running
 
@@ -133,27 +133,8 @@ class ApplyRequest:
     def _desired_objects(self) -> dict[Ref, pb.Object]:
         return {ref_of(obj): obj for obj in self.manifests.objects}
 
-    async def _apply(self, cluster: ClusterClient, *, dry_run: bool) -> AsyncIterator[tuple[Ref, str]]:
-        """Send the manifests and yield each object's action: ``created``, ``configured``, ``unchanged`` or ``pruned``.
-
-        If an object must wait until another group releases something, wait for the release and send the manifests
-        again.
-        """
-        reported: set[Ref] = set()
-        while True:
-            try:
-                response = await cluster.apply(self.manifests.objects, dry_run=dry_run, prune=self.prune, in_steps=True)
-            except Invalid as error:
-                raise Refused(_format_faults(error, self.manifests)) from None
-            for result in response.results:
-                ref = Ref.of_key(result.key)
-                if result.action != "waiting" and ref not in reported:
-                    reported.add(ref)
-                    yield ref, result.action
-            blockers = {Ref.of_key(entry.waits_for) for entry in response.results if entry.HasField("waits_for")}
-            if not blockers:
-                return
-            await _wait_for_release(cluster, blockers, self.timeout)
+    def _apply(self, cluster: ClusterClient, *, dry_run: bool) -> AsyncIterator[tuple[Ref, str]]:
+        return apply_manifests(cluster, self.manifests, self.timeout, dry_run=dry_run, prune=self.prune)
 
 
 def _group_names(refs: Iterable[Ref]) -> set[str]:

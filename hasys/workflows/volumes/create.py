@@ -1,6 +1,6 @@
-"""The implementation of ``hasys volume create``.
+"""Create a replicated volume.
 
-The command checks both nodes, provisions a replica on each, initializes the first replica, and finally creates the
+The workflow checks both nodes, provisions a replica on each, initializes the first replica, and finally creates the
 volume object.
 """
 
@@ -9,12 +9,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import wrap
-from hasys.cli.output.printing import print_message
-from hasys.cli.session import ClusterClient
 from hasys.model.errors import Refused
 from hasys.model.volume_plan import (
     IMAGE_DIR,
@@ -27,8 +25,13 @@ from hasys.model.volume_plan import (
     loop_device,
 )
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.servers import eligible_nodes
 from hasys.workflows.volumes.remote_steps import MAX_STEP_SECONDS, list_volumes, run_remote_step
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
 
 SIZE_TOLERANCE_BYTES = 1 << 26
 """The difference between the two disk sizes up to which no notice is printed."""
@@ -38,7 +41,7 @@ PLACEHOLDER_MINOR = (1 << 20) - 1
 
 @dataclass(frozen=True, slots=True)
 class VolumeRequest:
-    """The options of ``hasys volume create``."""
+    """The settings of a new volume."""
 
     name: str
     group: str
@@ -52,26 +55,31 @@ class VolumeRequest:
     reconnect: int
 
 
-async def create(cluster: ClusterClient, request: VolumeRequest) -> None:
+async def create(cluster: Client, request: VolumeRequest, on_progress: ProgressCallback = ignore_progress) -> None:
     """Create the volume, skipping the steps that an interrupted command has completed. Raises ``HasysError``."""
     description = f"create {request.name}"
     group, nodes = await _resolve_group(cluster, request)
     if any(volume.group == request.group for volume in await list_volumes(cluster, request.name)):
-        print_message(f"{request.name} is there already: hasys volume status {request.name}")
+        on_progress(f"{request.name} is there already: hasys volume status {request.name}")
         return
     await _apply(cluster, build_objects(request, PLACEHOLDER_MINOR, group), dry_run=True)
     replies = await check_nodes(cluster, request, nodes, description)
-    plan = build_plan(request, await replication_addresses(cluster, request, nodes), replies)
+    plan = build_plan(request, await replication_addresses(cluster, request, nodes), replies, on_progress)
     source = (await _active_node(cluster, request.group) if group is None else "") or nodes[0]
-    await provision_replicas(cluster, plan, nodes, source, description)
+    await provision_replicas(cluster, plan, nodes, source, description, on_progress)
     await _apply(cluster, build_objects(request, plan.minor, group))
-    print_message(f"{request.name} is made, for the group {request.group} at {request.mount}")
+    on_progress(f"{request.name} is made, for the group {request.group} at {request.mount}")
     other = next(node for node in nodes if node != source)
-    print_message(f"  {other} gets its copy now, while {source} can be used: hasys volume status {request.name}")
+    on_progress(f"  {other} gets its copy now, while {source} can be used: hasys volume status {request.name}")
 
 
 async def provision_replicas(
-    cluster: ClusterClient, plan: VolumePlan, nodes: Sequence[str], source: str, description: str
+    cluster: Client,
+    plan: VolumePlan,
+    nodes: Sequence[str],
+    source: str,
+    description: str,
+    on_progress: ProgressCallback = ignore_progress,
 ) -> None:
     """Create a replica on each node, and a file system on ``source``, whose data is authoritative.
 
@@ -79,7 +87,7 @@ async def provision_replicas(
     """
     for node in nodes:
         replica = plan.replica_on(node)
-        print_message(f"{node}: {replica.image or replica.disk}")
+        on_progress(f"{node}: {replica.image or replica.disk}")
     plan_json = plan.to_json()
     await asyncio.gather(
         *(
@@ -91,7 +99,7 @@ async def provision_replicas(
 
 
 async def check_nodes(
-    cluster: ClusterClient, request: VolumeRequest, nodes: Sequence[str], description: str
+    cluster: Client, request: VolumeRequest, nodes: Sequence[str], description: str
 ) -> dict[str, Any]:
     """Run the ``check`` step on each node and return the replies by node.
 
@@ -123,7 +131,12 @@ def requested_disk(request: VolumeRequest, node: str) -> str:
     return request.disks.get(node) or request.disks.get("", "")
 
 
-def build_plan(request: VolumeRequest, addresses: Mapping[str, str], replies: Mapping[str, Any]) -> VolumePlan:
+def build_plan(
+    request: VolumeRequest,
+    addresses: Mapping[str, str],
+    replies: Mapping[str, Any],
+    on_progress: ProgressCallback = ignore_progress,
+) -> VolumePlan:
     """Return the plan left by an interrupted command if there is one, otherwise a new plan. Raises :class:`Refused`."""
     versions = {node: reply["drbd"] for node, reply in replies.items()}
     if len(set(versions.values())) > 1:
@@ -156,7 +169,7 @@ def build_plan(request: VolumeRequest, addresses: Mapping[str, str], replies: Ma
     sizes = {node: reply["size"] for node, reply in replies.items() if "size" in reply}
     if sizes and max(sizes.values()) - min(sizes.values()) > SIZE_TOLERANCE_BYTES:
         largest = max(sizes, key=lambda node: sizes[node])
-        print_message(
+        on_progress(
             f"{largest} has the larger disk: {format_size(max(sizes.values()) - min(sizes.values()))} of it stay unused"
         )
     return plan
@@ -175,14 +188,14 @@ def build_objects(request: VolumeRequest, minor: int, group: pb.Group | None) ->
     return [*([wrap(group)] if group is not None else []), wrap(volume)]
 
 
-async def _apply(cluster: ClusterClient, objects: Sequence[pb.Object], *, dry_run: bool = False) -> None:
+async def _apply(cluster: Client, objects: Sequence[pb.Object], *, dry_run: bool = False) -> None:
     try:
         await cluster.apply(objects, dry_run=dry_run)
     except Invalid as error:
         raise Refused("; ".join(fault.message for fault in error.faults) or str(error)) from None
 
 
-async def _resolve_group(cluster: ClusterClient, request: VolumeRequest) -> tuple[pb.Group | None, Sequence[str]]:
+async def _resolve_group(cluster: Client, request: VolumeRequest) -> tuple[pb.Group | None, Sequence[str]]:
     """Return the group to create (None if it exists) and its two nodes, the preferred one first.
 
     Raises :class:`Refused`.
@@ -211,7 +224,7 @@ async def _resolve_group(cluster: ClusterClient, request: VolumeRequest) -> tupl
     return group, nodes
 
 
-async def _default_nodes(cluster: ClusterClient) -> Sequence[str]:
+async def _default_nodes(cluster: Client) -> Sequence[str]:
     """Return the nodes for a new group: those of the only site that has exactly two, or else all eligible nodes."""
     sites = {item.node.metadata.name: item.node.spec.site for item in (await cluster.list("Node")).objects}
     nodes = await eligible_nodes(cluster)
@@ -220,9 +233,7 @@ async def _default_nodes(cluster: ClusterClient) -> Sequence[str]:
     return pairs[0] if len(pairs) == 1 else nodes
 
 
-async def replication_addresses(
-    cluster: ClusterClient, request: VolumeRequest, nodes: Sequence[str]
-) -> Mapping[str, str]:
+async def replication_addresses(cluster: Client, request: VolumeRequest, nodes: Sequence[str]) -> Mapping[str, str]:
     """Return each node's replication address: the requested one, or else the node's first address."""
     node_addresses = {
         item.node.metadata.name: item.node.spec.addresses for item in (await cluster.list("Node")).objects
@@ -230,6 +241,6 @@ async def replication_addresses(
     return {node: request.addresses.get(node) or node_addresses[node][0] for node in nodes}
 
 
-async def _active_node(cluster: ClusterClient, group: str) -> str:
+async def _active_node(cluster: Client, group: str) -> str:
     """Return the node on which the group runs, or "" if there is none."""
     return next((view.active for view in (await cluster.status(group)).groups if view.name == group), "")

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
-from hasys.cli.output.printing import print_message
-from hasys.cli.session import ClusterClient
 from hasys.model.errors import Refused
 from hasys.model.volume_plan import DEFAULT_RECONNECT_SECONDS, VolumePlan, format_size
+from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.volumes import create
 from hasys.workflows.volumes.remote_steps import MAX_STEP_SECONDS, run_remote_step
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +29,11 @@ class PendingVolume:
 
 
 async def plan_volume(
-    cluster: ClusterClient, group: str, values: Mapping[str, str], nodes: Sequence[str]
+    cluster: Client,
+    group: str,
+    values: Mapping[str, str],
+    nodes: Sequence[str],
+    on_progress: ProgressCallback = ignore_progress,
 ) -> PendingVolume:
     """Check both servers and return the volume to create, without changing anything. Raises :class:`Refused`."""
     disk, directory, name = values["device"], values["folder"], values["resource"]
@@ -35,7 +42,7 @@ async def plan_volume(
     request = create.VolumeRequest(name, group, directory, "ext4", {"": disk}, 0, {}, DEFAULT_RECONNECT_SECONDS)
     description = f"create {name}"
     replies = await create.check_nodes(cluster, request, nodes, description)
-    plan = create.build_plan(request, await create.replication_addresses(cluster, request, nodes), replies)
+    plan = create.build_plan(request, await create.replication_addresses(cluster, request, nodes), replies, on_progress)
     capacity = min((reply["size"] for reply in replies.values() if "size" in reply), default=0)
     sizes = [
         await run_remote_step(cluster, node, "used", description, MAX_STEP_SECONDS, folder=directory) for node in nodes
@@ -48,15 +55,19 @@ async def plan_volume(
     return PendingVolume(plan, nodes, directory, description)
 
 
-async def create_volume(cluster: ClusterClient, volume: PendingVolume) -> None:
+async def create_volume(
+    cluster: Client, volume: PendingVolume, on_progress: ProgressCallback = ignore_progress
+) -> None:
     """Create the volume. The service is not affected yet. Raises :class:`Refused`."""
-    await create.provision_replicas(cluster, volume.plan, volume.nodes, volume.nodes[0], volume.description)
+    await create.provision_replicas(
+        cluster, volume.plan, volume.nodes, volume.nodes[0], volume.description, on_progress
+    )
 
 
-async def copy_data(cluster: ClusterClient, volume: PendingVolume) -> None:
+async def copy_data(cluster: Client, volume: PendingVolume, on_progress: ProgressCallback = ignore_progress) -> None:
     """Copy the service's data to the volume. The service must be stopped. Raises :class:`Refused`."""
     first = volume.nodes[0]
-    print_message(f"{first}: what {volume.directory} has is copied to {volume.plan.device}")
+    on_progress(f"{first}: what {volume.directory} has is copied to {volume.plan.device}")
     reply = await run_remote_step(
         cluster,
         first,
@@ -67,4 +78,4 @@ async def copy_data(cluster: ClusterClient, volume: PendingVolume) -> None:
         folder=volume.directory,
     )
     if not reply["filled"]:
-        print_message(f"  {volume.plan.device} had files already, which count: nothing was copied over them")
+        on_progress(f"  {volume.plan.device} had files already, which count: nothing was copied over them")

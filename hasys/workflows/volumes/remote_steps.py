@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from hasys.cli.session import ClusterClient
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
@@ -91,7 +90,7 @@ async def with_volume(cluster: Client, name: str, group: str, action: Callable[[
     await action(await get_volume(cluster, name, group))
 
 
-async def query_states(cluster: ClusterClient, volume: VolumeInfo) -> dict[str, Any]:
+async def query_states(cluster: Client, volume: VolumeInfo) -> dict[str, Any]:
     """Return the state that each node reports. The entry of a node whose step fails has only the key ``down``."""
 
     async def query_node(node: str) -> Any:

@@ -1,15 +1,14 @@
-"""The implementation of ``hasys volume connect``, ``resolve`` and ``verify``."""
+"""Reconnect a replicated volume, resolve its split brain, and verify its replicas."""
 
 from __future__ import annotations
 
 import asyncio
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from hasys.cli.output.printing import print_message
-from hasys.cli.session import ClusterClient
 from hasys.model.drbd import PRIMARY, STAND_ALONE, Peer
 from hasys.model.errors import Refused, TimedOut
 from hasys.model.volume_plan import SPLIT_BRAIN, format_size
+from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.volumes.remote_steps import (
     MAX_STEP_SECONDS,
     SHORT_STEP_SECONDS,
@@ -19,8 +18,13 @@ from hasys.workflows.volumes.remote_steps import (
     run_remote_step,
 )
 
+if TYPE_CHECKING:
+    from hasys.api.client import Client
 
-async def connect(cluster: ClusterClient, volume: VolumeInfo, tries: int, every: float) -> None:
+
+async def connect(
+    cluster: Client, volume: VolumeInfo, tries: int, every: float, on_progress: ProgressCallback = ignore_progress
+) -> None:
     """Reconnect both nodes. Raises :class:`Refused` if they detect a split brain."""
     description, timeout = f"connect {volume.name}", tries * every + SHORT_STEP_SECONDS
     calls = (
@@ -40,10 +44,12 @@ async def connect(cluster: ClusterClient, volume: VolumeInfo, tries: int, every:
         raise Refused(f"{volume.name} is not connected: {', '.join(sorted(reasons))}")
     if disconnected := _disconnected_nodes(await query_states(cluster, volume)):
         raise TimedOut(f"{volume.name} is not connected yet: {', '.join(disconnected)} looks for the other one")
-    print_message(f"{volume.name} is connected")
+    on_progress(f"{volume.name} is connected")
 
 
-async def resolve(cluster: ClusterClient, volume: VolumeInfo, victim: str, backup_dir: str) -> None:
+async def resolve(
+    cluster: Client, volume: VolumeInfo, victim: str, backup_dir: str, on_progress: ProgressCallback = ignore_progress
+) -> None:
     """Back up the victim's data to an image, then replace it with the other node's data. Raises ``HasysError``."""
     if victim not in volume.nodes:
         raise Refused(f"{victim} is no node of {volume.group}: use {', '.join(volume.nodes)}")
@@ -68,23 +74,23 @@ async def resolve(cluster: ClusterClient, volume: VolumeInfo, victim: str, backu
             f"{volume.group} runs on {victim}, with what is to be set aside:"
             f" hasys failover {volume.group} --force --accept-loss --to {survivor}, then the same again"
         ) from None
-    image = await _back_up_victim(cluster, volume, victim, backup_dir, description)
-    print_message(f"what {victim} had is in {image} on {victim}")
-    print_message(f"  to look into it there: mount -o loop {image} /mnt")
+    image = await _back_up_victim(cluster, volume, victim, backup_dir, description, on_progress)
+    on_progress(f"what {victim} had is in {image} on {victim}")
+    on_progress(f"  to look into it there: mount -o loop {image} /mnt")
     origin = {"group": volume.group, "name": volume.name, "device": volume.spec.device, "image": image}
     try:
-        print_message(
+        on_progress(
             f"the image is quarantine entry "
             f"{(await run_remote_step(cluster, victim, 'quarantine', description, **origin))['id']}"
         )
     except Refused as error:  # Nodes of earlier releases have no quarantine. The image is still safe.
-        print_message(f"the image is not listed in the quarantine: {error}")
+        on_progress(f"the image is not listed in the quarantine: {error}")
     await run_remote_step(cluster, victim, "discard", description, resource=volume.spec.drbd_resource)
-    await connect(cluster, volume, 3, 10)
+    await connect(cluster, volume, 3, 10, on_progress)
 
 
 async def _back_up_victim(
-    cluster: ClusterClient, volume: VolumeInfo, victim: str, backup_dir: str, description: str
+    cluster: Client, volume: VolumeInfo, victim: str, backup_dir: str, description: str, on_progress: ProgressCallback
 ) -> str:
     """Repeat the time-limited backup step until the image is complete, and return its path."""
     offset = 0
@@ -102,10 +108,12 @@ async def _back_up_victim(
         if reply["image"]:
             return str(reply["image"])
         offset = reply["done"]
-        print_message(f"{victim}: {format_size(offset)} of {format_size(reply['size'])} are set aside")
+        on_progress(f"{victim}: {format_size(offset)} of {format_size(reply['size'])} are set aside")
 
 
-async def verify(cluster: ClusterClient, volume: VolumeInfo, *, repair: bool) -> None:
+async def verify(
+    cluster: Client, volume: VolumeInfo, on_progress: ProgressCallback = ignore_progress, *, repair: bool
+) -> None:
     """Compare all blocks of both replicas. Raises :class:`Refused` if some differ and ``repair`` is not set."""
     description, by_node = f"verify {volume.name}", await query_states(cluster, volume)
     if _disconnected_nodes(by_node):
@@ -117,9 +125,9 @@ async def verify(cluster: ClusterClient, volume: VolumeInfo, *, repair: bool) ->
         )["peers"][0]
         if peer["left"] is None:
             break
-        print_message(f"{volume.name}: {format_time_left(peer['left'])} left")
+        on_progress(f"{volume.name}: {format_time_left(peer['left'])} left")
     if not peer["behind"]:
-        print_message(f"{volume.name}: both copies are the same")
+        on_progress(f"{volume.name}: both copies are the same")
         return
     amount = format_size(peer["behind"] * 1024)
     if not repair:
@@ -130,7 +138,7 @@ async def verify(cluster: ClusterClient, volume: VolumeInfo, *, repair: bool) ->
         "peers"
     ][0]["behind"]:
         raise TimedOut(f"{volume.name}: the blocks are still copied: hasys volume status {volume.name}")
-    print_message(f"{volume.name}: {amount} differed, and were taken from {node}")
+    on_progress(f"{volume.name}: {amount} differed, and were taken from {node}")
 
 
 def _drbd_arguments(volume: VolumeInfo) -> dict[str, Any]:

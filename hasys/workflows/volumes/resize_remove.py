@@ -1,17 +1,17 @@
-"""The implementation of ``hasys volume grow`` and ``hasys volume remove``."""
+"""Grow and remove a replicated volume."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref
-from hasys.cli.output.printing import print_message
-from hasys.cli.session import ClusterClient
 from hasys.model.drbd import PRIMARY, UP_TO_DATE
 from hasys.model.errors import NotFound, Refused
 from hasys.model.volume_plan import format_size, from_json
+from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.servers import eligible_nodes
 from hasys.workflows.volumes.remote_steps import (
     MAX_STEP_SECONDS,
@@ -22,11 +22,15 @@ from hasys.workflows.volumes.remote_steps import (
 )
 from hasys.workflows.wait import wait_until_gone
 
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+
 RELEASE_TIMEOUT_SECONDS = 90.0
 """How long to wait for a group to release its volume."""
 
 
-async def grow(cluster: ClusterClient, volume: VolumeInfo, size: int) -> None:
+async def grow(cluster: Client, volume: VolumeInfo, size: int, on_progress: ProgressCallback = ignore_progress) -> None:
     """Grow a volume's file system while it is in use.
 
     ``size`` is the new size of the backing storage in bytes, or 0 if that storage has already been enlarged.
@@ -56,10 +60,12 @@ async def grow(cluster: ClusterClient, volume: VolumeInfo, size: int) -> None:
     )
     if reply["after"] <= reply["before"]:
         raise Refused(f"{volume.name} stays at {format_size(reply['after'])}: make the disk larger on both nodes first")
-    print_message(f"{volume.name} has {format_size(reply['after'])} now, {format_size(reply['before'])} before")
+    on_progress(f"{volume.name} has {format_size(reply['after'])} now, {format_size(reply['before'])} before")
 
 
-async def remove(cluster: ClusterClient, name: str, group: str, *, erase: bool) -> None:
+async def remove(
+    cluster: Client, name: str, group: str, on_progress: ProgressCallback = ignore_progress, *, erase: bool
+) -> None:
     """Delete the volume object, then the DRBD resource on each node. The data is kept unless ``erase`` is set."""
     description, matches = f"remove {name}", await list_volumes(cluster, name, group)
     nodes: Sequence[str] = matches[0].nodes if matches else await eligible_nodes(cluster)
@@ -78,5 +84,5 @@ async def remove(cluster: ClusterClient, name: str, group: str, *, erase: bool) 
         data_path = (await run_remote_step(cluster, node, "unmake", description, name=name, node=node, erase=erase))[
             "left"
         ]
-        print_message(f"{node}: its data stay on {data_path}" if data_path else f"{node}: erased")
-    print_message(f"{name} is removed")
+        on_progress(f"{node}: its data stay on {data_path}" if data_path else f"{node}: erased")
+    on_progress(f"{name} is removed")

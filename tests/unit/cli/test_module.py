@@ -32,7 +32,7 @@ def server_commands(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> li
     ) -> None:
         commands.extend((node, command) for node in nodes for command in lacks)
 
-    monkeypatch.setattr("hasys.cli.commands.module.commands.check_servers", check_servers)
+    monkeypatch.setattr("hasys.workflows.modules.check_servers", check_servers)
     monkeypatch.setattr("hasys.cli.commands.module.commands.local_node_name", lambda: "n2")
     for name, role in (("n1", pb.NodeSpec.Voter), ("n2", pb.NodeSpec.Voter), ("w", pb.NodeSpec.Witness)):
         node = pb.Node()

@@ -63,7 +63,7 @@ async def test_each_site_gets_own_address_without_dns(cluster: FakeCluster, caps
         ("192.0.2.120/24", ["n1", "dr2"]),
         ("198.51.100.120/24", ["dr1"]),
     ]
-    addresses.print_hints("f")
+    addresses.report_hints(print, "f")
     assert "at busan clients find it at 198.51.100.120: tell them both addresses" in capsys.readouterr().out
     for argument, message in {
         "busn=198.51.100.120/24": "no server stands at a site 'busn' with a network of its own: there is busan",

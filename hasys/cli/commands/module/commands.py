@@ -21,24 +21,19 @@ from hasys.cli.output.printing import print_message, print_table
 from hasys.cli.session import run_with_client, timeout_option
 from hasys.model.errors import Refused
 from hasys.modules import builtin, signed_archive, templates
-from hasys.modules.definition import Module, is_condition_met
-from hasys.modules.site_addresses import add_site_addresses
+from hasys.modules.definition import Module
 from hasys.modules.test_spec import parse_tests
 from hasys.modules.test_spec import values_for_test as lab_values
 from hasys.util.files import PUBLIC_MODE, write_new
-from hasys.workflows.group_addresses import GroupAddresses, parse_virtual_address, resolve_addresses
 from hasys.workflows.modules import (
-    PREPARE_TIMEOUT_SECONDS,
-    READY_TIMEOUT_SECONDS,
     SITE_ADDRESS_KEY,
-    _free_address_checks,
-    _render_command,
+    InstallPlan,
+    execute_install,
     installed_module,
     load_manifest,
+    plan_install,
     select_nodes,
 )
-from hasys.workflows.servers import check_servers
-from hasys.workflows.volumes import migration
 
 
 def _complete_module_name(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
@@ -243,91 +238,50 @@ def _install(
     values = parameters.resolve_values(
         definition, explicit, saved, group, interactive=parameters.can_prompt() and not yes
     )
-    addresses = _resolve_addresses(definition, values, nodes, site_addresses or saved.get(SITE_ADDRESS_KEY, "").split())
-    variables = {**values, "group": group}
-    requirements = {
-        _render_command(need.test, variables): need.message
-        for need in definition.requirements
-        if is_condition_met(need.when, values)
-    }
-    steps = [_render_command(step.run, variables) for step in definition.prepare if is_condition_met(step.when, values)]
-    if not is_upgrade:
-        requirements |= _free_address_checks(definition, values, addresses)
-    run_with_client(lambda cluster: check_servers(cluster, nodes, requirements, READY_TIMEOUT_SECONDS))
-    volume = None
-    if templates.needs_new_volume(values):
-        if is_upgrade or out is not None:
-            raise Refused(f"{values['device']} is no volume of DRBD yet: 'hasys module install' without --out makes it")
-        volume = run_with_client(lambda cluster: migration.plan_volume(cluster, group, values, nodes))
-        values["device"] = volume.plan.device
-    text = templates.render_manifest(definition, values, group, nodes)
-    if addresses is not None and addresses.remote_nodes:
-        remote_sites = {
-            site: (str(address), addresses.nodes_at(site)) for site, address in addresses.site_addresses.items()
-        }
-        text = add_site_addresses(
-            text, str(addresses.address), [node for node in nodes if node not in addresses.remote_nodes], remote_sites
+    site_addresses = site_addresses or saved.get(SITE_ADDRESS_KEY, "").split()
+    plan = run_with_client(
+        lambda cluster: plan_install(
+            cluster, definition, group, nodes, values, site_addresses=site_addresses, is_upgrade=is_upgrade,
+            manifest_only=out is not None, on_progress=print_message,
         )
-        addresses.print_hints()
+    )  # fmt: skip
+    if plan.addresses is not None:
+        plan.addresses.report_hints(click.echo)
     if out is not None:
-        write_new(out, text, PUBLIC_MODE)
-        for step in steps if not is_upgrade else ():
+        write_new(out, plan.manifest, PUBLIC_MODE)
+        for step in plan.steps:
             print_message(f"  on every server: {step}")
         print_message(f"  now: hasys apply -f {out} --wait")
         return
-    manifests = load_manifest(definition, text)
+    manifests = load_manifest(definition, plan.manifest)
     # Dry-run even with --yes: a rejection by the cluster must be known before any service is stopped.
     run_with_client(
         ApplyRequest(manifests, dry_run=True, prune=is_upgrade, wait=False, timeout=timeout).run_with_text_output
     )
     if not yes:
-        if volume is not None:
-            print_message(
-                f"before: {volume.plan.device} is made on both servers, "
-                f"and gets what {volume.directory} has on {nodes[0]}"
-            )
-        for step in steps if not is_upgrade else ():
-            print_message(f"before, on {', '.join(nodes)}: {step}")
-        if not parameters.can_prompt():
-            raise Refused("nothing was changed: type --yes to apply it")
-        click.confirm("Apply this?", default=True, abort=True)
-    if volume is not None:
-        run_with_client(lambda cluster: migration.create_volume(cluster, volume))
-    if not is_upgrade:
-        run_with_client(
-            lambda cluster: check_servers(
-                cluster, nodes, {step: f"failed: {step}" for step in steps}, PREPARE_TIMEOUT_SECONDS
-            )
-        )
-    if volume is not None:
-        run_with_client(lambda cluster: migration.copy_data(cluster, volume))
+        _confirm_plan(plan)
     run_with_client(
-        ApplyRequest(manifests, dry_run=False, prune=is_upgrade, wait=True, timeout=timeout).run_with_text_output
-    )
+        lambda cluster: execute_install(
+            cluster, plan, timeout, dry_run_first=False, on_progress=print_message, on_applied=click.echo,
+            on_warning=partial(click.echo, err=True),
+        )
+    )  # fmt: skip
     if definition.notes:
-        print_message(localized(templates.render_notes(definition, values, group)))
+        print_message(localized(templates.render_notes(definition, plan.values, group)))
 
 
-def _resolve_addresses(
-    definition: Module, values: dict[str, str], nodes: Sequence[str], site_addresses: Sequence[str]
-) -> GroupAddresses | None:
-    """Return the group's client addresses, or None if it has none.
-
-    Also stores ``site_addresses`` in ``values``, so that they are saved with the group.
-    """
-    address = next(
-        filter(
-            None, (values.get(parameter.name) for parameter in definition.parameters if parameter.type == "address")
-        ),
-        None,
-    )
-    if address is None:
-        return None
-    if site_addresses:
-        values[SITE_ADDRESS_KEY] = " ".join(site_addresses)
-    return run_with_client(
-        lambda cluster: resolve_addresses(cluster, nodes, parse_virtual_address(address), site_addresses)
-    )
+def _confirm_plan(plan: InstallPlan) -> None:
+    """Print the steps that precede the apply, and ask for confirmation."""
+    if (volume := plan.volume) is not None:
+        print_message(
+            f"before: {volume.plan.device} is made on both servers, and gets what {volume.directory} has on"
+            f" {plan.nodes[0]}"
+        )
+    for step in plan.steps:
+        print_message(f"before, on {', '.join(plan.nodes)}: {step}")
+    if not parameters.can_prompt():
+        raise Refused("nothing was changed: type --yes to apply it")
+    click.confirm("Apply this?", default=True, abort=True)
 
 
 def _render_objects(definition: Module, values: dict[str, str], group: str, nodes: Sequence[str]) -> Manifests:

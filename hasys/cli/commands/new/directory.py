@@ -96,7 +96,7 @@ def prepare(
         stop_hint = f"systemctl disable --now {unit}, on every server" if unit else "end it first"
         click.echo(f"  before: {users}: {stop_hint}")
     if addresses is not None:
-        addresses.print_hints(file)
+        addresses.report_hints(click.echo, file)
     click.echo(f"  now: hasys apply -f {file} --wait")
 
 

@@ -97,7 +97,7 @@ def prepare(name: str, group: str, virtual_ip: VirtualAddress, file: Path, site_
     click.echo(
         f"{directory}: MariaDB with an empty database; {file}: its address and its server, for the group {volume.group}"
     )
-    addresses.print_hints(file)
+    addresses.report_hints(click.echo, file)
     click.echo(f"  now: hasys apply -f {file} --wait")
     click.echo(f"  then: mariadb --defaults-file={login_file}")
 

@@ -95,7 +95,7 @@ def prepare(
     run_with_client(lambda others: check_servers(others, nodes[1:], {f"test -e {installation.config}": message}))
     write_new(file, render_manifest(file, group, nodes, name, virtual_ip, alone, read_ip, addresses), PUBLIC_MODE)
     click.echo(f"{file}: the group {group}: PostgreSQL {name} of {local_node}, copied to {', '.join(nodes[1:])}")
-    addresses.print_hints(file)
+    addresses.report_hints(click.echo, file)
     if unlogged.has_unlogged_relations(installation):
         click.echo("  PostgreSQL does not replicate unlogged tables, so they are empty after a switchover or failover")
     if not will_apply:

@@ -10,7 +10,7 @@ import click
 from hasys.api.schema.formats import check_label as label_fault
 from hasys.cli.context import context_option
 from hasys.cli.name_completion import GROUP, NODE, fetch_object_names
-from hasys.cli.output.printing import output_option
+from hasys.cli.output.printing import output_option, print_message
 from hasys.cli.session import DurationParam, run_with_client
 from hasys.model.volume_plan import DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS
 
@@ -120,7 +120,7 @@ def create(
     request = VolumeRequest(
         name, group, mount, fs, _parse_per_node("--disk", disks), size or 0, by_node, int(reconnect)
     )
-    run_with_client(lambda cluster: make(cluster, request))
+    run_with_client(lambda cluster: make(cluster, request, print_message))
 
 
 @volume.command()
@@ -156,7 +156,9 @@ def connect(name: str, group: str, tries: int, every: float) -> None:
     from hasys.workflows.volumes.remote_steps import with_volume
 
     run_with_client(
-        lambda cluster: with_volume(cluster, name, group, lambda info: repair.connect(cluster, info, tries, every))
+        lambda cluster: with_volume(
+            cluster, name, group, lambda info: repair.connect(cluster, info, tries, every, print_message)
+        )
     )
 
 
@@ -178,7 +180,9 @@ def resolve(name: str, group: str, victim: str, aside: str) -> None:
     if not aside.startswith("/"):
         raise click.UsageError(f"--aside {aside}: write the whole path")
     run_with_client(
-        lambda cluster: with_volume(cluster, name, group, lambda info: repair.resolve(cluster, info, victim, aside))
+        lambda cluster: with_volume(
+            cluster, name, group, lambda info: repair.resolve(cluster, info, victim, aside, print_message)
+        )
     )
 
 
@@ -197,7 +201,7 @@ def verify(name: str, group: str, repair: bool) -> None:
 
     run_with_client(
         lambda cluster: with_volume(
-            cluster, name, group, lambda info: repair_module.verify(cluster, info, repair=repair)
+            cluster, name, group, lambda info: repair_module.verify(cluster, info, print_message, repair=repair)
         )
     )
 
@@ -216,7 +220,9 @@ def grow(name: str, group: str, size: int | None) -> None:
     from hasys.workflows.volumes.remote_steps import with_volume
 
     run_with_client(
-        lambda cluster: with_volume(cluster, name, group, lambda info: resize_remove.grow(cluster, info, size or 0))
+        lambda cluster: with_volume(
+            cluster, name, group, lambda info: resize_remove.grow(cluster, info, size or 0, print_message)
+        )
     )
 
 
@@ -238,4 +244,4 @@ def remove(name: str, group: str, erase: str) -> None:
 
     if erase not in ("", name):
         raise click.UsageError(f"--erase {erase}: to erase the data of {name} type --erase {name}")
-    run_with_client(lambda cluster: resize_remove.remove(cluster, name, group, erase=bool(erase)))
+    run_with_client(lambda cluster: resize_remove.remove(cluster, name, group, print_message, erase=bool(erase)))
