@@ -153,5 +153,19 @@ def test_standalone_client_is_importable_and_contains_no_node_code(tmp_path: Pat
     code = "import hasys.api.client as c; from hasys.api.client import resumable_watch; print(c.__file__)"
     result = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, check=False)
     assert result.stdout.startswith(str(tmp_path)), result.stderr
-    node_packages = ("store", "guard", "reconciler", "cli", "node", "workflows")
+    node_packages = ("store", "guard", "reconciler", "cli", "node")
     assert not [path for part in node_packages for path in (tmp_path / "hasys" / part).glob("*")]
+
+
+def test_standalone_client_contains_workflows_that_need_only_its_dependencies(tmp_path: Path) -> None:
+    client.copy_modules(tmp_path)
+    files = sorted(Path("hasys/workflows").rglob("*.py"))
+    assert [file for file in files if not (tmp_path / file).exists()] == []
+    names = ", ".join(".".join(file.with_suffix("").parts) for file in files if file.stem != "__init__")
+    code = (
+        f"import sys, hasys.api.client; before = set(sys.modules); import {names}; print(hasys.__file__);"
+        " print(*{name.partition('.')[0] for name in set(sys.modules) - before} - sys.stdlib_module_names)"
+    )
+    result = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert result.stdout.startswith(str(tmp_path)), result.stderr
+    assert set(result.stdout.splitlines()[1].split()) <= {"hasys", "google", "yaml"}

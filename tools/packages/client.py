@@ -16,8 +16,9 @@ from tools.packages import ROOT, Release
 
 DEPENDENCIES = ("grpcio", "grpcio-health-checking", "protobuf", "PyYAML")
 _LIST_MODULES_SCRIPT = """
-import pkgutil, sys, hasys.api.client as client
-for one in pkgutil.iter_modules(client.__path__): __import__(f"{client.__name__}.{one.name}")
+import pkgutil, sys, hasys.api.client, hasys.workflows
+for package in (hasys.api.client, hasys.workflows):
+    for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."): __import__(module.name)
 print(*(m.__file__ for name, m in sorted(sys.modules.items()) if name.partition(".")[0] == "hasys"), sep="\\n")
 """
 _PYPROJECT_TEMPLATE = """
@@ -39,7 +40,7 @@ hasys = ["py.typed"]
 
 
 def copy_modules(directory: Path) -> None:
-    """Copy exactly the hasys modules that the client imports into ``directory``."""
+    """Copy exactly the hasys modules that the client and the workflows import into ``directory``."""
     module_files = subprocess.check_output([sys.executable, "-c", _LIST_MODULES_SCRIPT], cwd=ROOT, text=True).split()
     for path in [*map(Path, module_files), ROOT / "hasys/py.typed"]:
         target = directory / path.relative_to(ROOT)
