@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.manifest import load
-from hasys.cli.commands.apply import ApplyRequest
+from hasys.api.schema.manifest import Manifests, load
 from hasys.model.errors import Refused
 from hasys.modules.builtin import builtin_modules
 from hasys.modules.test_spec import parse_tests
@@ -202,13 +202,18 @@ def servers(monkeypatch: pytest.MonkeyPatch) -> FakeVolumeCluster:
     def respond(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | str:
         return {"used": {"bytes": 1 << 30}, "fill": {"filled": True}}.get(step) or respond_ready(step, node, arguments)
 
-    async def fake_apply(request: ApplyRequest, cluster: FakeVolumeCluster) -> None:
-        cluster.steps.append("try the objects" if request.dry_run else "apply the objects")
-        await cluster.apply(request.manifests.objects, dry_run=request.dry_run)
+    async def fake_apply(
+        cluster: FakeVolumeCluster, manifests: Manifests, timeout: float, *, prune: bool, dry_run: bool = False
+    ) -> AsyncIterator[tuple[Ref, str]]:
+        cluster.steps.append("try the objects" if dry_run else "apply the objects")
+        await cluster.apply(manifests.objects, dry_run=dry_run)
+        yield Ref("Group", "", "mariadb"), "created"
 
     nodes = FakeVolumeCluster(respond)
     use_cluster(monkeypatch, nodes)
-    monkeypatch.setattr(ApplyRequest, "run_with_text_output", fake_apply)
+    monkeypatch.setattr("hasys.cli.commands.apply.apply_manifests", fake_apply)
+    monkeypatch.setattr("hasys.workflows.modules.apply_manifests", fake_apply)
+    monkeypatch.setattr("hasys.workflows.modules.wait_until_running", AsyncMock(return_value=[]))
     return nodes
 
 

@@ -14,6 +14,7 @@ from hasys.cli.commands.new import common, replicated_postgresql, shared_disk_po
 from hasys.model.errors import Refused
 from hasys.resources.postgresql.settings import matches_password
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.group_addresses import parse_virtual_address
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.fake_cluster import FakeCluster, operation_ends
 
@@ -32,7 +33,7 @@ def test_shared_disk_manifest_is_valid_and_has_disk_address_and_database() -> No
 @pytest.mark.parametrize("text", ["192.0.2.120", "database.example/24", "192.0.2.120/40", ""])
 def test_address_without_prefix_is_refused_with_example(text: str) -> None:
     with pytest.raises(Refused, match=r"as in 192\.0\.2\.120/24"):
-        common.parse_virtual_address(text)
+        parse_virtual_address(text)
 
 
 def test_regular_file_is_refused_as_disk_and_left_unchanged(tmp_path: Path) -> None:
@@ -77,8 +78,8 @@ async def test_server_without_postgresql_is_reported_before_anything_is_written(
 
 
 def test_replicated_manifest_is_valid_and_address_starts_after_database() -> None:
-    address = common.parse_virtual_address("192.0.2.120/24")
-    readers = common.parse_virtual_address("192.0.2.121/24")
+    address = parse_virtual_address("192.0.2.120/24")
+    readers = parse_virtual_address("192.0.2.121/24")
     text = replicated_postgresql.render_manifest(
         Path("db.yaml"), "db", ["n2", "n1"], "15/main", address, "Wait", readers
     )

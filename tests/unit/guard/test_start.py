@@ -74,8 +74,6 @@ ALLOWED_PACKAGES = ("hasys.guard", "hasys.lease", "hasys.linux", "hasys.model", 
 """The packages from which the guard's process may import any module, besides the standard library."""
 ALLOWED_MODULES = {
     "hasys",
-    "hasys.cli",
-    "hasys.cli.exit_codes",
     "hasys.directories",
     "hasys.directories.fuse",
     "hasys.directories.fuse.mount",
