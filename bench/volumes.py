@@ -30,10 +30,11 @@ from bench.failover import describe_host, format_table
 from hasys.directories import control_protocol
 from hasys.lab.shell import run, until
 from hasys.model.directory_replicas import initial_set
+from tests import ROOT
 from tests.certs import make_ca
 from tests.directories import environment as directories
 from tests.directories.environment import GROUP, FakeStore, Node
-from tests.vm.guests import NET, NODES, READY_TIMEOUT, ROOT, SLOW_TIMEOUT, VmEnv, missing_prerequisite
+from tests.vm.guests import NET, NODES, READY_TIMEOUT, SLOW_TIMEOUT, VmEnv, missing_prerequisite
 from tests.vm.test_drbd import DrbdEnv
 
 DISK_MIB = 512

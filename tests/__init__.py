@@ -1,0 +1,6 @@
+"""The tests of hasys. docs/testing.md describes the layout and the suites."""
+
+from pathlib import Path
+
+ROOT = Path(__file__).parents[1]
+"""The root of the repository."""

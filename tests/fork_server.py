@@ -34,6 +34,7 @@ from pathlib import Path
 from typing import Any, NoReturn, Protocol, TextIO
 
 from hasys.linux import syscalls
+from tests import ROOT
 
 _MAX_REQUEST_BYTES = 1 << 17
 _PR_SET_PDEATHSIG = 1
@@ -107,7 +108,7 @@ class ForkServer:
         self._socket, server_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with server_end:
             argv = [sys.executable, "-m", "tests.fork_server", str(server_end.fileno()), _ARGV_PADDING]
-            self._process = subprocess.Popen(argv, pass_fds=[server_end.fileno()], cwd=Path(__file__).parents[1])
+            self._process = subprocess.Popen(argv, pass_fds=[server_end.fileno()], cwd=ROOT)
         self._lock = threading.Lock()
 
     def fork(

@@ -12,7 +12,8 @@ from typing import Any
 
 import yaml
 
-ROOT = Path(__file__).parents[2]
+from tests import ROOT
+
 ANSIBLE_BIN = Path(os.environ.get("HASYS_ANSIBLE", ROOT / ".venv/ansible/bin"))
 """The directory with the ansible-core programs, which ``make ansible`` installs."""
 COMMAND_TIMEOUT_SECONDS = 600.0

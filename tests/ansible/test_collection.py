@@ -16,7 +16,8 @@ import pytest
 from hasys.lab.cluster import address_manifest, group_manifest, hasys_command
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
-from tests.ansible.control_node import ROOT, ControlNode, PlaybookResult
+from tests import ROOT
+from tests.ansible.control_node import ControlNode, PlaybookResult
 from tests.lab import booted
 from tests.lab.environment import GROUP, VIP, lab_or_skip
 from tests.lab.instrumented import Lab

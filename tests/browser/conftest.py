@@ -6,7 +6,6 @@ import re
 import shutil
 import threading
 from collections.abc import Iterator
-from pathlib import Path
 from ssl import _create_unverified_context
 from urllib.request import urlopen
 
@@ -15,10 +14,11 @@ from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_play
 
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from hasys.lab.playground import Playground
+from tests import ROOT
 from tests.lab.environment import lab_or_skip
 from tests.lab.instrumented import Cluster
 
-INDEX_HTML = Path(__file__).parents[2] / "hasys/manager/page/index.html"
+INDEX_HTML = ROOT / "hasys/manager/page/index.html"
 VIP, PORT = "10.77.0.100", 8080
 UI_TIMEOUT_MS = 20_000
 """The time within which an element must appear. It allows for a busy machine."""

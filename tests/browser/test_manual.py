@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
-from pathlib import Path
 
 import pytest
 from playwright.sync_api import Page, expect
 
+from tests import ROOT
+
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
-SCREENSHOT_DIR = Path(__file__).parents[2] / "docs/manager"
+SCREENSHOT_DIR = ROOT / "docs/manager"
 
 
 @pytest.mark.skipif("HASYS_PICTURES" not in os.environ, reason="make pictures")

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import pytest
 from playwright.sync_api import BrowserContext, Page, expect
 
+from tests import ROOT
 from tests.lab.instrumented import Cluster
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
-AXE_SCRIPT = Path(__file__).parents[2] / "web/node_modules/axe-core/axe.min.js"
+AXE_SCRIPT = ROOT / "web/node_modules/axe-core/axe.min.js"
 PAGES = (
     "/", "/nodes", "/events", "/moves", "/availability", "/notifications", "/clusters/demo",
     "/clusters/demo/groups/web", "/clusters/demo/nodes/n1", "/clusters/demo/groups/web/settings",

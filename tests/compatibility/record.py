@@ -9,10 +9,11 @@ import json
 import sys
 from pathlib import Path
 
+from tests import ROOT
 from tests.compatibility.changes import breaking_changes
 from tests.compatibility.surface import Surface, current_surface
 
-RECORDED = Path(__file__).parents[1] / "data" / "public-surface.json"
+RECORDED = ROOT / "tests/data" / "public-surface.json"
 
 
 def load(path: Path = RECORDED) -> Surface:

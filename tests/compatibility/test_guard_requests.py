@@ -6,14 +6,14 @@ add a line for a new request or field.
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import get_args
 
 from hasys.guard import json_fields, protocol
 from hasys.guard.plan_entries import Address, AddressEntry, CgroupEntry, FuseEntry, MountEntry, RelayEntry, SharedEntry
 from hasys.model.networks import FaultLevel, InterfaceFault
+from tests import ROOT
 
-GOLDEN = (Path(__file__).parents[1] / "data" / "guard" / "requests.jsonl").read_bytes().splitlines(keepends=True)
+GOLDEN = (ROOT / "tests/data" / "guard" / "requests.jsonl").read_bytes().splitlines(keepends=True)
 FAULT = InterfaceFault("eth0", FaultLevel.SILENT, "interface eth0 is silent", ("n2",), True)
 ENTRIES = (
     AddressEntry("eth0", "192.0.2.10", "ip"),

@@ -22,8 +22,9 @@ from hasys.directories.storage.metadata_file import MetadataFile
 from hasys.drill import report
 from hasys.model.directory_replicas import ReplicaMetadata
 from hasys.util import dataclass_json
+from tests import ROOT
 
-GOLDEN = Path(__file__).parents[1] / "data" / "directories"
+GOLDEN = ROOT / "tests/data" / "directories"
 FORMATS = {
     "to-worker": control_protocol.ToWorker,
     "to-agent": control_protocol.ToAgent,

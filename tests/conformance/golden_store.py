@@ -25,8 +25,9 @@ from hasys.store.log.file_format import SnapshotFile
 from hasys.store.log.files import LogDirectory
 from hasys.store.raft.journal import open_journal
 from hasys.v1 import api_pb2, monitors_pb2, objects_pb2, raft_pb2, rules_pb2, store_pb2
+from tests import ROOT
 
-DATA_DIR = Path(__file__).resolve().parents[1] / "data"
+DATA_DIR = ROOT / "tests/data"
 SCHEMA_FILE = DATA_DIR / "schema.binpb"
 STORE_DIR = DATA_DIR / "store"
 """The data directory of a member, with its journal, snapshot and markers."""

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests import ROOT
 from tests.install import root_filesystems
-from tests.install.doc_commands import ROOT
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

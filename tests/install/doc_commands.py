@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+from tests import ROOT
+
 _COMMAND_PATTERN = re.compile(r"^(\w+)# +(.+)$", re.MULTILINE)
 _BLOCK_PATTERN = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 

@@ -7,9 +7,9 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests import ROOT
 from tests.install import root_filesystems
 from tests.install.bare_machine import BareMachine
-from tests.install.doc_commands import ROOT
 from tests.lab.environment import lab_or_skip
 
 COMMIT = "9096a1b"

@@ -17,10 +17,10 @@ from pathlib import Path
 
 from hasys.lab.shell import LabError, run, until
 from hasys.model.cluster_level import LEVEL
+from tests import ROOT
 from tests.lab.exclusive_resources import exclusive_resources_of
 from tests.lab.instrumented import Cluster, Lab
 
-ROOT = Path(__file__).resolve().parents[2]
 OLD_COMMIT = os.environ.get("HASYS_OLD", "72836f7e")
 NEW_ENVIRONMENT = Path(sys.prefix)
 """The environment of the version under test."""

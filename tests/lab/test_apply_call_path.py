@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from hasys.lab.cluster import address_manifest, group_manifest
+from tests import ROOT
 from tests.lab import tracing
 from tests.lab.instrumented import Cluster, Lab
-from tests.lab.tracing import ROOT, TracedCall
+from tests.lab.tracing import TracedCall
 
 pytestmark = pytest.mark.lab
 

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from hasys.lab.cluster import address_manifest, group_manifest
+from tests import ROOT
 from tests.lab.environment import lab_or_skip
 from tests.lab.instrumented import Cluster
 from tests.proofs import proves
@@ -84,7 +85,7 @@ def test_example_program_moves_group_and_prints_its_node(cluster: Cluster) -> No
     """The example runs on a machine that is not a node and has only the client."""
     active = cluster.wait_redundant("web")
     other = next(node for node in cluster.nodes if node != active)
-    example = Path(__file__).parents[2] / "examples/python/moves.py"
+    example = ROOT / "examples/python/moves.py"
     settings = f"HASYS_CONTEXT={cluster.client_settings}"
     process = cluster.lab.client.spawn(
         "env", settings, sys.executable, str(example), "web", other, output=subprocess.PIPE

@@ -11,7 +11,8 @@ from pathlib import Path
 from types import CodeType, FrameType
 from typing import NamedTuple
 
-ROOT = Path(__file__).parents[2]
+from tests import ROOT
+
 _SITECUSTOMIZE = """\
 import sys
 sys.path.insert(0, {root!r})

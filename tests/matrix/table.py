@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
-from pathlib import Path
 
+from tests import ROOT
 from tests.proofs import Proof, proofs
 
-DOCS = Path(__file__).parents[2] / "docs"
+DOCS = ROOT / "docs"
 _EXAMPLE = re.compile(r"\]\(\.\./examples/([\w.-]+)\)")
 
 

@@ -20,6 +20,7 @@ from hasys.config import API_PORT, LEASE_PORT, RAFT_PORT
 from hasys.lab.cluster import CommandFailed, group_manifest, group_of, hasys_command
 from hasys.lab.instruments import Watch
 from hasys.lab.shell import run, until
+from tests import ROOT
 from tests.lab.environment import (
     GROUP,
     LEASE_EXPIRY_SECONDS,
@@ -116,7 +117,7 @@ def test_row_25_power_loss_of_all_members_during_writes_loses_no_acknowledged_wr
     watch = start_cluster(cluster)
     start, output = time.monotonic(), cluster.folder / "acknowledged"
     with output.open("wb") as file:
-        command = ("env", "-C", str(Path(__file__).parents[2]), sys.executable, "-m", "tests.matrix.writer")
+        command = ("env", "-C", str(ROOT), sys.executable, "-m", "tests.matrix.writer")
         argv = [*command, str(cluster.client_settings), *cluster.nodes]
         writer = cluster.lab.client.spawn(*argv, output=file.fileno())
     until(lambda: last_acknowledged(output) >= 50, 30, "fifty acknowledged writes")

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from hasys.lab.cluster import address_manifest, group_manifest
+from tests import ROOT
 from tests.lab.environment import lab_or_skip, pause
 from tests.lab.instrumented import Cluster
 
@@ -22,7 +23,6 @@ pytestmark = [
     pytest.mark.timeout(900),  # npm installs the compiler.
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
 ]
-ROOT = Path(__file__).parents[2]
 PACKAGE_DIR = Path(os.environ.get("HASYS_SDK", ROOT / "dist"))
 FIRST_VERSION_COMMIT = "9096a1b"
 OUTAGE_SECONDS = 8.0

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import ast
-from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
+from tests import ROOT
+
 SOURCES = {
     str(file.relative_to(ROOT)): file.read_text("utf-8")
     for top in ("hasys", "witness")

@@ -14,9 +14,9 @@ import pytest
 from hasys.cli.main import app
 from hasys.config.reading import load
 from hasys.model.errors import ConfigRefused
+from tests import ROOT
 from tests.proofs import PROOFS_PAGE, proofs, render_page
 
-ROOT = Path(__file__).parents[2]
 TEST_REFERENCE = re.compile(r"`(tests/[\w./-]+?\.(?:py|txt))(?:::(\w+))?`")
 LINK = re.compile(r"\]\(([^)#\s]+)(?:#[^)]*)?\)")
 ANCHOR_LINK = re.compile(r"\]\(([^)#\s]*)#([^)\s]+)\)")

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import pytest
 
+from tests import ROOT
 from tests.matrix.table import Row, feature_rows
 
-ROOT = Path(__file__).parents[2]
 IDS = [
     *(f"A{n}" for n in range(1, 31)),
     *(f"B{n}" for n in range(1, 13)),

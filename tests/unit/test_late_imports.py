@@ -6,7 +6,9 @@ import ast
 import sys
 from pathlib import Path
 
-ROOT = Path(__file__).parents[2] / "hasys"
+from tests import ROOT
+
+PACKAGE = ROOT / "hasys"
 LONG_RUNNING_PACKAGES = (
     "api",
     "config",
@@ -42,10 +44,12 @@ def _lazy_imports(source: Path) -> set[str]:
 
 
 def test_store_guard_and_agent_have_no_lazy_imports() -> None:
-    assert all((ROOT / package).is_dir() for package in LONG_RUNNING_PACKAGES)
+    assert all((PACKAGE / package).is_dir() for package in LONG_RUNNING_PACKAGES)
     sources = [
-        *ROOT.glob("*.py"),
-        *(source for package in LONG_RUNNING_PACKAGES for source in (ROOT / package).rglob("*.py")),
+        *PACKAGE.glob("*.py"),
+        *(source for package in LONG_RUNNING_PACKAGES for source in (PACKAGE / package).rglob("*.py")),
     ]
-    lazy_imports = {str(source.relative_to(ROOT)): modules for source in sources if (modules := _lazy_imports(source))}
+    lazy_imports = {
+        str(source.relative_to(PACKAGE)): modules for source in sources if (modules := _lazy_imports(source))
+    }
     assert set(lazy_imports) == set(STARTUP_IMPORTERS), lazy_imports

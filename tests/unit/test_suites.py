@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from tests import smoke
-from tests.makefile import ROOT, dry_run, pytest_runs
+from tests import ROOT, smoke
+from tests.makefile import dry_run, pytest_runs
 from tests.proofs import proofs
 
 VM_ONLY_CLAIMS = {"row-32"}

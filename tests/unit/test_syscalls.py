@@ -9,13 +9,13 @@ import subprocess
 import sys
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 
 import pytest
 
 from hasys.linux import syscalls
+from tests import ROOT
 
-PACKAGE = Path(__file__).parents[2] / "hasys"
+PACKAGE = ROOT / "hasys"
 NEEDS_NEW_HEADERS = {"posix_spawn", "pidfd_open", "pidfd_send_signal", "P_PIDFD", "memfd_create", "TCP_NOTSENT_LOWAT"}
 """The names that are missing or incomplete in the ``os``, ``signal`` and ``socket`` modules of such a Python."""
 

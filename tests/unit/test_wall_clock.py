@@ -9,11 +9,12 @@ from __future__ import annotations
 import ast
 from pathlib import Path
 
+from tests import ROOT
 from tests.proofs import proves
 
 pytestmark = proves("row-24")
 
-PACKAGE = Path(__file__).parents[2] / "hasys"
+PACKAGE = ROOT / "hasys"
 WALL_CLOCK_CALLS = {
     ("time", "time"),
     ("time", "time_ns"),

@@ -29,13 +29,13 @@ from typing import Any
 from hasys.lab.cluster import hasys_command
 from hasys.lab.frames import ARP_TAGS, Asker
 from hasys.lab.shell import run, until
+from tests import ROOT
 from tests.etcd_server import EtcdServer
 from tests.lab.environment import USE_ETCD
 from tests.vm import uml, uml_nftables
 from tests.vm.steps import SOCKET
 from tests.vm.vmlab import image, qemu
 
-ROOT = Path(__file__).parents[2]
 IMAGE_DIR = Path(os.environ.get("HASYS_VM_DIR", "/var/tmp/hasys-vm"))
 NET = "10.99.0"
 HOST, VIP = f"{NET}.254", f"{NET}.100"

@@ -14,9 +14,10 @@ from typing import Any
 import pytest
 
 from hasys.lab.shell import until
+from tests import ROOT
 from tests.conformance.drbd import CHECKS
 from tests.proofs import proves
-from tests.vm.guests import NET, NODES, ROOT, SLOW_TIMEOUT, VmEnv, missing_prerequisite
+from tests.vm.guests import NET, NODES, SLOW_TIMEOUT, VmEnv, missing_prerequisite
 
 pytestmark = [
     pytest.mark.long,

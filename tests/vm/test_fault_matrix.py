@@ -15,6 +15,7 @@ import pytest
 
 from hasys.lab.shell import until
 from hasys.model.timing import PROFILES
+from tests import ROOT
 from tests.conformance.watchdog import CHECKS
 from tests.proofs import proves
 from tests.vm.guests import (
@@ -22,7 +23,6 @@ from tests.vm.guests import (
     MANIFEST,
     NODES,
     READY_TIMEOUT,
-    ROOT,
     WATCHDOG_SECONDS,
     VmEnv,
     missing_prerequisite,

@@ -15,12 +15,12 @@ from typing import Any
 import pytest
 
 from hasys.lab.shell import until
+from tests import ROOT
 from tests.vm.guests import (
     BOOT_TIMEOUT,
     IMAGE_DIR,
     MEMORY_MIB,
     READY_TIMEOUT,
-    ROOT,
     accelerator,
     build_image,
     missing_prerequisite,

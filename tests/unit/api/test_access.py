@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from hashlib import sha256
-from pathlib import Path
 from typing import Any
 from unicodedata import normalize
 
@@ -27,13 +26,14 @@ from hasys.model import cluster_level
 from hasys.model.errors import HasysError, NotFound
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from tests import ROOT
 from tests.proofs import proves
 from tests.unit.api.cluster import Cluster
 from tests.unit.store.builders import CommandLog, group, vip
 
 pytestmark = pytest.mark.anyio
 
-ACCESS_PAGE = Path(__file__).parents[3] / "docs" / "reference" / "access.md"
+ACCESS_PAGE = ROOT / "docs" / "reference" / "access.md"
 ROLES = (Role.VIEWER, Role.OPERATOR, Role.EDITOR, Role.ADMINISTRATOR)
 
 

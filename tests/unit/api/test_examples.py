@@ -14,9 +14,10 @@ from hasys.api.server.address_conflicts import infer_interfaces
 from hasys.store.metrics import StoreMetrics
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
+from tests import ROOT
 from tests.unit.store.builders import CommandLog
 
-EXAMPLES = sorted((Path(__file__).parents[3] / "examples").glob("*.yaml"))
+EXAMPLES = sorted((ROOT / "examples").glob("*.yaml"))
 
 
 @pytest.fixture(scope="module")

@@ -5,15 +5,14 @@ from __future__ import annotations
 import ast
 import re
 from functools import cache
-from pathlib import Path
 
 import pytest
 import yaml
 
 from hasys.cli.commands.docs import list_pages
+from tests import ROOT
 from tests.unit.cli.conftest import Run
 
-ROOT = Path(__file__).parents[3]
 PAGE_REFERENCE = re.compile(r"hasys docs ([a-z][\w/.-]*)")
 
 

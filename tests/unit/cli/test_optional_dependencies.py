@@ -8,11 +8,11 @@ from __future__ import annotations
 import subprocess
 import sys
 import tomllib
-from pathlib import Path
 
 import pytest
 
 from hasys.cli.optional_dependencies import MODULES_BY_EXTRA
+from tests import ROOT
 
 _SCRIPT_WITHOUT_EXTRAS = """\
 import sys
@@ -43,5 +43,5 @@ def test_missing_library_error_names_the_extra_to_install(extra: str, args: list
 
 
 def test_extras_match_pyproject() -> None:
-    project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text("utf-8"))["project"]
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
     assert set(project["optional-dependencies"]) == set(MODULES_BY_EXTRA)

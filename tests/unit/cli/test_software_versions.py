@@ -15,9 +15,8 @@ import hasys as package
 from hasys.node.doctor import host_checks, software_versions
 from hasys.node.doctor.host_checks import GOOD, WARN
 from hasys.node.doctor.software_versions import Library
+from tests import ROOT
 from tests.unit.cli.conftest import Run
-
-ROOT = Path(__file__).parents[3]
 
 
 def test_first_line_has_stable_format_for_scripts(hasys: Run) -> None:

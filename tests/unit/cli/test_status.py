@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 from enum import StrEnum
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -14,11 +13,12 @@ from google.protobuf.duration_pb2 import Duration
 from hasys.api.schema.convert import format_elapsed
 from hasys.model.cluster_view import ResourceState
 from hasys.model.records import NodeState, Phase
+from tests import ROOT
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.fake_cluster import FakeCluster, contract_view
 
-JSON_REFERENCE = (Path(__file__).parents[3] / "docs/reference/json.md").read_text("utf-8")
+JSON_REFERENCE = (ROOT / "docs/reference/json.md").read_text("utf-8")
 CONTRACT = JSON_REFERENCE[
     JSON_REFERENCE.index("```json") + 7 : JSON_REFERENCE.index("```", JSON_REFERENCE.index("```json") + 7)
 ]

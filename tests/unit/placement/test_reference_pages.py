@@ -5,12 +5,10 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
-from pathlib import Path
 
 from hasys.placement.policy import Situation
+from tests import ROOT
 from tools import decisions
-
-ROOT = Path(__file__).parents[3]
 
 
 def test_reference_pages_are_up_to_date() -> None:

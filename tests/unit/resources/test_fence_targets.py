@@ -19,10 +19,10 @@ from hasys.resources.driver import AddressTarget, CgroupTarget, DriverContext, F
 from hasys.resources.registry import DriverFactory
 from hasys.resources.runtime_records import RuntimeRecords
 from hasys.resources.systemd_unit.systemctl import Systemctl
+from tests import ROOT
 from tests.proofs import proves
 from tests.unit.reconciler.fakes import FakeAddresses, FakeMounts
 
-ROOT = Path(__file__).parents[3]
 AFTER_A_FENCE: dict[str, tuple[set[type], str]] = {
     "VirtualIP": ({AddressTarget}, ""),
     "Application": ({CgroupTarget}, ""),

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from pathlib import Path
 
 import pytest
 
@@ -18,6 +17,7 @@ from hasys.store import bootstrap, transaction
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
+from tests import ROOT
 from tests.proofs import proves
 from tests.unit.store.builders import CommandLog, delay, group
 from tests.unit.store.test_controllers import MEMBERS, config
@@ -84,7 +84,7 @@ def test_each_new_feature_has_its_own_level() -> None:
 
 
 def test_documentation_lists_features_of_each_level() -> None:
-    page = (Path(__file__).parents[3] / "docs/reference/levels.md").read_text("utf-8")
+    page = (ROOT / "docs/reference/levels.md").read_text("utf-8")
     rows = {int(number): features for number, features in re.findall(r"^\| [^|]+ \| (\d+) \| (.*)\|$", page, re.M)}
     assert list(rows) == list(range(cluster_level.BASE_LEVEL, cluster_level.LEVEL + 1))
     assert [

@@ -10,9 +10,9 @@ import yaml
 
 from hasys.node.telemetry.metrics import ALL_METRICS, MetricType
 from hasys.v1 import api_pb2 as api
+from tests import ROOT
 from tests.unit.telemetry.sample_status import sample_status
 
-ROOT = Path(__file__).resolve().parents[3]
 DASHBOARDS = sorted((ROOT / "examples" / "grafana").glob("*.json"))
 ALERTS = ROOT / "examples/prometheus/hasys.rules.yaml"
 BY_NAME = {metric.name: metric for metric in ALL_METRICS}
