@@ -16,7 +16,7 @@ from hasys.model.errors import Unreached
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.fake_cluster import FakeCluster, contract_view, web_group, web_ip
-from tests.unit.cli.test_objects import _event
+from tests.unit.cli.test_objects import make_event
 
 Completer = Callable[[str], list[str]]
 
@@ -115,7 +115,7 @@ def test_events_can_be_selected_by_group_node_or_resource(
 ) -> None:
     subjects = {"GroupRunning": "Group//web", "DriftRepaired": "VirtualIP/web/web-ip", "NodeReady": "Node//n1"}
     for number, (reason, subject) in enumerate(subjects.items(), start=1):
-        populated_cluster.put(_event(reason, Ref(*subject.split("/")), number))
+        populated_cluster.put(make_event(reason, Ref(*subject.split("/")), number))
     result = hasys("events", *args.split())
     assert result.exit_code == 0, result.output
     assert [line.split()[2] for line in result.stdout.splitlines()[1:]] == reasons

@@ -287,7 +287,9 @@ def test_watch_prints_existing_objects_once_and_then_changes(hasys: Run, cluster
 
 def test_describe_shows_defaults_state_and_events(hasys: Run, cluster: FakeCluster) -> None:
     cluster.put(
-        web_ip(), _event("DriftRepaired", Ref("VirtualIP", "web", "web-ip")), _event("Other", Ref("Group", "", "x"))
+        web_ip(),
+        make_event("DriftRepaired", Ref("VirtualIP", "web", "web-ip")),
+        make_event("Other", Ref("Group", "", "x")),
     )
     output = hasys("describe", "vip", "web-ip").stdout
     assert "address: 10.77.0.100/24" in output
@@ -465,8 +467,8 @@ def test_delete_without_exactly_one_selection_is_a_usage_error(
 
 def test_events_are_oldest_first_and_json_carries_cause_epoch_and_duration(hasys: Run, cluster: FakeCluster) -> None:
     late, early = (
-        _event("GroupRunning", Ref("Group", "", "web"), 8),
-        _event("FailoverStarted", Ref("Group", "", "web"), 3),
+        make_event("GroupRunning", Ref("Group", "", "web"), 8),
+        make_event("FailoverStarted", Ref("Group", "", "web"), 3),
     )
     late.duration.FromMilliseconds(1100)
     late.epoch = 4
@@ -504,8 +506,8 @@ def test_history_merges_operations_and_moves_chronologically(hasys: Run, cluster
     operation.status.state = "Succeeded"
     operation.status.started.FromSeconds(1_000_000)
     moved, other = (
-        _event("MoveStarted", Ref("Group", "", "web"), 3),
-        _event("DriftRepaired", Ref("Group", "", "web"), 4),
+        make_event("MoveStarted", Ref("Group", "", "web"), 3),
+        make_event("DriftRepaired", Ref("Group", "", "web"), 4),
     )
     moved.time.FromSeconds(1_000_001)
     cluster.put(operation, moved, other)
@@ -514,7 +516,7 @@ def test_history_merges_operations_and_moves_chronologically(hasys: Run, cluster
     assert "Switchover" in hasys("history").stdout
 
 
-def _event(reason: str, regarding: Ref, version: int = 1) -> pb.Event:
+def make_event(reason: str, regarding: Ref, version: int = 1) -> pb.Event:
     event = pb.Event(type="Normal", reason=reason, message=f"{regarding.name}: {reason}", node="n1")
     event.metadata.name, event.metadata.resource_version = f"e{version}{reason}", version
     event.regarding.CopyFrom(regarding.key())

@@ -20,7 +20,7 @@ from hasys.modules.builtin import LIBRARY_DIR, builtin_modules
 from hasys.resources.driver import Driver
 from hasys.resources.spec_defaults import seconds
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.modules.test_library import _parameter_combinations
+from tests.unit.modules.test_library import parameter_combinations
 
 MODULES_WITH_DATA = "altibase firebird k3s kvm mariadb mirror oracle postgresql redis sqlserver tibero"
 
@@ -43,7 +43,7 @@ def stop_timeout(obj: pb.Object) -> float:
 @pytest.mark.parametrize("name", MODULES_WITH_DATA.split())
 def test_group_stop_timeout_exceeds_stop_time_of_its_services(name: str) -> None:
     """Otherwise the group would be fenced before its service has had its time to stop."""
-    for parameters in _parameter_combinations(builtin_modules()[name]):
+    for parameters in parameter_combinations(builtin_modules()[name]):
         rendered = render_objects(name, parameters)
         (group,) = (obj.group for obj in rendered if ref_of(obj).kind == "Group")
         assert seconds(group.spec.failover, "stop_timeout") > sum(map(stop_timeout, rendered)) + Driver.flush_timeout
@@ -102,7 +102,7 @@ def programs(tmp_path: Path) -> StubPrograms:
 )
 def test_oracle_runs_only_when_its_instance_is_open(programs: StubPrograms, output: str, status: int) -> None:
     programs.add("sqlplus", f"grep -qF 'select status from v$instance;' && echo '{output}'")
-    parameters = {**_parameter_combinations(builtin_modules()["oracle"])[0], "user": pwd.getpwuid(os.geteuid()).pw_name}
+    parameters = {**parameter_combinations(builtin_modules()["oracle"])[0], "user": pwd.getpwuid(os.geteuid()).pw_name}
     (server,) = (obj.database.spec for obj in render_objects("oracle", parameters) if ref_of(obj).kind == "Database")
     programs.add("setpriv", 'shift 3; exec "$@"')
     assert programs.run(*server.status).returncode == status
@@ -175,7 +175,7 @@ def test_container_that_a_fence_would_not_kill_is_refused(
 
 
 def test_k3s_pods_stop_after_server_and_are_covered_by_fence() -> None:
-    rendered = render_objects("k3s", _parameter_combinations(builtin_modules()["k3s"])[0])
+    rendered = render_objects("k3s", parameter_combinations(builtin_modules()["k3s"])[0])
     (pods,) = (obj.application for obj in rendered if obj.application.spec.runs_in)
     (server,) = (obj.systemd_unit for obj in rendered if ref_of(obj).kind == "SystemdUnit")
     assert "kubepods.slice" in pods.spec.runs_in

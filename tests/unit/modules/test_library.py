@@ -21,7 +21,7 @@ SAMPLE_VALUES = {
 }  # fmt: skip
 
 
-def _parameter_combinations(module: Module) -> list[dict[str, str]]:
+def parameter_combinations(module: Module) -> list[dict[str, str]]:
     """Return a set of parameter values for every combination of the module's choices."""
     options = [
         [(parameter.name, value) for value in (*parameter.choices, *([""] if parameter.optional else []))]
@@ -46,7 +46,7 @@ def _condition_of(module: Module, name: str) -> dict[str, str]:
 
 @pytest.mark.parametrize("module", builtin_modules().values(), ids=lambda m: m.name)
 def test_module_renders_group_with_address_for_every_combination(module: Module) -> None:
-    for values in _parameter_combinations(module):
+    for values in parameter_combinations(module):
         objects = load([(module.name, templates.render_manifest(module, values, "db", ["n1", "n2"]))]).objects
         assert {"Group", "VirtualIP"} <= {ref_of(obj).kind for obj in objects}
         (group,) = (obj.group for obj in objects if ref_of(obj).kind == "Group")
