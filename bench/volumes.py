@@ -34,8 +34,8 @@ from tests import ROOT
 from tests.certs import make_ca
 from tests.directories import environment as directories
 from tests.directories.environment import GROUP, FakeStore, Node
+from tests.vm.drbd_guests import DrbdEnv
 from tests.vm.guests import NET, NODES, READY_TIMEOUT, SLOW_TIMEOUT, VmEnv, missing_prerequisite
-from tests.vm.test_drbd import DrbdEnv
 
 DISK_MIB = 512
 """The size of each disk."""

@@ -12,7 +12,9 @@ import os
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests import loops
+pytest.register_assert_rewrite("tests.support")  # It must precede the first import from that package.
+
+from tests import loops  # noqa: E402
 
 pytest_plugins = ["tests.skips", "tests.smoke"]
 

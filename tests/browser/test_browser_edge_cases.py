@@ -8,8 +8,8 @@ import pytest
 from playwright.sync_api import Browser, BrowserContext, Page, expect
 
 from hasys.lab.cluster import address_manifest, group_manifest
-from tests.browser.test_login import admin_link, issuer, new_page  # noqa: F401  # fixtures
-from tests.browser.test_settings import visit
+from tests.browser.logins import admin_link, issuer, new_page  # noqa: F401  # fixtures
+from tests.browser.navigation import visit
 from tests.lab.instrumented import Cluster
 
 pytestmark = [

@@ -7,7 +7,7 @@ import re
 import pytest
 from playwright.sync_api import BrowserContext, Page, expect
 
-from tests.browser.test_settings import visit
+from tests.browser.navigation import visit
 from tests.lab.instrumented import Cluster
 from tests.proofs import proves
 

@@ -7,12 +7,11 @@ import re
 import pytest
 from playwright.sync_api import BrowserContext, Page, expect
 
-from tests import ROOT
+from tests.browser.accessibility import AXE_SCRIPT
 from tests.lab.instrumented import Cluster
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
-AXE_SCRIPT = ROOT / "web/node_modules/axe-core/axe.min.js"
 PAGES = (
     "/", "/nodes", "/events", "/moves", "/availability", "/notifications", "/clusters/demo",
     "/clusters/demo/groups/web", "/clusters/demo/nodes/n1", "/clusters/demo/groups/web/settings",

@@ -8,15 +8,11 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from hasys.lab.cluster import address_manifest, group_manifest
+from tests.browser.navigation import visit
 from tests.lab.instrumented import Cluster
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
-
-
-def visit(page: Page, path: str) -> None:
-    """Open a path on the manager that the page currently shows."""
-    page.goto(re.sub(r"(https://[^/]+).*", rf"\1{path}", page.url))
 
 
 @proves("F12")

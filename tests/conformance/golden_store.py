@@ -197,7 +197,7 @@ def current_schema() -> FileDescriptorSet:
 
 def main() -> int:
     """Regenerate the golden files, unless that would lose something that is recorded."""
-    from tests.conformance.test_stored_objects import incompatibilities
+    from tests.conformance.schema_changes import incompatibilities
 
     if SCHEMA_FILE.exists():
         broken = incompatibilities(FileDescriptorSet.FromString(SCHEMA_FILE.read_bytes()), current_schema())

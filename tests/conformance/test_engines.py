@@ -15,22 +15,19 @@ from hasys.api import server
 from hasys.api.schema.kinds import Ref, unwrap
 from hasys.model.errors import Unavailable
 from hasys.store.interfaces import ApplyResult, ConsensusEngine
-from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
-from hasys.v1.store_pb2 import Command, Mutation, Outcome
-from tests import waiting
+from hasys.v1.store_pb2 import Mutation, Outcome
+from tests.conformance.commands import TIMEOUT, encode_command, group_names, make_group, put_group, wait_until_applied
 from tests.conformance.harnesses import (
     ENGINES,
     HARNESSES,
     EngineHarness,
-    RunningMember,
     current_leader,
     wait_for_leader,
     wait_until,
 )
 
 pytestmark = pytest.mark.anyio
-TIMEOUT = waiting.LIMIT_SECONDS
 
 
 @pytest.fixture(params=HARNESSES)
@@ -43,32 +40,8 @@ async def harness(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterat
         await instance.stop()
 
 
-def make_group(name: str, *nodes: str) -> pb.Object:
-    obj = pb.Object()
-    obj.group.metadata.name = name
-    for node in nodes or ("n1", "n2"):
-        obj.group.spec.nodes.add(name=node)
-    return obj
-
-
-def encode_command(name: str, *mutations: Mutation) -> bytes:
-    return bytes(Command(id=name, actor="test", mutations=mutations).SerializeToString())
-
-
-async def put_group(engine: ConsensusEngine, name: str) -> ApplyResult:
-    return await engine.propose(encode_command(f"put {name}", Mutation(put_spec=make_group(name))), timeout=TIMEOUT)
-
-
 def decode_outcome(applied: ApplyResult) -> Outcome:
     return Outcome.FromString(applied.response)
-
-
-def group_names(member: RunningMember) -> list[str]:
-    return [obj.group.metadata.name for obj in member.machine.list("Group")]
-
-
-async def wait_until_applied(harness: EngineHarness, index: int) -> None:
-    await wait_until(harness, lambda: all(s.engine.status().applied_index >= index for s in harness.members.values()))
 
 
 # ---------------------------------------------------------------- proposals and objects

@@ -7,8 +7,8 @@ import sqlalchemy as sa
 
 from hasys.manager.database import Database
 from hasys.manager.database.tables import CONTACTS, DELIVERIES, EVENT_CURSORS, OPEN_INCIDENTS, RULES, SILENCES
-from tests.databases.test_manager_events import server
-from tests.databases.test_postgresql import BIN_DIR
+from tests.support.databases.manager_database import server
+from tests.support.databases.postgresql import BIN_DIR
 from tests.unit.manager.notifications import test_dispatcher as unit_tests
 
 __all__ = ["server"]

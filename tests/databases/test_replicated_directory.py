@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from hasys.lab.cluster import address_manifest, group_manifest
-from tests.databases import test_mariadb, test_postgresql
 from tests.databases.conftest import VIP, DatabaseHarness, start_writer
 from tests.lab.environment import lab_or_skip
 from tests.lab.instrumented import Cluster
 from tests.proofs import proves
+from tests.support.databases import mariadb, postgresql
 
 FAULTS = ("power", "kill", "switchover", "cut", "freeze")
 
@@ -56,23 +56,21 @@ def directory_database(
 
 @proves("D2")
 @pytest.mark.timeout(3600)
-@pytest.mark.skipif(not (test_postgresql.BIN_DIR / "initdb").exists(), reason="needs PostgreSQL: make databases")
+@pytest.mark.skipif(not (postgresql.BIN_DIR / "initdb").exists(), reason="needs PostgreSQL: make databases")
 def test_d2_postgresql_in_a_replicated_directory_loses_no_acknowledged_commit() -> None:
-    connection = test_postgresql.CONNINFO
+    connection = postgresql.CONNINFO
     insert = f'psql -qX "{connection}" -c "insert into t values ($n)"'
     query = ("psql", "-qXtA", connection, "-c", "select n from t")
-    with directory_database(
-        test_postgresql.init_database, test_postgresql.MANIFEST, "postgres", insert, query
-    ) as harness:
+    with directory_database(postgresql.init_database, postgresql.MANIFEST, "postgres", insert, query) as harness:
         harness.run_faults(FAULTS)
 
 
 @proves("D2")
 @pytest.mark.timeout(3600)
-@pytest.mark.skipif(not test_mariadb.MARIADBD.exists(), reason="needs MariaDB: make databases")
+@pytest.mark.skipif(not mariadb.MARIADBD.exists(), reason="needs MariaDB: make databases")
 def test_d2_mariadb_in_a_replicated_directory_loses_no_acknowledged_commit() -> None:
     connection = f"--no-defaults -h {VIP} -u w --connect-timeout=2 d"
     insert = f'mariadb {connection} -e "insert into t values ($n)"'
     query = ("mariadb", *connection.split(), "-NBe", "select n from t")
-    with directory_database(test_mariadb.init_database, test_mariadb.MANIFEST, "mariadbd", insert, query) as harness:
+    with directory_database(mariadb.init_database, mariadb.MANIFEST, "mariadbd", insert, query) as harness:
         harness.run_faults(FAULTS)

@@ -12,10 +12,10 @@ from hasys.lab.database import install
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
 from tests.databases.conftest import RECOVERY_SECONDS, VIP, DatabaseHarness, start_writer
-from tests.databases.test_postgresql import BIN_DIR, CONNINFO
 from tests.lab.environment import lab_or_skip
 from tests.lab.instrumented import Cluster
 from tests.proofs import proves
+from tests.support.databases.postgresql import BIN_DIR, CONNINFO
 
 VERSION = BIN_DIR.parent.name
 READ_VIP = "10.77.0.101"

@@ -16,7 +16,7 @@ from hasys.directories.storage import local_replica, standby_view, watermark
 from hasys.directories.storage.external_changes import HEARTBEAT_LAG_NS
 from hasys.util.quarantine import Quarantine
 from tests.directories.environment import GROUP, Environment, Node, create_environment, wait_until
-from tests.directories.test_async_replica import make_last_node_remote
+from tests.directories.remote_replica import make_last_node_remote
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 ORIGINAL, STRAY = b"original" * 50_000, b"stray"

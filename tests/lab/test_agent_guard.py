@@ -14,7 +14,7 @@ import pytest
 from hasys.guard.client import connect
 from tests.lab.agent_harness import NODE, AgentNode, guarded_node
 from tests.lab.network import ip, private_network
-from tests.lab.test_agent_process import make_app, make_group, make_vip
+from tests.support.lab.agent_objects import make_app, make_group, make_vip
 
 pytestmark = [
     pytest.mark.lab,

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.databases.conftest import RECOVERY_SECONDS, shared_disk_database
-from tests.databases.test_postgresql import BIN_DIR, CONNINFO, MANIFEST, init_database
 from tests.proofs import proves
+from tests.support.databases.postgresql import BIN_DIR, CONNINFO, MANIFEST, init_database
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 

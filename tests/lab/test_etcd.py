@@ -10,13 +10,9 @@ import pytest
 from hasys.lab.shell import until
 from tests.lab.environment import GROUP, VIP, FailoverEnv, Scenario, create_failover_env, pause
 from tests.proofs import proves
+from tests.support.lab.etcd_timing import LEASE_EXPIRY_SECONDS, MAX_OUTAGE_SECONDS
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, proves("S1a")]
-
-LEASE_EXPIRY_SECONDS = 5.2
-"""The lease duration of the ``wan`` profile, measured by the slowest clock."""
-MAX_OUTAGE_SECONDS = LEASE_EXPIRY_SECONDS + 3.0
-"""The bound for a failover, in which etcd may have to elect a leader before hasys can."""
 
 
 @pytest.fixture(scope="module")

@@ -15,8 +15,8 @@ from hasys.lab.cluster import CommandFailed, group_manifest, group_of
 from hasys.lab.shell import LabError, until
 from tests.lab.environment import GROUP, FailoverEnv, Scenario, create_failover_env, pause
 from tests.lab.etcd_cluster import PEER_PORT
-from tests.lab.test_etcd import LEASE_EXPIRY_SECONDS, MAX_OUTAGE_SECONDS
 from tests.proofs import proves
+from tests.support.lab.etcd_timing import LEASE_EXPIRY_SECONDS, MAX_OUTAGE_SECONDS
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(300), proves("S1a")]
 MEMBERS = ("n1", "n2", "w")

@@ -3,21 +3,19 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
-from hasys.lab.cluster import address_manifest, group_manifest, hasys_command
+from hasys.lab.cluster import address_manifest, group_manifest
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
 from tests.lab import booted
 from tests.lab.environment import GROUP, VIP, lab_or_skip
+from tests.support.lab.joining import JOIN_COMMAND_PATTERN, hasys
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
-
-JOIN_COMMAND_PATTERN = re.compile(r"^  on (\S+): +hasys (join \S+)$", re.MULTILINE)
 
 
 @pytest.fixture(scope="module")
@@ -25,11 +23,6 @@ def machines() -> Iterator[dict[str, Machine]]:
     """Yield four bare machines that run systemd."""
     with lab_or_skip() as lab:
         yield {name: booted.bare(lab, name, host) for host, name in enumerate(("n1", "n2", "w", "n3"), start=1)}
-
-
-def hasys(machine: Machine, *args: str, feed: str | None = None) -> str:
-    """Run hasys as root on the machine without ``HASYS_CONTEXT``, and return its output. Raise if it fails."""
-    return machine.run("env", "-u", "HASYS_CONTEXT", *hasys_command(), *args, feed=feed, timeout=200)
 
 
 def status(machine: Machine) -> dict[str, Any]:

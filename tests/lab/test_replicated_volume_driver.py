@@ -19,8 +19,8 @@ from hasys.resources.volume.replicated_volume import DrbdReplica
 from hasys.resources.volume.shared_disk import SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb
 from tests.lab.fake_drbd import FakeDrbd
-from tests.lab.test_shared_disk_driver import DiskHarness, sh, until
 from tests.proofs import proves
+from tests.support.lab.disk_harness import DiskHarness, sh, until
 
 pytestmark = [
     pytest.mark.lab,

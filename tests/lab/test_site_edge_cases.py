@@ -14,7 +14,8 @@ from tests.lab.environment import GROUP, VIP
 from tests.lab.instrumented import Cluster, Lab
 from tests.lab.remote_site import PRIMARY_SITE_MEMBERS, REMOTE_VIP
 from tests.lab.replicated_directory import PATH
-from tests.lab.test_sites import (
+from tests.proofs import proves
+from tests.support.lab.site_operations import (
     all_follow_dr1,
     lose_primary_site,
     move_site,
@@ -22,7 +23,6 @@ from tests.lab.test_sites import (
     recover_site,
     start_two_sites,
 )
-from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(420), proves("A25")]
 

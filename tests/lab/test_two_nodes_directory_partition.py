@@ -13,8 +13,8 @@ from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
 from tests.lab.environment import pause
 from tests.lab.replicated_directory import DirectoryWorkload, directory_workload
-from tests.lab.test_two_nodes_arbiter import shared_disk
 from tests.proofs import proves
+from tests.support.lab.arbiter_disk import shared_disk
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(400)]
 

@@ -14,7 +14,7 @@ from hasys.modules.builtin import builtin_modules
 from hasys.modules.test_spec import parse_tests
 from tests.lab.booted import bare
 from tests.lab.environment import lab_or_skip
-from tests.lab.test_join import JOIN_COMMAND_PATTERN, hasys
+from tests.support.lab.joining import JOIN_COMMAND_PATTERN, hasys
 
 ADDRESS = "10.77.0.100"
 MAX_SECONDS = 300

@@ -20,8 +20,8 @@ import yaml
 from hasys.lab.shell import until
 from hasys.node.telemetry.exporter import Exporter, create_prometheus_reader
 from tests.ports import free_port
-from tests.unit.telemetry.test_exporter import populate
-from tests.unit.telemetry.test_metrics import ALERTS, DASHBOARDS, expressions
+from tests.support.telemetry.dashboards import ALERTS, DASHBOARDS, expressions
+from tests.support.telemetry.exporter_data import populate
 
 pytestmark = pytest.mark.skipif(shutil.which("prometheus") is None, reason="needs Prometheus: make monitoring")
 GRAFANA_VARIABLES = {"$group": ".*", "$__rate_interval": "1m", "$__interval": "1m", "$__range": "1h"}

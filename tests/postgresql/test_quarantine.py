@@ -11,6 +11,7 @@ import pytest
 
 from hasys.resources.postgresql import control_data, divergence, standby, synchronous_standbys
 from hasys.resources.postgresql.interfaces import ReplicaState
+from tests.postgresql.divergence import ROWS_QUERY, fail_over_after, rejoin
 from tests.postgresql.environment import BIN_DIR, PORT, Environment, Node, create_environment
 from tests.postgresql.quarantine_helpers import (
     AS_POSTGRES,
@@ -21,33 +22,12 @@ from tests.postgresql.quarantine_helpers import (
 )
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
-STREAMING = (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC)
-ROWS_QUERY = "select string_agg(n::text, ',' order by n) from r"
 
 
 @pytest.fixture
 async def env(env: Environment) -> Environment:
     clear_quarantine(*env.nodes)
     return env
-
-
-async def rejoin(node: Node) -> None:
-    await node.start_standby()
-    await node.env.wait_until(lambda: node.state in STREAMING)
-
-
-async def fail_over_after(env: Environment, *statements: str) -> Node:
-    """Let the primary acknowledge statements that no standby receives, then fail over. Return the former primary."""
-    primary, sync_standby = env.primary, env.sync_standby
-    with primary.paused("walsender"):
-        primary.partitioned = True  # The primary cannot drop its synchronous standby.
-        async with primary.connect() as client:
-            for statement in statements:
-                await client.execute(statement)
-        await primary.power_off()
-    primary.partitioned = False
-    await env.promote(sync_standby)
-    return primary
 
 
 async def test_yielding_site_quarantines_a_startable_database_with_wal_and_tablespace() -> None:

@@ -9,9 +9,9 @@ import pytest
 
 from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.interfaces import ReplicaState
+from tests.postgresql.divergence import ROWS_QUERY, fail_over_after, rejoin
 from tests.postgresql.environment import Environment, Node, create_environment
 from tests.postgresql.quarantine_helpers import only_entry, query_data_dir
-from tests.postgresql.test_quarantine import ROWS_QUERY, fail_over_after, rejoin
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.anyio, pytest.mark.timeout(300)]
 UNREPLICATED = ("set synchronous_commit = local", "insert into r values (2)")

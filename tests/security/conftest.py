@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.raft import engine_cluster as raft
 from tests.unit.api import cluster as api
-from tests.unit.raft import test_engine as raft
 
 
 @pytest.fixture

@@ -12,8 +12,8 @@ import pytest
 from hasys.store.log import acceptor
 from tests.certs import issue
 from tests.proofs import proves
+from tests.support.raft import engine_cluster as raft
 from tests.unit.api.cluster import Cluster
-from tests.unit.raft import test_engine as raft
 
 pytestmark = pytest.mark.anyio
 

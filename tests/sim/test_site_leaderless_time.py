@@ -10,8 +10,8 @@ import pytest
 from hasys.store.log.transport import Transport
 from hasys.store.raft.engine import build_status
 from tests.proofs import proves
-from tests.sim.test_raft_members import core_of
-from tests.sim.test_sites import PRIMARY_SITE, start_two_sites
+from tests.sim.raft_membership import core_of
+from tests.sim.raft_sites import PRIMARY_SITE, start_two_sites
 
 pytestmark = proves("A25")
 NO_PEERS = cast(Transport, SimpleNamespace(peers={}, unreachable_addresses=dict, levels=dict, rejected_by=()))

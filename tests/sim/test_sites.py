@@ -6,24 +6,14 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.config import Member
 from hasys.store.raft.competing_sites import CHECK_VALID_SECONDS, must_yield
 from hasys.store.raft.state import OutgoingMessage
 from tests.proofs import proves
+from tests.sim.raft_membership import MembershipWorld, commit_write, core_of
+from tests.sim.raft_sites import PRIMARY_SITE, awaited_members, start_two_sites
 from tests.sim.seeds import SEED_MULTIPLIER
-from tests.sim.test_raft_members import MembershipWorld, commit_write, core_of, start_cluster
 
 pytestmark = proves("A25")
-PRIMARY_SITE = ("n1", "n2", "n3")
-
-
-def start_two_sites(seed: int, world_class: type[MembershipWorld] = MembershipWorld) -> MembershipWorld:
-    """Return a cluster with three voters at the primary site, and n4 at the site busan replicating the log."""
-    world = start_cluster(seed=seed, world_class=world_class)
-    world.start("n4")
-    world.change(lambda core, now: core.add_member(now, Member("n4", "Observer", (), site="busan", copies=True)))
-    commit_write(world)
-    return world
 
 
 class WanWorld(MembershipWorld):
@@ -35,12 +25,6 @@ class WanWorld(MembershipWorld):
             self.delay, self.loss = (0.05, 0.055), 0.01
         super()._transmit(sender, out)
         self.delay, self.loss = saved
-
-
-def awaited_members(world: MembershipWorld) -> tuple[str, ...]:
-    """Return the members whose answer the leader is waiting for."""
-    world.run_until(lambda: world.leader() is not None, 5.0)
-    return core_of(world, str(world.leader())).competitors.awaited_members()
 
 
 @pytest.mark.parametrize("seed", range(4))

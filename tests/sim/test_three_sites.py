@@ -11,9 +11,9 @@ from hasys.store.raft.core import RaftCore
 from hasys.store.raft.journal import open_journal
 from hasys.v1 import raft_pb2 as pb
 from tests.proofs import proves
+from tests.sim.raft_membership import MembershipWorld, commit_write, core_of, start_cluster
+from tests.sim.raft_sites import awaited_members
 from tests.sim.raft_world import Machine, RecordingStateMachine
-from tests.sim.test_raft_members import MembershipWorld, commit_write, core_of, start_cluster
-from tests.sim.test_sites import awaited_members
 
 pytestmark = proves("A25")
 

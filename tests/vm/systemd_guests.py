@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from tests.vm.drbd_guests import DrbdEnv
 from tests.vm.guests import IMAGE_DIR, SLOW_TIMEOUT
-from tests.vm.test_drbd import DrbdEnv
 
 INIT_PROGRAM = "/vml/systemd-init"
 AGENT_START_MARKER = 'echo "VML-INIT'

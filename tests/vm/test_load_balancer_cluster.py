@@ -13,8 +13,8 @@ import pytest
 
 from hasys.lab.shell import until
 from tests.proofs import proves
+from tests.vm.director import CONNECTIONS, PORT, Client, RealServer, count_by_server
 from tests.vm.guests import NET, NODES, VIP, VmEnv, missing_prerequisite
-from tests.vm.test_load_balancer import CONNECTIONS, PORT, Client, RealServer, count_by_server
 
 pytestmark = [
     proves("E3"),

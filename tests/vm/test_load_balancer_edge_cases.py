@@ -19,8 +19,8 @@ from hasys.importing import keepalived
 from hasys.lab.shell import in_netns, run, until
 from tests.proofs import proves
 from tests.unit.cli.import_results import validation_errors
+from tests.vm.director import PORT, DirectorEnv, RealServer, count_by_server
 from tests.vm.guests import NET, SLOW_TIMEOUT, VIP, missing_prerequisite
-from tests.vm.test_load_balancer import PORT, DirectorEnv, RealServer, count_by_server
 
 pytestmark = [
     pytest.mark.long,

@@ -12,8 +12,8 @@ import pytest
 
 from hasys.lab.shell import in_netns, until
 from tests.proofs import proves
+from tests.vm.director import PORT, DirectorEnv, RealServer, count_by_server
 from tests.vm.guests import NET, NODES, SLOW_TIMEOUT, VIP, missing_prerequisite
-from tests.vm.test_load_balancer import PORT, DirectorEnv, RealServer, count_by_server
 
 pytestmark = [
     pytest.mark.long,

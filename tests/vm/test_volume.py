@@ -12,8 +12,8 @@ import pytest
 
 from hasys.model.volume_plan import from_resource_file, render_resource_file
 from tests.proofs import proves
+from tests.vm.drbd_guests import DrbdEnv
 from tests.vm.guests import NODES
-from tests.vm.test_drbd import DrbdEnv
 from tests.vm.volume_harness import append_line, create_volume, run_volume_command, two_guests
 
 pytestmark = [

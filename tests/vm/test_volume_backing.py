@@ -10,8 +10,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.proofs import proves
+from tests.vm.drbd_guests import DrbdEnv
 from tests.vm.guests import NODES
-from tests.vm.test_drbd import DrbdEnv
 from tests.vm.volume_harness import create_volume, run_volume_command, two_guests
 
 pytestmark = [

@@ -13,9 +13,9 @@ import pytest
 
 from hasys.model.volume_plan import ReplicaPlan, VolumePlan
 from tests.proofs import proves
+from tests.vm.drbd_guests import PORT
 from tests.vm.guests import NET, missing_prerequisite
 from tests.vm.systemd_guests import SystemdEnv
-from tests.vm.test_drbd import PORT
 
 pytestmark = [
     pytest.mark.long,

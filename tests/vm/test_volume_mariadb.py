@@ -14,9 +14,9 @@ import pytest
 from hasys.lab.shell import until
 from tests import ROOT
 from tests.proofs import proves
+from tests.vm.drbd_cluster import DrbdClusterEnv, ready_nodes, wait_in_sync
 from tests.vm.guests import NET, NODES, READY_TIMEOUT, SLOW_TIMEOUT, missing_prerequisite
 from tests.vm.servers import install_packages
-from tests.vm.test_volume_cluster import DrbdClusterEnv, ready_nodes, wait_in_sync
 
 pytestmark = [
     pytest.mark.long,

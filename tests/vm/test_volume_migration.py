@@ -16,8 +16,8 @@ from hasys.model.errors import Refused
 from hasys.workflows.volumes import migration
 from hasys.workflows.volumes.remote_steps import run_remote_step
 from tests.proofs import proves
+from tests.vm.drbd_guests import DrbdEnv
 from tests.vm.guests import NODES, SLOW_TIMEOUT
-from tests.vm.test_drbd import DrbdEnv
 from tests.vm.volume_harness import speed_up_resync, two_guests
 
 pytestmark = [

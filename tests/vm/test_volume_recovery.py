@@ -11,8 +11,8 @@ import pytest
 
 from hasys.lab.shell import until
 from tests.proofs import proves
+from tests.vm.drbd_guests import DrbdEnv
 from tests.vm.guests import NODES, SLOW_TIMEOUT
-from tests.vm.test_drbd import DrbdEnv
 from tests.vm.volume_harness import append_line, boot_with_volume, run_volume_command, set_up_volume, two_guests
 
 pytestmark = [

@@ -24,8 +24,8 @@ from hasys.model.volume_plan import ReplicaPlan, VolumePlan, from_resource_file,
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.fake_cluster import FakeCluster
+from tests.vm.drbd_guests import PORT, DrbdEnv
 from tests.vm.guests import NET, NODES, missing_prerequisite
-from tests.vm.test_drbd import PORT, DrbdEnv
 
 
 class GuestBackedCluster(FakeCluster):

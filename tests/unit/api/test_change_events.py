@@ -8,8 +8,8 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.manifest import load
 from hasys.api.server.change_events import MAX_EVENTS, describe_diff
 from hasys.v1 import objects_pb2 as pb
+from tests.support.api.objects import group, vip
 from tests.unit.api.cluster import Cluster
-from tests.unit.api.test_server import group, vip
 
 pytestmark = pytest.mark.anyio
 

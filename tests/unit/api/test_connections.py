@@ -19,9 +19,9 @@ from hasys.reconciler.store_client import AgentReport, StoreClient
 from hasys.store import node_watches
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
+from tests.support.api.objects import group
+from tests.support.store.watch_changes import ADDED, DELETED, SYNCED, change_summary
 from tests.unit.api.cluster import running_cluster
-from tests.unit.api.test_server import group
-from tests.unit.store.test_watch import ADDED, DELETED, SYNCED, change_summary
 
 pytestmark = pytest.mark.anyio
 

@@ -11,7 +11,8 @@ from hasys.store.leader.view_conversion import group_of as group_view
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.api.test_request_retries import ConcurrentWriter, lose_first_response
+from tests.support.api.assignments import assign
+from tests.support.api.races import ConcurrentWriter, lose_first_response
 from tests.unit.store.builders import group
 
 pytestmark = [pytest.mark.anyio, proves("J4")]
@@ -22,12 +23,6 @@ def database(**spec):
     obj.postgresql.metadata.name, obj.postgresql.metadata.group = "db", "web"
     obj.postgresql.spec.CopyFrom(pb.PostgreSQLSpec(cluster="15/main", **spec))
     return obj
-
-
-def assign(concurrent, cluster, node, epoch):
-    obj = pb.Object(group=cluster.machine.group("web"))
-    obj.group.status.assignment.CopyFrom(pb.Assignment(node=node, epoch=epoch))
-    concurrent.write(store_pb2.Mutation(put_status=obj))
 
 
 def change_request(node="n1", epoch=1, generation=0, **change):

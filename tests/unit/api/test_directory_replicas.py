@@ -10,7 +10,8 @@ import pytest
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.api.test_database_replicas import ConcurrentWriter, assign
+from tests.support.api.assignments import assign
+from tests.support.api.races import ConcurrentWriter
 from tests.unit.store.builders import group
 
 pytestmark = [pytest.mark.anyio, proves("D6")]

@@ -13,7 +13,7 @@ from hasys.reconciler.dns_targets import find_dns_target
 from hasys.reconciler.store_client import WatchBatch
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.api.test_validation import node
+from tests.support.api.nodes import node
 from tests.unit.store.builders import CommandLog, group, vip
 
 pytestmark = proves("A29")

@@ -10,7 +10,7 @@ from hasys.api.schema.lease_overrun import can_outlive_lease
 from hasys.api.schema.validation import check_objects
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.api.test_validation import node
+from tests.support.api.nodes import node
 from tests.unit.store.builders import CommandLog, group, vip
 
 pytestmark = proves("E3")

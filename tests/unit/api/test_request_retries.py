@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -12,48 +10,16 @@ from hasys.api.client.auth import ADMIN, NODE, REQUEST_ID_KEY, Caller, get_reque
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref, copy_object
 from hasys.api.server.call_context import CallContext
-from hasys.model.errors import Conflict, TimedOut, Unknown
+from hasys.model.errors import Conflict, TimedOut
 from hasys.store.interfaces import ApplyResult
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from tests.proofs import proves
+from tests.support.api.races import ConcurrentWriter, lose_first_response
 from tests.unit.api.cluster import Cluster
 from tests.unit.store.builders import group
 
 pytestmark = [pytest.mark.anyio, proves("S2")]
-
-
-class ConcurrentWriter:
-    """A writer that commits mutations immediately, as another client would."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        self._engine, self._count = cluster.members["n1"].engine, 0
-
-    def write(self, *mutations: store_pb2.Mutation) -> None:
-        self._count += 1
-        command = store_pb2.Command(id=f"other-{self._count}", actor="other", mutations=mutations)
-        response = self._engine.apply_now(command.SerializeToString()).response
-        assert store_pb2.Outcome.FromString(response).done
-
-
-def lose_first_response(
-    cluster: Cluster, after_loss: Callable[[], None] = lambda: None, *, commit: bool = True
-) -> None:
-    """Make the next proposal lose its response.
-
-    The proposal is committed first if ``commit`` is true. ``after_loss`` runs before the error is raised.
-    """
-    engine = cluster.members["n1"].engine
-    original = engine.propose
-
-    async def propose(command: bytes, *, timeout: float) -> ApplyResult:
-        setattr(engine, "propose", original)  # noqa: B010  # replaces a method
-        if commit:
-            await original(command, timeout=timeout)
-        after_loss()
-        raise Unknown("the leader changed before it answered: the change may have been made")
-
-    setattr(engine, "propose", propose)  # noqa: B010
 
 
 def labeled_group(name: str, value: str) -> pb.Object:

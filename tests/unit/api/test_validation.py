@@ -22,15 +22,8 @@ from hasys.model.farms import MAX_INSTANCES_PER_NODE
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
+from tests.support.api.nodes import node
 from tests.unit.store.builders import CommandLog, delay, group, operation, vip
-
-
-def node(name: str, address: str, role: pb.NodeSpec.Role.ValueType = pb.NodeSpec.Voter) -> pb.Object:
-    obj = pb.Object()
-    obj.node.metadata.name = name
-    obj.node.spec.addresses.append(address)
-    obj.node.spec.role = role
-    return obj
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from hasys.store.leader.status import StatusBuilder
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.store.test_controllers import ControllerHarness, config, running_controllers
+from tests.support.store.controller_harness import ControllerHarness, config, running_controllers
 
 pytestmark = pytest.mark.anyio
 CALL = CallContext(Caller(ADMIN, "bob"), 5.0)

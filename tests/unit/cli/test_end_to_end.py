@@ -13,9 +13,9 @@ import pytest
 
 from tests.ports import free_port
 from tests.proofs import proves
+from tests.support.cli.samples import WEB_MANIFEST
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.terminal import Terminal
-from tests.unit.cli.test_objects import WEB_MANIFEST
 
 pytestmark = pytest.mark.slow
 

@@ -13,9 +13,9 @@ import yaml
 from hasys.config.reading import load
 from tests.certs import CertificateFiles, issue, make_ca
 from tests.etcd_server import EtcdServer, delete_cluster_keys
+from tests.support.cli.groups import apply_group, group_names
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.real_cluster import RealCluster
-from tests.unit.cli.test_member import apply_group, group_names
 
 CLUSTER_ARGS = ("--cluster", "c", "--node", "n1=127.0.0.1:21411", "--node", "n2=127.0.0.1:21421")
 

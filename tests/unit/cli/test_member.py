@@ -10,17 +10,11 @@ from pathlib import Path
 import pytest
 
 from tests.proofs import proves
+from tests.support.cli.groups import GROUP, apply_group, group_names
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.real_cluster import RealCluster
 
 pytestmark = pytest.mark.slow
-
-GROUP = """\
-apiVersion: hasys/v1
-kind: Group
-metadata: {{name: {name}}}
-spec: {{nodes: [{{name: {node}}}], failover: {{mode: Manual}}}}
-"""
 
 
 @pytest.fixture
@@ -29,14 +23,6 @@ def cluster(hasys: Run, tmp_path: Path) -> Iterator[RealCluster]:
     real_cluster.init()
     yield real_cluster
     real_cluster.close()
-
-
-def group_names(cluster: RealCluster) -> set[str]:
-    return {line.split()[0] for line in cluster.run_ok("get", "groups").splitlines()[1:]}
-
-
-def apply_group(cluster: RealCluster, name: str, node: str = "n1") -> None:
-    cluster.run_ok("apply", "-f", "-", text=GROUP.format(name=name, node=node))
 
 
 def test_replace_swaps_dead_voter_and_restores_fault_tolerance(cluster: RealCluster) -> None:

@@ -15,9 +15,9 @@ from hasys.model.errors import Refused
 from hasys.modules.builtin import builtin_modules
 from hasys.modules.test_spec import parse_tests
 from hasys.v1 import objects_pb2 as pb
+from tests.support.cli.fake_volumes import FakeVolumeCluster, respond_ready, use_cluster
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.fake_cluster import FakeCluster
-from tests.unit.cli.test_volume import FakeVolumeCluster, respond_ready, use_cluster
 
 INSTALL_MARIADB = ("module", "install", "mariadb", "--set", "address=192.0.2.9/24", "--set", "unit=mariadb.service")
 

@@ -16,20 +16,9 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.conformance.golden_store import MessageFiller, filled_object
+from tests.support.cli.samples import WEB_MANIFEST, make_event
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.fake_cluster import FakeCluster, contract_view, deleted, modified, web_group, web_ip
-
-WEB_MANIFEST = """\
-apiVersion: hasys/v1
-kind: Group
-metadata: {name: web}
-spec: {nodes: [{name: n1, priority: 100}, {name: n2, priority: 50}]}
----
-apiVersion: hasys/v1
-kind: VirtualIP
-metadata: {name: web-ip, group: web}
-spec: {address: 10.77.0.100/24, interface: eth0}
-"""
 
 
 @pytest.fixture
@@ -514,10 +503,3 @@ def test_history_merges_operations_and_moves_chronologically(hasys: Run, cluster
     rows = json.loads(hasys("history", "web", "-o", "json").stdout)
     assert [(row["what"], row["actor"]) for row in rows] == [("Switchover", "admin"), ("MoveStarted", "")]
     assert "Switchover" in hasys("history").stdout
-
-
-def make_event(reason: str, regarding: Ref, version: int = 1) -> pb.Event:
-    event = pb.Event(type="Normal", reason=reason, message=f"{regarding.name}: {reason}", node="n1")
-    event.metadata.name, event.metadata.resource_version = f"e{version}{reason}", version
-    event.regarding.CopyFrom(regarding.key())
-    return event

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 from xml.etree import ElementTree
 
-from tests.unit.api.test_failover_timeline import lost_node_events
+from tests.support.api.failover_events import lost_node_events
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.fake_cluster import FakeCluster
 

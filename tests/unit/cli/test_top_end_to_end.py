@@ -12,9 +12,9 @@ from hasys.lab.cluster import hasys_command
 from hasys.lab.shell import until
 from tests.ports import free_port
 from tests.proofs import proves
+from tests.support.cli.samples import WEB_MANIFEST
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.terminal import Terminal
-from tests.unit.cli.test_objects import WEB_MANIFEST
 
 pytestmark = [pytest.mark.slow, proves("A11", "A21")]
 

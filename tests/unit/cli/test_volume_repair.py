@@ -19,8 +19,8 @@ from hasys.node.volumes import repair as volumes_repair
 from hasys.node.volumes import resize_remove
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.cli.fake_volumes import PLAN, FakeVolumeCluster, use_cluster
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.test_volume import PLAN, FakeVolumeCluster, use_cluster
 
 Responses = dict[str, Any]
 

@@ -5,9 +5,7 @@ from __future__ import annotations
 import os
 import random
 import struct
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -17,20 +15,11 @@ from hasys.directories.protocol import object_diff
 from hasys.directories.protocol.changes import ROOT, Attributes, Created, Written
 from hasys.directories.protocol.interfaces import SMALL_FILE_BYTES, ApplyError, DigestDepth, ObjectState
 from hasys.directories.storage.object_store import DiskStore
+from tests.support.directories.inline_loop import InlineLoop
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the marks of objects need root")
 FIRST_ID, SECOND_ID = b"1" * 16, b"2" * 16
 FILE_STATE = ObjectState(FIRST_ID, 0o100750, Attributes(0o750, 7, 8, 3, 5, 1_000_000_001), xattrs=((b"user.a", b"x"),))
-
-
-class InlineLoop:
-    """A fake event loop that completes every job immediately."""
-
-    def run_in_thread(self, job: Callable[[], Any], on_done: Callable[[Any], None]) -> None:
-        on_done(job())
-
-    def fsync(self, fd: int, data_only: bool, on_done: Callable[[str], None]) -> None:
-        on_done("")
 
 
 @pytest.fixture(params=["fast", "python"])

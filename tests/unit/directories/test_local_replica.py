@@ -16,7 +16,7 @@ from hasys.directories.storage.metadata_writer import MetadataWriter
 from hasys.model.directory_replicas import CopySet, ReplicaMetadata
 from hasys.model.errors import Refused
 from tests.proofs import proves
-from tests.unit.directories.test_metadata_and_intent_log import ManualLoop
+from tests.support.directories.manual_loop import ManualLoop
 
 
 @proves("D6")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -17,24 +17,11 @@ from hasys.directories.storage.metadata_writer import MetadataWriter
 from hasys.directories.storage.write_intent_log import IntentLogFile
 from hasys.model.directory_replicas import CopySet, ReplicaMetadata
 from hasys.model.errors import Refused
+from tests.support.directories.manual_loop import ManualLoop
 
 A, B, C = (Checkpoint(name, bytes(15) + name) for name in (b"a", b"b", b"c"))
 FILE_RECORD = IntentRecord(b"f" * 16, (b"d" * 16, b"e" * 16), 3, 1 << 40, hard_linked=True, name=b"f")
 DIRECTORY_RECORD = IntentRecord(b"d" * 16)
-
-
-class ManualLoop:
-    """A fake event loop whose background jobs run only when the test calls :meth:`run`."""
-
-    def __init__(self) -> None:
-        self.pending: list[Callable[[], None]] = []
-
-    def run_in_thread(self, job: Callable[[], object], on_done: Callable[[object], None]) -> None:
-        self.pending.append(lambda: on_done(job()))
-
-    def run(self) -> None:
-        while self.pending:
-            self.pending.pop(0)()
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from hasys.directories.protocol.messages import Listing, ListingStep
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.storage.object_store import DiskStore
 from hasys.directories.storage.resync_backups import remove_tree
-from tests.unit.directories.test_bulk_io import InlineLoop
+from tests.support.directories.inline_loop import InlineLoop
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the marks of objects need root")
 DIRECTORY, FILE, NEW = b"d" * 16, b"f" * 16, b"n" * 16

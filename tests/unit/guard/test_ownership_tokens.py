@@ -4,76 +4,21 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from hasys.guard import ownership_tokens, worker_thread
-from hasys.guard.dependencies import FileWriter
 from hasys.guard.event_loop import EventLoop
-from hasys.guard.plan_entries import AddressEntry, CgroupEntry
-from hasys.guard.protocol import Plan
-from hasys.guard.state_file import AgentProcess, PersistentState, StateFile
+from hasys.guard.state_file import PersistentState, StateFile
 from hasys.lease.holder import ISOLATION_TTLS, LeaseHolder
 from hasys.lease.holder_state import HolderState
 from hasys.model.errors import Refused
 from tests.proofs import proves
+from tests.support.guard.token_harness import APP, IP, PLAN, TokenHarness
 from tests.unit.full_disk import limit_file_size
-from tests.unit.guard.fakes import TIMING, GuardHarness
-
-IP = AddressEntry("eth0", "10.77.0.100", "web-ip")
-APP = CgroupEntry("/cg/groups/web/web-app", "web-app")
-PLAN = Plan("web", 5, 7, (IP, APP))
-
-
-class DeferredWriter(FileWriter):
-    """A file writer whose writes complete only when the test calls :meth:`complete`."""
-
-    def __init__(self) -> None:
-        self.content: dict[str, int] = {}
-        self.pending: list[tuple[Mapping[str, int], Callable[[OSError | None], None]]] = []
-
-    def submit(self, request: Mapping[str, Any], on_done: Callable[[OSError | None], None]) -> None:
-        self.pending.append((dict(request), on_done))
-
-    def complete(self, error: OSError | None = None) -> None:
-        pending, self.pending = self.pending, []
-        for content, on_done in pending:
-            if error is None:
-                self.content = dict(content)
-            on_done(error)
-
-
-class TokenHarness(GuardHarness):
-    """A guard that holds groups by ownership tokens."""
-
-    def __init__(
-        self, stored_tokens: Mapping[str, int], state: PersistentState | None = None, policy: str = "safe"
-    ) -> None:
-        self.disk = DeferredWriter()
-        super().__init__(
-            state or PersistentState(agent=AgentProcess(7, 99, "/cg/agent")),
-            disk=self.disk,
-            tokens=stored_tokens,
-            policy=policy,
-        )
-        self.guard.start()
-        self.guard.agent_connected = True
-        self.disk.complete()
-
-    def advance_isolated(self, seconds: float) -> None:
-        """Advance the clock while the agent is alive and no leader answers."""
-        end = self.loop.time + seconds
-        while self.loop.time < end:
-            self.guard.agent_seen_at = self.loop.time
-            self.loop.advance(min(0.02, end - self.loop.time))
-
-    def reported_tokens(self) -> dict[str, int]:
-        retained = self.sockets.sent[-1].retained
-        assert retained is not None
-        return dict(retained)
+from tests.unit.guard.fakes import TIMING
 
 
 @pytest.fixture

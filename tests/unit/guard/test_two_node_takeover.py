@@ -15,8 +15,8 @@ from hasys.lease.holder import ISOLATION_TTLS
 from hasys.lease.wire import LeaderHint, encode
 from hasys.model.networks import FaultLevel, InterfaceFault
 from tests.proofs import proves
+from tests.support.guard.token_harness import TokenHarness
 from tests.unit.guard.fakes import KEY, TIMING
-from tests.unit.guard.test_ownership_tokens import TokenHarness
 
 ISOLATION_SECONDS = ISOLATION_TTLS * TIMING.ttl
 PUBLIC = Address("eth0", "10.77.0.100")

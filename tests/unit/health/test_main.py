@@ -17,7 +17,7 @@ from hasys.node.health.main import HealthChecker
 from hasys.util.http_server import HttpServer
 from hasys.v1 import api_pb2 as api
 from tests.proofs import proves
-from tests.unit.health.test_verdict import make_group
+from tests.support.health.groups import make_group
 
 pytestmark = [pytest.mark.anyio, proves("E5")]
 

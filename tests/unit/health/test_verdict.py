@@ -7,14 +7,9 @@ import pytest
 from hasys.node.health.group_health import GroupPermit, unhealthy_reason
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.health.groups import make_group
 
 pytestmark = proves("E5")
-
-
-def make_group(name: str, node: str, epoch: int = 3, phase: str = "Running") -> pb.Group:
-    group = pb.Group(metadata=pb.Metadata(name=name))
-    group.status.assignment.node, group.status.assignment.epoch, group.status.phase = node, epoch, phase
-    return group
 
 
 def make_farm(buckets: str) -> dict[str, pb.Group]:

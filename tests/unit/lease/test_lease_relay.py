@@ -14,7 +14,7 @@ from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.wire import Grant, KeepAlive, encode
 from hasys.store.leader.lease_server import LeaseServer
 from tests.ports import free_port
-from tests.unit.lease.test_lease_server import SECRET, TIMING, FakeEngine, FakeGuard
+from tests.support.lease.server_harness import SECRET, TIMING, FakeEngine, FakeGuard
 
 pytestmark = pytest.mark.anyio
 

@@ -19,7 +19,7 @@ from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.users import People
 from hasys.manager.v1 import manager_pb2 as manager_pb
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.manager.test_permissions import apply_objects, cluster_state
+from tests.support.manager.cluster_objects import apply_objects, cluster_state
 
 __all__ = ["cluster_state"]
 pytestmark = pytest.mark.anyio

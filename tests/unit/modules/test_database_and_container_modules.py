@@ -20,7 +20,7 @@ from hasys.modules.builtin import LIBRARY_DIR, builtin_modules
 from hasys.resources.driver import Driver
 from hasys.resources.spec_defaults import seconds
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.modules.test_library import parameter_combinations
+from tests.support.modules.parameters import parameter_combinations
 
 MODULES_WITH_DATA = "altibase firebird k3s kvm mariadb mirror oracle postgresql redis sqlserver tibero"
 

@@ -11,8 +11,8 @@ from hasys.resources.application.cgroup import Cgroup
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.monitors.test_checks import StubRunner, SubprocessRunner
-from tests.unit.monitors.test_tcp_http import free_port, web_port  # noqa: F401  fixtures
+from tests.support.monitors.fakes import StubRunner, SubprocessRunner
+from tests.support.monitors.servers import free_port, web_port  # noqa: F401  fixtures
 
 pytestmark = [pytest.mark.anyio, proves("E3")]
 

@@ -5,18 +5,16 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 
 import anyio
 import pytest
 
 from hasys.linux.disks import device
-from hasys.linux.netlink import Link
 from hasys.model.errors import HasysError
 from hasys.monitors import host_metrics, load, ping, routes, traffic
 from hasys.monitors.base import CheckResult, combine_errors
-from hasys.monitors.commands import CommandResult
 from hasys.monitors.group import GroupCheck
 from hasys.monitors.hasys_processes import HasysCheck
 from hasys.monitors.interface import IpCheck, NetworkCheck, VirtualIPCheck
@@ -31,74 +29,11 @@ from hasys.monitors.threads import ThreadRunner
 from hasys.monitors.traffic import TrafficCheck
 from hasys.monitors.volume import VolumeCheck
 from hasys.v1 import monitors_pb2 as mpb
-from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.monitors.fakes import FakeAgentState, StubRunner, SubprocessRunner
 
 pytestmark = pytest.mark.anyio
 PROCESS_MARKER = f"hasys-test-{os.getpid()}"
-
-
-class FakeAgentState:
-    """The agent state of a node with one working interface, one that is down, and one without a carrier."""
-
-    links: Mapping[str, Link] = {
-        "eth0": Link("eth0", 2, b"", up=True, carrier=True),
-        "eth1": Link("eth1", 3, b"", up=False, carrier=False),
-        "eth2": Link("eth2", 4, b"", up=True, carrier=False),
-    }
-    address_interfaces: Mapping[str, str] = {"10.0.0.9": "eth0", "10.0.1.9": "eth2"}
-    groups: Mapping[str, pb.GroupStatus] = {
-        "db": pb.GroupStatus(phase="Running", assignment=pb.Assignment(node="n1")),
-        "off": pb.GroupStatus(phase="Stopped"),
-    }
-    processes: Mapping[str, str] = {"Guard": "the guard does not answer", "Store": ""}
-
-    def link(self, name: str) -> Link | None:
-        return self.links.get(name)
-
-    def interface_of(self, address: str) -> str:
-        return self.address_interfaces.get(address, "")
-
-    def virtual_ips(self, group: str) -> Mapping[str, str]:
-        return {"ip": "10.0.0.9", "lost": "10.0.0.8"}
-
-    def replicated_volumes(self, group: str) -> Mapping[str, tuple[str, str]]:
-        return {"data": ("r0", "/dev/drbd0")}
-
-    def group_status(self, name: str) -> pb.GroupStatus | None:
-        return self.groups.get(name)
-
-    async def check_own_processes(self) -> Mapping[str, str]:
-        return self.processes
-
-
-class SubprocessRunner:
-    """A command runner that executes each command as a plain subprocess."""
-
-    async def run(
-        self, argv: Sequence[str], *, user: str = "root", directory: str = "/", env: Mapping[str, str] | None = None
-    ) -> CommandResult:
-        completed = await anyio.run_process(argv, check=False, cwd=directory, env={**os.environ, **(env or {})})
-        return CommandResult(completed.returncode, (completed.stdout + completed.stderr).decode())
-
-
-class StubRunner:
-    """A command runner that records ``argv`` and returns a fixed output and exit code."""
-
-    def __init__(self, output: str, code: int = 0) -> None:
-        self.result = CommandResult(code, output)
-        self.outputs: list[str] = []
-        """If not empty, successive calls cycle through these outputs instead of returning ``result``."""
-        self.argv: Sequence[str] = ()
-
-    async def run(
-        self, argv: Sequence[str], *, user: str = "root", directory: str = "/", env: Mapping[str, str] | None = None
-    ) -> CommandResult:
-        self.argv = argv
-        if self.outputs:
-            self.outputs.append(self.outputs.pop(0))
-            return CommandResult(0, self.outputs[-1])
-        return self.result
 
 
 def thread_runner() -> ThreadRunner:

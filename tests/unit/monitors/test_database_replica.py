@@ -9,7 +9,7 @@ from hasys.monitors.registry import with_defaults
 from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
 from hasys.v1 import monitors_pb2 as mpb
 from tests.proofs import proves
-from tests.unit.monitors.test_checks import FakeAgentState
+from tests.support.monitors.fakes import FakeAgentState
 
 pytestmark = pytest.mark.anyio
 

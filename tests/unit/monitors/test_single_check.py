@@ -11,8 +11,8 @@ import pytest
 from hasys.monitors.single_check import try_monitor
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
+from tests.support.store.controller_harness import config
 from tests.unit.store.builders import group, vip
-from tests.unit.store.test_controllers import config
 
 pytestmark = pytest.mark.anyio
 

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import http.server
 import socket
 import ssl
 import threading
-from collections.abc import Iterator
 
 import anyio
 import pytest
@@ -17,34 +15,11 @@ from hasys.monitors.name_resolution import HostResolver
 from hasys.monitors.tcp import TcpCheck
 from hasys.monitors.threads import PreviousCallHung, ThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
-from tests import ports
+from tests.support.monitors.servers import free_port, web_port
+
+__all__ = ["free_port", "web_port"]
 
 pytestmark = pytest.mark.anyio
-
-
-class _Handler(http.server.BaseHTTPRequestHandler):
-    def do_GET(self) -> None:
-        self.send_response(503 if self.path == "/busy" else 200)
-        self.end_headers()
-        self.wfile.write(f"all is well at {self.path}".encode())
-
-    def log_message(self, format: str, *args: object) -> None:
-        return
-
-
-@pytest.fixture
-def web_port() -> Iterator[int]:
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), _Handler) as server:
-        thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
-        thread.start()
-        yield server.server_address[1]
-        server.shutdown()
-        thread.join()
-
-
-@pytest.fixture
-def free_port() -> int:
-    return ports.free_port()
 
 
 def make_resolver(host: str = "127.0.0.1", timeout: float = 5.0) -> HostResolver:

@@ -10,7 +10,7 @@ from hasys.monitors.volume_replication import ReplicationCheck
 from hasys.v1 import monitors_pb2 as mpb
 from tests.lab.fake_drbd import FakeDrbd
 from tests.proofs import proves
-from tests.unit.monitors.test_checks import FakeAgentState, SubprocessRunner
+from tests.support.monitors.fakes import FakeAgentState, SubprocessRunner
 
 pytestmark = pytest.mark.anyio
 

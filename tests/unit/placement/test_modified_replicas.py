@@ -14,7 +14,7 @@ from hasys.model.cluster_view import DirectoryReplica, Group, Operation, Operati
 from hasys.model.directory_replicas import CopySet, ReplicaMetadata
 from hasys.model.records import Assignment, GroupRecord
 from hasys.placement import directories
-from tests.unit.placement.test_directories import BOOT, IN_SYNC_SET, INCARNATIONS, decide_for, make_group, make_view
+from tests.support.placement.directories import BOOT, IN_SYNC_SET, INCARNATIONS, decide_for, make_group, make_view
 
 CLEAN = DirectoryReplica(f"{BOOT}.8", ReplicaMetadata(copies=IN_SYNC_SET, line="line"))
 DOUBTFUL = DirectoryReplica(f"{BOOT}.9", ReplicaMetadata(copies=IN_SYNC_SET))

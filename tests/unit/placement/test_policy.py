@@ -6,26 +6,13 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.model.cluster_view import Candidate, ClusterView, FailoverLimit, Group, Node, Resource, ResourceState
+from hasys.model.cluster_view import Candidate, FailoverLimit, Group, Node, Resource, ResourceState
 from hasys.model.networks import LARGE_PACKETS_LOST, FaultLevel, InterfaceFault, LostNetworks
 from hasys.model.records import Assignment, GroupRecord, Phase
-from hasys.model.timing import PROFILES
 from hasys.placement.policy import ROLE_TABLE, Outcome, Policy, Situation, policy_of, situation_of
 from tests.proofs import proves
-from tests.unit.placement import builders
+from tests.support.placement.views import NOW, make_node, make_view
 from tests.unit.placement.builders import with_changes
-
-TIMING = PROFILES["default"]
-NOW = 100.0
-
-
-def make_node(name: str, **changes: object) -> Node:
-    return builders.make_node(name, NOW, **changes)
-
-
-def make_view(*nodes: Node, **changes: object) -> ClusterView:
-    view = ClusterView(TIMING, leader_since=0.0, silent_since=0.0, now=NOW, nodes={n.name: n for n in nodes})
-    return replace(view, **changes)  # type: ignore[arg-type]
 
 
 def make_group(**changes: object) -> Group:

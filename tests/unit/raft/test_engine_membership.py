@@ -18,7 +18,7 @@ from tests import waiting
 from tests.certs import ClusterCa
 from tests.ports import free_ports
 from tests.proofs import proves
-from tests.unit.raft.test_engine import NAMES, Cluster
+from tests.support.raft.engine_cluster import NAMES, Cluster
 
 pytestmark = pytest.mark.anyio
 

@@ -7,7 +7,7 @@ import pytest
 
 from hasys.resources.driver import State
 from hasys.resources.virtual_ip.driver import CLAIM_DEGRADED_SECONDS
-from tests.unit.reconciler.test_virtual_ip import VirtualIPHarness, running_ip
+from tests.support.reconciler.virtual_ip_harness import VirtualIPHarness, running_ip
 
 pytestmark = pytest.mark.anyio
 

@@ -12,8 +12,8 @@ from hasys.reconciler.farm_readiness import FarmReadiness
 from hasys.reconciler.resource_runner import ResourceRunner
 from hasys.resources.driver import State
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.reconciler.test_farm_readiness import RecordingGuard
-from tests.unit.resources.test_farm_ip import ON_LO, InstanceHarness, running
+from tests.support.reconciler.recording_guard import RecordingGuard
+from tests.support.resources.farm_ip_harness import ON_LO, InstanceHarness, running
 
 pytestmark = pytest.mark.anyio
 

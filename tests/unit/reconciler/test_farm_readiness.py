@@ -11,6 +11,7 @@ from hasys.placement.start_order import Progress
 from hasys.reconciler.farm_readiness import FarmReadiness
 from hasys.reconciler.resource_runner import ResourceRunner
 from tests.proofs import proves
+from tests.support.reconciler.recording_guard import RecordingGuard
 
 pytestmark = [proves("E1"), pytest.mark.anyio]
 
@@ -26,15 +27,6 @@ class FakeRunner:
     @property
     def is_up(self) -> bool:
         return self.progress is Progress.UP
-
-
-class RecordingGuard:
-    def __init__(self) -> None:
-        self.updates: list[tuple[int, bool]] = []
-
-    async def set_serving(self, group: str, epoch: int, ready: bool) -> None:
-        assert group == "web@n1"
-        self.updates.append((epoch, ready))
 
 
 async def readiness_updates(*states: FakeRunner, group: str = "web@n1") -> list[tuple[int, bool]]:

@@ -5,8 +5,6 @@ tests/lab/test_farm_cluster.py tests them on real kernels.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import anyio
@@ -14,10 +12,7 @@ import pytest
 
 from hasys.linux.netlink import Link
 from hasys.resources.driver import (
-    DriverContext,
     RelayTarget,
-    ResourceCondition,
-    ResourceInstance,
     SharedAddressTarget,
     State,
 )
@@ -26,18 +21,14 @@ from hasys.resources.virtual_ip.addresses import AssignedAddress
 from hasys.resources.virtual_ip.driver import VirtualIPDriver
 from hasys.resources.virtual_ip.farm_driver import (
     PROBE_TIMEOUT_SECONDS,
-    FarmInstanceIP,
-    FarmSettings,
     belongs_to_group,
     is_sending_probes,
 )
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.reconciler.fakes import FakeAddresses
+from tests.support.resources.farm_ip_harness import ON_ETH0, ON_LO, InstanceHarness, running
 
 pytestmark = [pytest.mark.anyio, proves("B1")]
-
-ON_LO, ON_ETH0 = AssignedAddress("lo", "10.0.0.9", 32), AssignedAddress("eth0", "10.0.0.9", 24)
 
 
 class FakeMulticastProbe:
@@ -62,39 +53,6 @@ def probe(monkeypatch: pytest.MonkeyPatch) -> FakeMulticastProbe:
     fake = FakeMulticastProbe()
     monkeypatch.setattr(farm_driver, "MulticastProbe", fake)
     return fake
-
-
-class InstanceHarness:
-    """The instance of the farm ``web`` on n1. ``probing_nodes`` are the other nodes that report sending probes."""
-
-    def __init__(self, way_in: pb.WayIn = pb.Relay) -> None:
-        self.log: list[str] = []
-        self.addresses = FakeAddresses(self.log)
-        self.probing_nodes: set[str] = set()
-        self.events: list[str] = []
-        self.context = DriverContext(
-            ResourceInstance("n1", "web@n1", "ip", 1),
-            wait_for_permit=anyio.lowlevel.checkpoint,
-            on_change=lambda: None,
-            record_event=lambda reason, cause, took=None: self.events.append(reason),
-        )
-        self.spec = pb.VirtualIPSpec(address="10.0.0.9/24", interface=pb.Interface(name="eth0"), way_in=way_in)
-        self.driver = FarmInstanceIP(
-            self.context, self.spec, self.addresses, FarmSettings(7, True, lambda: self.probing_nodes)
-        )
-
-    @property
-    def condition(self) -> ResourceCondition:
-        return self.driver.condition
-
-
-@asynccontextmanager
-async def running(instance: InstanceHarness) -> AsyncIterator[InstanceHarness]:
-    async with anyio.create_task_group() as tasks:
-        tasks.start_soon(instance.driver.run)
-        await anyio.sleep(0.001)
-        yield instance
-        tasks.cancel_scope.cancel()
 
 
 async def test_instance_keeps_host_address_on_lo_and_leaves_relay_address(probe: FakeMulticastProbe) -> None:

@@ -7,7 +7,7 @@ from dataclasses import replace
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.store.leader import farm_status
 from hasys.v1 import api_pb2 as api
-from tests.unit.placement.test_farms import EVEN_SHARES, make_view
+from tests.support.placement.farms import EVEN_SHARES, make_view
 
 
 def instance_view(node: str, state: str = "Running") -> api.GroupView:

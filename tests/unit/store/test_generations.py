@@ -28,7 +28,7 @@ from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from tests.proofs import proves
-from tests.unit.store.test_restore import EPOCH, TERM, config, make_backup
+from tests.support.store.backups import EPOCH, TERM, config, make_backup
 
 __all__ = ["config"]
 pytestmark = proves("A25")

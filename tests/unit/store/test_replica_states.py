@@ -7,7 +7,7 @@ import pytest
 from hasys.store.leader import replica_status
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.store.test_replica_status import build_views
+from tests.support.store.replica_views import build_views
 
 
 @pytest.mark.parametrize(("incarnation", "state"), [("next", "Broken"), ("life", "InStep")])

@@ -7,17 +7,8 @@ import time
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.store.leader import replica_status
-from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-
-
-def build_views(**statuses: pb.CopyStatus) -> list[api.CopyView]:
-    """Return the replica views of a group whose primary is n1 and whose replica on n2 is out of sync."""
-    group = pb.Group(spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n1"), pb.GroupNode(name="n2")]))
-    group.status.directories.CopyFrom(pb.CopySet(writer="n1", members={"n1": "life"}))
-    return list(
-        replica_status.replica_views(group, pb.ReplicatedDirectory(status=pb.ResourceStatus(copies=statuses)), None)
-    )
+from tests.support.store.replica_views import build_views
 
 
 def test_resyncing_replica_is_joining_before_remaining_size_is_known() -> None:

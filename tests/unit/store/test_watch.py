@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from hasys.api.schema.errors import Relist
-from hasys.api.schema.kinds import Ref, metadata
+from hasys.api.schema.kinds import Ref
 from hasys.model.errors import Unavailable
 from hasys.store import watch
 from hasys.store.watch import WatchHub
@@ -18,21 +18,10 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
 from hasys.v1.store_pb2 import Mutation
 from tests.proofs import proves
+from tests.support.store.watch_changes import ADDED, DELETED, MODIFIED, SYNCED, change_summary
 from tests.unit.store.builders import GROUP, CommandLog, delay, group, vip
 
 pytestmark = pytest.mark.anyio
-
-ADDED, MODIFIED, DELETED, SYNCED = (
-    WatchResponse.ADDED, WatchResponse.MODIFIED, WatchResponse.DELETED, WatchResponse.SYNCED,
-)  # fmt: skip
-
-
-def change_summary(response: WatchResponse) -> list[tuple[int, str]]:
-    """Return the type and object name of each change in a response."""
-    return [
-        (change.type, metadata(change.object).name if change.object.WhichOneof("kind") else "")
-        for change in response.changes
-    ]
 
 
 async def take(stream: AsyncIterator[WatchResponse], count: int) -> list[tuple[int, str]]:

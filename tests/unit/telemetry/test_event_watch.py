@@ -16,7 +16,7 @@ from hasys.node.telemetry.exporter import Exporter
 from hasys.node.telemetry.main import TelemetryCollector
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.api.test_failover_timeline import event, lost_node_events
+from tests.support.api.failover_events import event, lost_node_events
 from tests.unit.telemetry.sample_status import sample_status
 
 pytestmark = pytest.mark.anyio

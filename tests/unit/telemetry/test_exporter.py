@@ -13,19 +13,10 @@ from prometheus_client.parser import text_string_to_metric_families
 from hasys.node.telemetry.exporter import Exporter, create_otlp_reader, create_prometheus_reader, create_span_exporter
 from hasys.node.telemetry.metrics import ALL_METRICS, Metric, MetricType
 from hasys.node.telemetry.traces import build_move_spans, trace_id
-from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.api.test_failover_timeline import event, failover_timeline, lost_node_events
+from tests.support.api.failover_events import event
+from tests.support.telemetry.exporter_data import TIMELINE, populate
 from tests.unit.telemetry.collector import running_collector
-from tests.unit.telemetry.sample_status import sample_status
-
-TIMELINE = failover_timeline(lost_node_events())
-
-
-def populate(exporter: Exporter) -> None:
-    exporter.status = sample_status()
-    exporter.count_event(pb.Event(type="Warning", reason="FailoverStarted"))
-    exporter.record_move(TIMELINE)
 
 
 @proves("I6")

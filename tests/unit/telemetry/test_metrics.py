@@ -10,11 +10,9 @@ import yaml
 
 from hasys.node.telemetry.metrics import ALL_METRICS, MetricType
 from hasys.v1 import api_pb2 as api
-from tests import ROOT
+from tests.support.telemetry.dashboards import ALERTS, DASHBOARDS, expressions
 from tests.unit.telemetry.sample_status import sample_status
 
-DASHBOARDS = sorted((ROOT / "examples" / "grafana").glob("*.json"))
-ALERTS = ROOT / "examples/prometheus/hasys.rules.yaml"
 BY_NAME = {metric.name: metric for metric in ALL_METRICS}
 
 
@@ -49,14 +47,6 @@ def test_metric_values_match_status() -> None:
     assert read_metric("hasys_cluster_leader", sample_status()) == {("n1",): 0.0, ("n2",): 1.0, ("w",): 0.0}
     assert read_metric("hasys_monitor_value", sample_status()) == {("web", "load", "n1", "%"): 12.5}
     assert read_metric("hasys_node_cpu_ratio", sample_status()) == {("n1",): 0.125}
-
-
-def expressions(value: object) -> list[str]:
-    """Return every query in a dashboard, from both panels and variables."""
-    if isinstance(value, dict):
-        own = [v for k, v in value.items() if k in ("expr", "query", "definition") and isinstance(v, str)]
-        return own + [e for v in value.values() for e in expressions(v)]
-    return [e for v in value for e in expressions(v)] if isinstance(value, list) else []
 
 
 def is_known_series(name: str) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.node.telemetry.traces import build_move_spans, build_reconcile_spans, span_id, trace_id
-from tests.unit.api.test_failover_timeline import event, failover_timeline, lost_node_events
+from tests.support.api.failover_events import event, failover_timeline, lost_node_events
 
 
 def test_trace_id_depends_only_on_cluster_group_and_epoch() -> None:

@@ -1,0 +1,43 @@
+"""Inject concurrent writes and lost responses into API requests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from hasys.model.errors import Unknown
+from hasys.store.interfaces import ApplyResult
+from hasys.v1 import store_pb2
+from tests.unit.api.cluster import Cluster
+
+
+class ConcurrentWriter:
+    """A writer that commits mutations immediately, as another client would."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._engine, self._count = cluster.members["n1"].engine, 0
+
+    def write(self, *mutations: store_pb2.Mutation) -> None:
+        self._count += 1
+        command = store_pb2.Command(id=f"other-{self._count}", actor="other", mutations=mutations)
+        response = self._engine.apply_now(command.SerializeToString()).response
+        assert store_pb2.Outcome.FromString(response).done
+
+
+def lose_first_response(
+    cluster: Cluster, after_loss: Callable[[], None] = lambda: None, *, commit: bool = True
+) -> None:
+    """Make the next proposal lose its response.
+
+    The proposal is committed first if ``commit`` is true. ``after_loss`` runs before the error is raised.
+    """
+    engine = cluster.members["n1"].engine
+    original = engine.propose
+
+    async def propose(command: bytes, *, timeout: float) -> ApplyResult:
+        setattr(engine, "propose", original)  # noqa: B010  # replaces a method
+        if commit:
+            await original(command, timeout=timeout)
+        after_loss()
+        raise Unknown("the leader changed before it answered: the change may have been made")
+
+    setattr(engine, "propose", propose)  # noqa: B010

@@ -1,0 +1,36 @@
+"""Combinations of parameter values for the built-in modules."""
+
+from __future__ import annotations
+
+import itertools
+
+from hasys.modules.definition import Module, is_condition_met
+
+SAMPLE_VALUES = {
+    "address": "192.0.2.9/24", "unit": "some.service", "folder": "/srv/some", "cluster": "15/main", "port": "4000",
+    "clients": "192.0.2.0/24", "settings": "/etc/some.conf", "device": "/dev/drbd0", "resource": "r0",
+    "home": "/opt/some",
+}  # fmt: skip
+
+
+def parameter_combinations(module: Module) -> list[dict[str, str]]:
+    """Return a set of parameter values for every combination of the module's choices."""
+    options = [
+        [(parameter.name, value) for value in (*parameter.choices, *([""] if parameter.optional else []))]
+        for parameter in module.parameters
+        if parameter.type == "choice"
+    ]
+    combinations = []
+    for chosen in itertools.product(*options):
+        values = dict(chosen)
+        for parameter in module.parameters:
+            if is_condition_met(parameter.when, values):
+                values.setdefault(parameter.name, SAMPLE_VALUES.get(parameter.name) or parameter.default or "some")
+        combinations.append(
+            {name: value for name, value in values.items() if is_condition_met(_condition_of(module, name), values)}
+        )
+    return combinations
+
+
+def _condition_of(module: Module, name: str) -> dict[str, str]:
+    return dict(next(parameter.when for parameter in module.parameters if parameter.name == name))

@@ -1,0 +1,16 @@
+"""Sample data for the metrics exporter."""
+
+from __future__ import annotations
+
+from hasys.node.telemetry.exporter import Exporter
+from hasys.v1 import objects_pb2 as pb
+from tests.support.api.failover_events import failover_timeline, lost_node_events
+from tests.unit.telemetry.sample_status import sample_status
+
+TIMELINE = failover_timeline(lost_node_events())
+
+
+def populate(exporter: Exporter) -> None:
+    exporter.status = sample_status()
+    exporter.count_event(pb.Event(type="Warning", reason="FailoverStarted"))
+    exporter.record_move(TIMELINE)
