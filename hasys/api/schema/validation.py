@@ -9,7 +9,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Collection, Iterator, Sequence
 
-from hasys.api.schema import access, addresses, farms, group_dependencies, load_balancer_rules, monitor_rules, rules
+from hasys.api.schema import access, addresses, farms, group_dependencies, monitor_rules, rules
 from hasys.api.schema.convert import requested_timing
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import (
@@ -19,6 +19,7 @@ from hasys.api.schema.kinds import (
     Ref,
     Resource,
     kind_of,
+    load_balancer,
     ref_of,
     resource_in,
     unwrap,
@@ -87,7 +88,7 @@ def _cross_field_problems(message: ObjectMessage) -> Iterator[rules.Problem]:
     elif isinstance(message, pb.Access | pb.Manager):
         yield from access.check(message)
     elif isinstance(message, pb.LoadBalancer):
-        yield from load_balancer_rules.check(message.spec)
+        yield from load_balancer.check(message.spec)
     elif isinstance(message, pb.Fencing):
         for option in message.spec.options:
             if option == "action":
@@ -136,7 +137,7 @@ class _Validator:
         for group in sorted(balancer_groups & {ref.group for ref, _ in valid}):
             yield from (
                 Fault(*problems)
-                for problems in load_balancer_rules.check_start_order(self._resources_after_apply(group))
+                for problems in load_balancer.check_start_order(self._resources_after_apply(group))
             )
         changed = [ref.group for ref, obj in valid if self._changes_start_order(ref, obj)]
         for group in dict.fromkeys([*changed, *(ref.group for ref in self._removed)]):
@@ -230,7 +231,7 @@ class _Validator:
         elif isinstance(member, pb.LoadBalancer) and group is not None:
             yield from self._check_exclusive(ref, member, group)
             nodes = [obj.node for obj in self._view.list("Node")]
-            faults = load_balancer_rules.check_in_group(member, group, self._resources_after_apply(ref.group), nodes)
+            faults = load_balancer.check_in_group(member, group, self._resources_after_apply(ref.group), nodes)
             yield from (Fault(ref, field, message) for field, message in faults)
 
     def _check_monitor(self, ref: Ref, monitor: pb.Monitor) -> Iterator[Fault]:
