@@ -12,9 +12,8 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 
 import anyio
 
-from hasys.api.schema.convert import event_time, seconds
+from hasys.api.schema.convert import event_time, seconds, seconds_of
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.rules import seconds_of
 from hasys.model.errors import HasysError
 from hasys.model.records import NodeState, Phase
 from hasys.reconciler.cache import ObjectCache

@@ -9,13 +9,16 @@ from contextlib import suppress
 from dataclasses import fields
 from datetime import UTC, datetime
 from decimal import Decimal
-from functools import lru_cache
+from functools import cache, lru_cache
 
+from google.protobuf.descriptor import Descriptor
 from google.protobuf.duration_pb2 import Duration
+from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.model.timing import LEGACY_PROFILES, InvalidTiming, Timing, resolve_profile
 from hasys.v1 import objects_pb2 as pb
+from hasys.v1 import rules_pb2
 
 _UNITS = {"ms": 1_000_000, "s": 1_000_000_000, "m": 60_000_000_000, "h": 3_600_000_000_000}
 """The number of nanoseconds in each unit."""
@@ -27,6 +30,17 @@ _MAX_DURATION_NS = 315_576_000_000 * 1_000_000_000
 
 def seconds(value: Duration) -> float:
     return nanoseconds(value) / 1e9  # adding the two fields as floats could change the last digit
+
+
+def seconds_of(message: Message, name: str) -> float:
+    """Return a duration field in seconds, or its default if an older store or client left it unset."""
+    return seconds(getattr(message, name)) if message.HasField(name) else _default_seconds(message.DESCRIPTOR, name)
+
+
+@cache
+def _default_seconds(descriptor: Descriptor, name: str) -> float:
+    options = descriptor.fields_by_name[name].GetOptions()
+    return seconds(parse_duration(options.Extensions[rules_pb2.rule].default_value))
 
 
 def nanoseconds(value: Duration) -> int:

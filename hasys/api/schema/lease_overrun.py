@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from hasys.api.schema.convert import seconds_of
 from hasys.api.schema.kinds import ObjectMessage
-from hasys.api.schema.rules import seconds_of
 from hasys.v1 import objects_pb2 as pb
 
 WATCHDOG_MARGIN = 0.5

@@ -12,7 +12,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from hasys.api.schema.convert import format_duration, nanoseconds, parse_duration, seconds
+from hasys.api.schema.convert import format_duration, nanoseconds, parse_duration
 from hasys.api.schema.formats import FORMAT_CHECKS
 from hasys.v1 import rules_pb2
 
@@ -163,16 +163,6 @@ def _filler(field: FieldInfo) -> Callable[[Message], None] | None:
 def _cached_duration(default: str) -> Duration:
     """Parse a default duration. The result is shared, so callers must only copy it."""
     return parse_duration(default)
-
-
-def seconds_of(message: Message, name: str) -> float:
-    """Return a duration field in seconds, or its default if an older store or client left it unset."""
-    return seconds(getattr(message, name) if message.HasField(name) else _default_duration(message.DESCRIPTOR, name))
-
-
-@cache
-def _default_duration(descriptor: Descriptor, name: str) -> Duration:
-    return next(_cached_duration(field.rule.default_value) for field in fields_of(descriptor) if field.name == name)
 
 
 # ---------------------------------------------------------------- checks

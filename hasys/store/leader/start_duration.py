@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hasys.api.schema import convert
+from hasys.api.schema.convert import seconds_of
 from hasys.api.schema.kinds import Ref, resource_in, unwrap
-from hasys.api.schema.rules import seconds_of
 from hasys.v1 import objects_pb2 as pb
 
 

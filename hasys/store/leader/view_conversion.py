@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from hasys.api.schema.addresses import interface_on as interface_on
-from hasys.api.schema.convert import seconds
+from hasys.api.schema.convert import seconds, seconds_of
 from hasys.api.schema.farms import runs_directly
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_in
-from hasys.api.schema.rules import fill_defaults, seconds_of
+from hasys.api.schema.rules import fill_defaults
 from hasys.lease.node_facts import NodeFacts
 from hasys.model import cluster_view as model
 from hasys.model.log_format import one_line
