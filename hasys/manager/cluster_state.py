@@ -14,11 +14,10 @@ from typing import TypeVar
 from hasys.api.client.resumable_watch import event_position
 from hasys.api.schema.access import Permissions, Role, applies_to, compute_permissions
 from hasys.api.schema.convert import format_duration
-from hasys.api.schema.kinds import Ref, ref_of, resource_in
+from hasys.api.schema.kinds import KINDS, Ref, ref_of, resource_in
 from hasys.manager.history.search_terms import PUBLIC_REASONS, visibility_scope
 from hasys.manager.redaction import Redactor
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model import cluster_level
 from hasys.model.records import NodeState
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
@@ -263,7 +262,7 @@ class ClusterState:
     def is_legacy(self) -> bool:
         """Whether some member of the cluster does not support per-user permissions yet."""
         levels = [obj.cluster.status.level for ref, obj in self._objects.items() if ref.kind == "Cluster"]
-        return not self.supports_users or any(current < cluster_level.kind_level("Access") for current in levels)
+        return not self.supports_users or any(current < KINDS["Access"].level for current in levels)
 
     def rights(self, user_name: str, directory_groups: tuple[str, ...] = ()) -> Permissions:
         """Return a user's permissions as the cluster computes them. In a legacy cluster, every user is a viewer."""

@@ -7,8 +7,9 @@ it once the store of every member has reported support for it. An older member t
 change. See "A level for all" in docs/decisions.
 
 To add a kind, an operation type, a state machine rule or a part of the lease protocol, increment :data:`LEVEL`, record
-here that the feature needs the new level, and add a row to docs/reference/levels.md. Never assign an existing level to
-a new feature, because a deployed build of that level would receive data that it does not understand.
+that the feature needs the new level, and add a row to docs/reference/levels.md. A kind records its level in its
+description (:mod:`hasys.api.schema.kinds`), and every other feature here. Never assign an existing level to a new
+feature, because a deployed build of that level would receive data that it does not understand.
 """
 
 from __future__ import annotations
@@ -22,10 +23,6 @@ LEVEL = 19
 BASE_LEVEL = 1
 """The level of a version that does not report one."""
 
-_KIND_LEVELS = {
-    "Fencing": 2, "ReplicatedVolume": 2, "PostgreSQL": 4, "Access": 7, "Manager": 7, "ReplicatedDirectory": 9,
-    "ConfigFile": 9, "Share": 9, "LoadBalancer": 10, "DnsName": 15,
-}  # fmt: skip
 _OPERATION_LEVELS = {"Fence": 2, "RestartProcess": 2, "Stop": 6, "Start": 6, "Cancel": 8, "Restart": 10}
 
 DEGRADED_RESOURCES = 19
@@ -60,11 +57,6 @@ GROUPS_IN_USE = 3
 """Keep-alives can report which groups still run or are mounted on the node."""
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
-
-
-def kind_level(kind: str) -> int:
-    """Return the level required to store objects of this kind."""
-    return _KIND_LEVELS.get(kind, BASE_LEVEL)
 
 
 def operation_level(operation_type: str) -> int:

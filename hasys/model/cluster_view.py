@@ -189,6 +189,8 @@ class Resource:
     """The ``boot_hash`` of the node at the time of the report, or 0 if it was not reported."""
     degraded: bool = False
     """Whether the resource runs but may not be serving clients. ``message`` gives the reason."""
+    is_disk: bool = False
+    """Whether the resource is a mounted block device."""
 
     @property
     def key(self) -> str:

@@ -7,7 +7,6 @@ from hasys.placement import networks
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import lost_at
 
-DISK_KINDS = ("SharedDisk", "ReplicatedVolume")
 _GRACEFUL_OPERATIONS = (OperationType.SWITCHOVER, OperationType.STOP)
 CUT_OFF_STOP_SECONDS = 2.0
 """The time allowed for a graceful stop on a node that clients cannot reach. After that the group is fenced."""
@@ -64,7 +63,7 @@ def _explain_rollback(builder: DecisionBuilder, group: Group) -> str:
         or (failure and failure.epoch == assignment.previous_epoch)
     ):
         return ""
-    if not remaining or any(resource.kind not in DISK_KINDS for resource in remaining):
+    if not remaining or not all(resource.is_disk for resource in remaining):
         return ""
     return "; ".join(resource.message or f"{resource.name} does not stop" for resource in remaining)
 

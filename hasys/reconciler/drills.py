@@ -22,7 +22,7 @@ from anyio import to_thread
 from anyio.abc import Process
 
 from hasys.api.schema.convert import duration, event_time
-from hasys.api.schema.kinds import KINDS, kind_name
+from hasys.api.schema.kinds import kind_name, wrap
 from hasys.drill import report
 from hasys.drill.clone import CLONE_SUBDIR
 from hasys.model import cluster_level
@@ -175,12 +175,11 @@ class DrillCoordinator:
         groups = self._with_dependencies(groups)
         for name in groups:
             self._check_group(name)
-            for member in (*self._cache.resources(name).values(), *self._cache.monitors(name).values()):
-                kind = KINDS["Monitor" if isinstance(member, pb.Monitor) else kind_name(member)]
-                # The field is named after its kind.
-                objects.append(pb.Object(**{kind.field: member}))  # type: ignore[arg-type]
+            for member in self._cache.resources(name).values():
+                objects.append(wrap(member))
                 if isinstance(member, pb.ReplicatedDirectory):
                     directories[member.spec.path] = name
+            objects += map(wrap, self._cache.monitors(name).values())
         return Drill(groups, objects, directories, pb.DrillReport(groups=groups, node=self._node))
 
     def _with_dependencies(self, groups: Iterable[str]) -> Sequence[str]:

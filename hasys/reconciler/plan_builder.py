@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from hasys.api.schema.kinds import Ref, Resource, kind_name
+from hasys.api.schema.kinds import Ref, Resource, kind_name, spec_of
 from hasys.guard.plan_entries import (
     AddressEntry,
     CgroupEntry,
@@ -89,8 +89,8 @@ def mounts_in(entries: Iterable[PlanEntry]) -> frozenset[MountTarget]:
 
 def runtime_spec(resource: Resource) -> bytes:
     """Serialize the part of a spec that affects the running resource, which is all but the start-order fields."""
-    spec = type(resource.spec)()
-    spec.CopyFrom(resource.spec)  # type: ignore[arg-type]  # Both specs have the same type.
+    spec = type(spec_of(resource))()
+    spec.CopyFrom(spec_of(resource))
     spec.ClearField("after")
     spec.ClearField("on_start_failure")
     return spec.SerializeToString(deterministic=True)

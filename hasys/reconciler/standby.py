@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from hasys.api.schema.convert import seconds
+from hasys.api.schema.kinds import Resource
 from hasys.api.schema.lease_overrun import can_outlive_lease, unmount_deadline, watchdog_deadline
 from hasys.guard.protocol import StandbyGroup
 from hasys.reconciler.cache import ObjectCache
@@ -57,7 +58,10 @@ class StandbySender(ChangeSender):
         the watchdog resets the machine or when there has been time to power it off, which only an operator can do while
         there is no leader.
         """
-        members = (*self._cache.resources(group).values(), *self._cache.monitors(group).values())
+        members: list[Resource | pb.Monitor] = [
+            *self._cache.resources(group).values(),
+            *self._cache.monitors(group).values(),
+        ]
         if not can_outlive_lease(members):
             return 0.0
         name = self._cache.groups[group].status.assignment.node

@@ -5,21 +5,16 @@ from __future__ import annotations
 import ipaddress
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
+from typing import cast
 
-from hasys.api.schema.kinds import Ref, Resource, copy_object, kind_name, ref_of, resource_in, unwrap
+from google.protobuf.message import Message
+
+from hasys.api.schema.kinds import Ref, Resource, copy_object, ref_of, resource_in, resource_kind, spec_of, unwrap
 from hasys.api.schema.rules import Problem, fields_of
 from hasys.model.cluster_level import FARM_STICKY_CHANGES
 from hasys.model.farms import MAX_INSTANCES_PER_NODE, farm_of, instance_name, is_instance
 from hasys.model.records import Phase
 from hasys.v1 import objects_pb2 as pb
-
-_SINGLE_NODE_KINDS = {
-    "SharedDisk": "every node would mount it", "ReplicatedVolume": "every node would mount it",
-    "ReplicatedDirectory": "every node would write into it", "PostgreSQL": "a database has one primary",
-    "Database": "every node would start it on data of its own", "ConfigFile": "each node may have another one",
-    "DnsName": "its address is the same on every node",
-}  # fmt: skip
-"""The kinds that a farm cannot contain, each with the reason."""
 
 
 def owning_farm(ref: Ref, meta: pb.Metadata) -> str:
@@ -65,12 +60,12 @@ def check_instance_limit(farm: pb.Group, others: Iterable[pb.Group]) -> Iterator
 
 def check_member(member: Resource, group: pb.Group) -> Iterator[Problem]:
     """Yield the problems of a resource that does not fit its group's mode."""
-    kind, name = kind_name(member), group.metadata.name
+    obstacle, name = resource_kind(member).farm_obstacle, group.metadata.name
     if group.spec.mode != pb.GroupSpec.Farm:
         if isinstance(member, pb.VirtualIP) and member.spec.HasField("way_in"):
             yield "spec.wayIn", f"group {name!r} is no Farm: take it out"
-    elif kind in _SINGLE_NODE_KINDS:
-        yield "kind", f"group {name!r} is a Farm: {_SINGLE_NODE_KINDS[kind]}; put it into a group of mode Mirror"
+    elif obstacle:
+        yield "kind", f"group {name!r} is a Farm: {obstacle}; put it into a group of mode Mirror"
     elif isinstance(member, pb.VirtualIP):
         network = ipaddress.ip_interface(member.spec.address).network
         if network.num_addresses == 1 and member.spec.way_in != pb.Balancer:
@@ -135,7 +130,7 @@ def instance_objects(farm: pb.Group, members: Mapping[Ref, pb.Object], node: str
         copied_meta = unwrap(new).metadata
         meta = pb.Metadata(name=ref.name, group=name, owner=farm.metadata.name, labels=copied_meta.labels)
         copied_meta.CopyFrom(meta)
-        unwrap(new).ClearField("status")  # type: ignore[arg-type]  # a group member is never an Event
+        cast(Message, unwrap(new)).ClearField("status")
         objects[Ref(ref.kind, name, ref.name)] = new
     return objects
 
@@ -150,7 +145,7 @@ def interrupts_clients(old: pb.Object, new: pb.Object | None) -> bool:
         return before is not None
     return any(
         field.rule.restarts and getattr(before.spec, field.name) != getattr(after.spec, field.name)
-        for field in fields_of(before.spec.DESCRIPTOR)
+        for field in fields_of(spec_of(before).DESCRIPTOR)
     )
 
 

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from hasys.api.schema.convert import seconds_of
-from hasys.api.schema.kinds import ObjectMessage
+from hasys.api.schema.kinds import RESOURCES, Resource, resource_kind
 from hasys.v1 import objects_pb2 as pb
 
 WATCHDOG_MARGIN = 0.5
@@ -18,20 +17,14 @@ WATCHDOG_MARGIN = 0.5
 EMERGENCY_RESET_MARGIN = 1.0
 """The seconds that a machine may take beyond ``unmount_timeout`` to reset itself (hasys/guard/emergency_reset.py)."""
 
-TIMED_KINDS = ("SharedDisk", "ReplicatedVolume", "Monitor")
+TIMED_KINDS = (*(kind.name for kind in RESOURCES.values() if kind.unmount_timeout), "Monitor")
 """The kinds whose spec affects these results. For all other kinds, only their presence matters."""
 
 
-def can_outlive_lease(members: Iterable[ObjectMessage]) -> bool:
-    """Return whether any of these resources and monitors can still act after the lease has expired.
-
-    Three kinds cannot. The kernel blocks addresses in time, load balancer rules have no effect without the addresses,
-    and an earlier writer never overwrites a DNS name.
-    """
+def can_outlive_lease(members: Iterable[Resource | pb.Monitor]) -> bool:
+    """Return whether any of these resources and monitors can still act after the lease has expired."""
     return any(
-        bool(member.spec.restart.command)
-        if isinstance(member, pb.Monitor)
-        else not isinstance(member, pb.VirtualIP | pb.LoadBalancer | pb.DnsName)
+        bool(member.spec.restart.command) if isinstance(member, pb.Monitor) else resource_kind(member).outlives_lease
         for member in members
     )
 
@@ -41,13 +34,13 @@ def watchdog_deadline(watchdog: float) -> float:
     return watchdog + WATCHDOG_MARGIN if watchdog else 0.0
 
 
-def max_unmount_timeout(members: Iterable[ObjectMessage]) -> float | None:
+def max_unmount_timeout(members: Iterable[Resource | pb.Monitor]) -> float | None:
     """Return the longest unmount timeout of the group's disks in seconds, or None if the group mounts nothing."""
-    disks = [member.spec for member in members if isinstance(member, pb.SharedDisk | pb.ReplicatedVolume)]
-    return max((seconds_of(disk, "unmount_timeout") for disk in disks), default=None)
+    resources = (member for member in members if not isinstance(member, pb.Monitor))
+    return max((timeout(disk) for disk in resources if (timeout := resource_kind(disk).unmount_timeout)), default=None)
 
 
-def unmount_deadline(members: Iterable[ObjectMessage]) -> float | None:
+def unmount_deadline(members: Iterable[Resource | pb.Monitor]) -> float | None:
     """Return the seconds after its lease expires within which an unreachable node has unmounted or reset itself.
 
     Return None if the group mounts nothing.

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import cache
-from typing import Any
+from typing import Any, cast
 
 import yaml
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
 from hasys.api.schema.convert import format_duration, format_time
-from hasys.api.schema.kinds import API_VERSION, copy_object, kind_of, unwrap
+from hasys.api.schema.kinds import API_VERSION, copy_object, kind_of, spec_of, unwrap
 from hasys.api.schema.rules import FieldInfo, fields_of, fill_defaults, shorthand_of
 from hasys.api.schema.yaml_tree import scalar_type
 from hasys.v1 import objects_pb2 as pb
@@ -40,9 +40,9 @@ def to_json(obj: pb.Object, *, status: bool = True) -> dict[str, Any]:
     message = unwrap(copy_object(obj))
     assert kind is not None
     if not isinstance(message, pb.Event):
-        message.spec.SetInParent()
-        fill_defaults(message.spec)
-    data = _fields_to_json(message)
+        spec_of(message).SetInParent()
+        fill_defaults(spec_of(message))
+    data = _fields_to_json(cast(Message, message))
     if not status:
         data.pop("status", None)
     return {"apiVersion": API_VERSION, "kind": kind.name, **data}
@@ -52,9 +52,8 @@ def manifest_of(obj: pb.Object) -> dict[str, Any]:
     """Like :func:`to_json`, but return only what users write: the identity, the labels and the spec."""
     kind, message = kind_of(obj), unwrap(obj)
     assert kind is not None
-    assert not isinstance(message, pb.Event), "nobody writes one"
-    meta, spec = message.metadata, type(message.spec)()
-    spec.CopyFrom(message.spec)  # type: ignore[arg-type]  # both have the same type
+    meta, spec = message.metadata, type(spec_of(message))()
+    spec.CopyFrom(spec_of(message))
     fill_defaults(spec)
     identity = {
         "name": meta.name,

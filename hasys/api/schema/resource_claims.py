@@ -7,7 +7,6 @@ the group sequences both steps. All functions are pure and work on a read-only v
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Protocol
 
@@ -15,22 +14,21 @@ from hasys.api.schema.kinds import (
     KINDS,
     MEMBER_KINDS,
     RESOURCE_KINDS,
+    RESOURCES,
     Ref,
     Resource,
     copy_object,
     metadata,
     ref_of,
     resource_in,
+    resource_kind,
 )
 from hasys.model.farms import farm_of, is_instance
 from hasys.v1 import objects_pb2 as pb
 
-Disk = pb.SharedDisk | pb.ReplicatedVolume | pb.ReplicatedDirectory
-"""The kinds of resource that are mounted."""
-
-_CLAIMING_KINDS = (
-    "VirtualIP", "SharedDisk", "ReplicatedVolume", "SystemdUnit", "PostgreSQL", "ReplicatedDirectory", "ConfigFile",
-)  # fmt: skip
+_CLAIMING_KINDS = tuple(
+    kind.name for kind in RESOURCES.values() if kind.awaits_release and (kind.claims or kind.mount_point)
+)
 
 
 class StateReader(Protocol):
@@ -59,37 +57,14 @@ def are_both_farms(group: pb.Group, other: pb.Group | None) -> bool:
 
 def claims_of(member: Resource) -> dict[str, str]:
     """Return the values that no other resource may use at the same time, by field."""
-    if isinstance(member, pb.VirtualIP):
-        return {"address": str(ipaddress.ip_interface(member.spec.address).ip)}
-    if isinstance(member, pb.ReplicatedVolume):
-        return {"device": member.spec.device, "drbdResource": member.spec.drbd_resource}
-    if isinstance(member, pb.SharedDisk):
-        return {"device": member.spec.device}
-    if isinstance(member, pb.PostgreSQL):
-        return {"cluster": member.spec.cluster}
-    if isinstance(member, pb.ConfigFile):
-        return {"path": member.spec.path}
-    if isinstance(member, pb.LoadBalancer):
-        protocol = pb.LoadBalancerSpec.Protocol.Name(member.spec.protocol)
-        return {"port": f"{protocol} {member.spec.port} of {ipaddress.ip_address(member.spec.address)}"}
-    if isinstance(member, pb.DnsName):
-        return {"name": member.spec.name.rstrip(".").lower()}
-    if isinstance(member, pb.SystemdUnit):
-        return {"unit": member.spec.unit}
-    return {}
+    claims = resource_kind(member).claims
+    return claims(member) if claims else {}
 
 
-def mount_point_of(disk: Disk) -> str:
-    """Return the path at which the disk is mounted."""
-    return disk.spec.path if isinstance(disk, pb.ReplicatedDirectory) else disk.spec.mount_point
-
-
-def is_same_address(address: str, other: str) -> bool:
-    """Return whether ``other``, in any spelling, is the normalized ``address``."""
-    try:
-        return str(ipaddress.ip_address(other)) == address
-    except ValueError:
-        return False
+def mount_point_of(member: Resource) -> str | None:
+    """Return the path at which the resource is mounted, or None if its kind mounts nothing."""
+    mount_point = resource_kind(member).mount_point
+    return mount_point(member) if mount_point else None
 
 
 def share_a_node(group: pb.Group, other: pb.Group | None) -> bool:
@@ -97,9 +72,9 @@ def share_a_node(group: pb.Group, other: pb.Group | None) -> bool:
     return other is None or bool({node.name for node in group.spec.nodes} & {node.name for node in other.spec.nodes})
 
 
-def mount_points_overlap(disk: Disk, other: Disk) -> bool:
+def mount_points_overlap(point: str, other: str) -> bool:
     """Return whether one mount point equals or contains the other."""
-    ours, theirs = f"{mount_point_of(disk)}/", f"{mount_point_of(other)}/"
+    ours, theirs = f"{point}/", f"{other}/"
     return ours.startswith(theirs) or theirs.startswith(ours)
 
 
@@ -135,7 +110,7 @@ def find_blockers(objects: Sequence[pb.Object], view: StateReader, removed: Coll
     if not any(ref_of(obj).kind in _CLAIMING_KINDS for obj in objects):
         return {}
     outgoing: dict[tuple[str, str], list[Ref]] = {}
-    disks: dict[Ref, Disk] = {}
+    mount_points: dict[Ref, str] = {}
     for kind in _CLAIMING_KINDS:
         for obj in view.list(kind):
             ref, member = ref_of(obj), resource_in(obj)
@@ -144,16 +119,16 @@ def find_blockers(objects: Sequence[pb.Object], view: StateReader, removed: Coll
             ):
                 for claim in claims_of(member).items():
                     outgoing.setdefault(claim, []).append(ref)
-                if isinstance(member, Disk):
-                    disks[ref] = member
+                if (point := mount_point_of(member)) is not None:
+                    mount_points[ref] = point
     blockers: dict[Ref, Ref] = {}
     for obj in objects if outgoing else ():
         ref, member = ref_of(obj), resource_in(obj)
         if member is None:
             continue
         others = [other for claim in claims_of(member).items() for other in outgoing.get(claim, ())]
-        if isinstance(member, Disk):
-            others += [other for other, disk in disks.items() if mount_points_overlap(member, disk)]
+        if (point := mount_point_of(member)) is not None:
+            others += [other for other, theirs in mount_points.items() if mount_points_overlap(point, theirs)]
         if foreign := [other for other in others if farm_of(other.group) != ref.group]:
             blockers[ref] = foreign[0]
     return blockers

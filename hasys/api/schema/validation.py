@@ -6,44 +6,36 @@ names, groups, start order and addresses. The functions are pure, and no user in
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Collection, Iterator, Sequence
 
-from hasys.api.schema import access, addresses, farms, group_dependencies, monitor_rules, rules
+from hasys.api.schema import access, farms, group_dependencies, monitor_rules, rules
 from hasys.api.schema.convert import requested_timing
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import (
     KINDS,
     MEMBER_KINDS,
+    RESOURCES,
     ObjectMessage,
     Ref,
     Resource,
     kind_of,
-    load_balancer,
     ref_of,
     resource_in,
+    resource_kind,
+    spec_of,
     unwrap,
 )
+from hasys.api.schema.pending_state import PendingState
 from hasys.api.schema.resource_claims import (
-    Disk,
     StateReader,
-    claims_of,
-    is_going_away,
-    is_same_address,
-    mount_point_of,
-    mount_points_overlap,
-    share_a_node,
 )
 from hasys.api.schema.start_order import find_cycle
-from hasys.model.farms import is_instance
 from hasys.model.timing import InvalidTiming
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 MAX_FAULTS = 100
 """The number of faults after which validation stops."""
-_REPLICATED_KINDS = ("PostgreSQL", "ReplicatedDirectory")
-"""The kinds that have a replica on each node, which a monitor can watch."""
 
 
 def check_objects(objects: Sequence[pb.Object], view: StateReader, *, removed: Collection[Ref] = ()) -> list[Fault]:
@@ -69,9 +61,11 @@ def check_object(obj: pb.Object) -> list[Fault]:
         faults.append(Fault(ref, "metadata.group", f"is missing: name the group that this {kind.name} belongs to"))
     elif not kind.grouped and ref.group:
         faults.append(Fault(ref, "metadata.group", f"a {kind.name} belongs to no group: take it out"))
-    faults.extend(Fault(ref, field, error) for field, error in rules.check(message.spec, "spec"))
+    faults.extend(Fault(ref, field, error) for field, error in rules.check(spec_of(message), "spec"))
     if not faults:
-        faults.extend(Fault(ref, field, error) for field, error in _cross_field_problems(message))
+        resource = resource_in(obj)
+        problems = _cross_field_problems(message) if resource is None else resource_kind(resource).check_spec(resource)
+        faults.extend(Fault(ref, field, error) for field, error in problems)
     return faults
 
 
@@ -87,8 +81,6 @@ def _cross_field_problems(message: ObjectMessage) -> Iterator[rules.Problem]:
             yield "spec.profile" if text.startswith("profile") else "spec.timing", text
     elif isinstance(message, pb.Access | pb.Manager):
         yield from access.check(message)
-    elif isinstance(message, pb.LoadBalancer):
-        yield from load_balancer.check(message.spec)
     elif isinstance(message, pb.Fencing):
         for option in message.spec.options:
             if option == "action":
@@ -100,8 +92,6 @@ def _cross_field_problems(message: ObjectMessage) -> Iterator[rules.Problem]:
 
 _SECRET_KEYWORDS = ("passw", "secret", "token", "community")
 """Substrings that mark the name of a fencing option as secret."""
-_DISK_KINDS = ("SharedDisk", "ReplicatedVolume", "ReplicatedDirectory")
-"""The kinds of resource that are mounted on one node at a time."""
 
 
 class _Validator:
@@ -112,33 +102,32 @@ class _Validator:
         self._view = view
         self._removed = removed
         self._applied: dict[Ref, pb.Object] = {}
+        self._state = PendingState(view, self._applied, removed)
         self._names: dict[tuple[str, str], Ref] = {}
-        self._addresses: dict[str, list[Ref]] = {}
 
     def faults(self) -> Iterator[Fault]:
         valid: list[tuple[Ref, pb.Object]] = []
+        seen: set[Ref] = set()
         for index, obj in enumerate(self._objects):
-            kind = kind_of(obj)
-            if kind is None:
+            if kind_of(obj) is None:
                 yield Fault(Ref("Object", "", str(index)), "kind", f"is missing: use one of {', '.join(KINDS)}")
                 continue
             ref = ref_of(obj)
             problems = check_object(obj)
-            if ref in self._applied:
+            if ref in seen:
                 problems.append(Fault(ref, "metadata.name", "is given twice in this input"))
             yield from problems
-            self._applied[ref] = obj
+            seen.add(ref)
             if not problems:
                 valid.append((ref, obj))
-        self._applied = dict(valid)
+        self._applied.update(valid)
         for ref, obj in valid:
             yield from self._check_against_state(ref, obj)
-        balancer_groups = {ref.group for ref, _ in self._objects_after_apply("LoadBalancer")}
-        for group in sorted(balancer_groups & {ref.group for ref, _ in valid}):
-            yield from (
-                Fault(*problems)
-                for problems in load_balancer.check_start_order(self._resources_after_apply(group))
-            )
+        for kind in RESOURCES.values():
+            if kind.check_group is not None:
+                groups = {ref.group for ref, _ in self._state.objects(kind.name)}
+                for group in sorted(groups & {ref.group for ref, _ in valid}):
+                    yield from (Fault(*problem) for problem in kind.check_group(self._state.resources(group)))
         changed = [ref.group for ref, obj in valid if self._changes_start_order(ref, obj)]
         for group in dict.fromkeys([*changed, *(ref.group for ref in self._removed)]):
             yield from self._check_start_order(group)
@@ -147,10 +136,8 @@ class _Validator:
     def _check_against_state(self, ref: Ref, obj: pb.Object) -> Iterator[Fault]:
         message, old = unwrap(obj), self._view.get(ref)
         if old is not None and not isinstance(message, pb.Event):
-            before = unwrap(old)
-            assert not isinstance(before, pb.Event)
             hint = ", or give the new one another name and apply with --prune" if ref.group else ""
-            for field, error in rules.immutable_changes(before.spec, message.spec, "spec"):
+            for field, error in rules.immutable_changes(spec_of(unwrap(old)), spec_of(message), "spec"):
                 yield Fault(ref, field, error + hint)
         if isinstance(message, pb.Group):
             yield from self._check_group(ref, message)
@@ -171,7 +158,7 @@ class _Validator:
             if candidate.name in seen:
                 yield Fault(ref, field, f"node {candidate.name!r} is named twice")
             elif node is None:
-                yield Fault(ref, field, f"node {candidate.name!r} does not exist: use {self._node_list()}")
+                yield Fault(ref, field, f"node {candidate.name!r} does not exist: use {self._state.node_list()}")
             elif node.spec.role == pb.NodeSpec.Witness:
                 yield Fault(ref, field, f"node {candidate.name!r} is a witness: it votes and runs nothing")
             seen.add(candidate.name)
@@ -203,7 +190,9 @@ class _Validator:
     def _check_fencing(self, ref: Ref, fencing: pb.Fencing) -> Iterator[Fault]:
         node = self._view.node(ref.name)
         if node is None or node.spec.role == pb.NodeSpec.Witness:
-            yield Fault(ref, "metadata.name", f"is no node that runs groups: name it like one of {self._node_list()}")
+            yield Fault(
+                ref, "metadata.name", f"is no node that runs groups: name it like one of {self._state.node_list()}"
+            )
         for index, name in enumerate(fencing.spec.nodes):
             other = self._view.node(name)
             if other is None or other.spec.role == pb.NodeSpec.Witness or name == ref.name:
@@ -212,42 +201,26 @@ class _Validator:
 
     def _check_resource(self, ref: Ref, member: Resource) -> Iterator[Fault]:
         yield from self._check_member(ref)
-        group = self._group_of(ref)
+        group = self._state.group(ref.group)
         for field, message in farms.check_member(member, group) if group is not None else ():
             yield Fault(ref, field, message)
-        if isinstance(member, pb.VirtualIP) and group is not None:
-            yield from self._check_interfaces(ref, member, group)
-            yield from self._check_address(ref, member)
-        elif isinstance(member, Disk) and group is not None:
-            yield from self._check_disk(ref, member, group)
-            if isinstance(member, pb.ReplicatedDirectory):
-                yield from self._check_first_copy(ref, member.spec.first_copy, group)
-        elif isinstance(member, pb.PostgreSQL) and group is not None:
-            yield from self._check_postgresql(ref, member, group)
-        elif isinstance(member, pb.ConfigFile) and group is not None:
-            yield from self._check_exclusive(ref, member, group)
-        elif isinstance(member, pb.DnsName):
-            yield from self._check_dns_name(ref, member)
-        elif isinstance(member, pb.LoadBalancer) and group is not None:
-            yield from self._check_exclusive(ref, member, group)
-            nodes = [obj.node for obj in self._view.list("Node")]
-            faults = load_balancer.check_in_group(member, group, self._resources_after_apply(ref.group), nodes)
-            yield from (Fault(ref, field, message) for field, message in faults)
+        for field, message in resource_kind(member).check_in_state(ref, member, self._state):
+            yield Fault(ref, field, message)
 
     def _check_monitor(self, ref: Ref, monitor: pb.Monitor) -> Iterator[Fault]:
         yield from self._check_member(ref)
-        resources = {member.name: member.kind for member in self._resources_after_apply(ref.group)}
+        resources = {member.name: member.kind for member in self._state.resources(ref.group)}
         for field, message in monitor_rules.check_references(monitor.spec, resources):
             yield Fault(ref, field, message)
         for field, other in (("group.name", monitor.spec.group.name), ("copy.group", monitor.spec.copy.group)):
-            if other and self._group_of(Ref("Monitor", other, "")) is None:
+            if other and self._state.group(other) is None:
                 yield Fault(ref, f"spec.{field}", f"group {other!r} does not exist")
             elif field == "copy.group" and other:
                 yield from self._check_replica_monitor(ref, monitor.spec.copy)
 
     def _check_replica_monitor(self, ref: Ref, monitor: mpb.CopyMonitor) -> Iterator[Fault]:
         known = sorted(
-            member.name for member in self._resources_after_apply(monitor.group) if member.kind in _REPLICATED_KINDS
+            member.name for member in self._state.resources(monitor.group) if RESOURCES[member.kind].has_replicas
         )
         if monitor.database not in known:
             message = f"group {monitor.group!r} copies no {monitor.database!r}: it copies {', '.join(known) or 'none'}"
@@ -255,7 +228,7 @@ class _Validator:
 
     def _check_member(self, ref: Ref) -> Iterator[Fault]:
         """Check the rules that apply to every object that belongs to a group."""
-        group = self._group_of(ref)
+        group = self._state.group(ref.group)
         if group is None:
             yield Fault(ref, "metadata.group", f"group {ref.group!r} does not exist: apply it before or together")
             return
@@ -268,109 +241,11 @@ class _Validator:
         others = [first] if first != ref else []
         for kind in MEMBER_KINDS if self._view.get(ref) is None else ():  # a stored object already owns its name
             other = Ref(kind, ref.group, ref.name)
-            if other != first and self._view.get(other) is not None and not self._is_going_away(other):
+            if other != first and self._view.get(other) is not None and not self._state.is_going_away(other):
                 others.append(other)
         for other in others:
             message = f"{other} has this name in group {ref.group!r} already: choose another"
-            yield Fault(ref, "metadata.name", message + self._prune_hint(other, ref))
-
-    def _check_interfaces(self, ref: Ref, member: pb.VirtualIP, group: pb.Group) -> Iterator[Fault]:
-        yield from (Fault(ref, field, message) for field, message in addresses.check(member.spec, group))
-        if not member.spec.interface.per_node:
-            if not member.spec.interface.name:
-                yield Fault(ref, "spec.interface", "is missing: name the interface that gets the address")
-            return
-        candidates = member.spec.nodes or [node.name for node in group.spec.nodes]
-        for name in sorted(member.spec.interface.per_node):
-            if self._view.node(name) is None:
-                yield Fault(ref, f"spec.interface.{name}", f"node {name!r} does not exist: use {self._node_list()}")
-        for name in candidates:
-            if name not in member.spec.interface.per_node:
-                yield Fault(ref, "spec.interface", f"names no interface for node {name!r}, where the group can run")
-
-    def _check_address(self, ref: Ref, member: pb.VirtualIP) -> Iterator[Fault]:
-        address = ipaddress.ip_interface(member.spec.address).ip
-        text, field = str(address), "spec.address"
-        for obj in self._view.list("Node"):
-            if any(is_same_address(text, node_address) for node_address in obj.node.spec.addresses):
-                yield Fault(ref, field, f"{text} is the address of node {obj.node.metadata.name!r}: use a free one")
-        others = [*self._view.holders_of_address(text), *self._addresses.get(text, ())]
-        self._addresses.setdefault(text, []).append(ref)
-        for other in dict.fromkeys(others):
-            if other == ref or is_instance(other.group) or (other not in self._applied and self._is_going_away(other)):
-                continue
-            message = f"{text} belongs to {other} of group {other.group!r} already: use a free one"
-            yield Fault(ref, field, message + self._prune_hint(other, ref))
-
-    def _check_disk(self, ref: Ref, member: Disk, group: pb.Group) -> Iterator[Fault]:
-        """Check that no device is mounted twice, and that no mount points overlap on a node."""
-        field = "spec.path" if isinstance(member, pb.ReplicatedDirectory) else "spec.mountPoint"
-        for other, obj in self._objects_after_apply(*_DISK_KINDS):
-            if other == ref or not share_a_node(group, self._group_of(other)):
-                continue
-            disk = resource_in(obj)
-            assert isinstance(disk, Disk)
-            for claim, value in claims_of(member).items():
-                if claims_of(disk).get(claim) == value:
-                    message = f"{value} belongs to {other} of group {other.group!r} already"
-                    yield Fault(
-                        ref, f"spec.{claim}", f"{message}: it cannot be mounted twice{self._prune_hint(other, ref)}"
-                    )
-            if mount_points_overlap(disk, member):
-                yield Fault(
-                    ref, field,
-                    f"{mount_point_of(member)} and {mount_point_of(disk)} of {other} in group {other.group!r} "
-                    "lie in each other's way: choose another",
-                )  # fmt: skip
-
-    def _check_postgresql(self, ref: Ref, member: pb.PostgreSQL, group: pb.Group) -> Iterator[Fault]:
-        """Check that only one group opens a node's replica of the database for writing."""
-        yield from self._check_first_copy(ref, member.spec.first_copy, group)
-        yield from self._check_exclusive(ref, member, group)
-
-    @staticmethod
-    def _check_first_copy(ref: Ref, first: str, group: pb.Group) -> Iterator[Fault]:
-        nodes = [node.name for node in group.spec.nodes]
-        if first and first not in nodes:
-            message = f"{first!r} is none of the nodes of group {ref.group!r}: use one of {', '.join(nodes)}"
-            yield Fault(ref, "spec.firstCopy", message)
-
-    def _check_exclusive(self, ref: Ref, member: Resource, group: pb.Group) -> Iterator[Fault]:
-        """Check that no other resource that can run on the same node has the same claims."""
-        for other, obj in self._objects_after_apply(ref.kind):
-            theirs = resource_in(obj)
-            assert theirs is not None
-            for field, value in claims_of(member).items():
-                same = other != ref and claims_of(theirs).get(field) == value
-                if same and share_a_node(group, self._group_of(other)):
-                    message = f"{value} belongs to {other} of group {other.group!r} already"
-                    yield Fault(ref, f"spec.{field}", message + self._prune_hint(other, ref))
-
-    def _check_dns_name(self, ref: Ref, dns_name: pb.DnsName) -> Iterator[Fault]:
-        known = [member.name for member in self._resources_after_apply(ref.group) if member.kind == "VirtualIP"]
-        for index, name in enumerate(dns_name.spec.addresses):
-            if name not in known:
-                message = f"group {ref.group!r} has no VirtualIP {name!r}: it has {', '.join(sorted(known)) or 'none'}"
-                yield Fault(ref, f"spec.addresses[{index}]", message)
-        for other, obj in self._objects_after_apply(ref.kind):
-            if other != ref and claims_of(obj.dns_name) == claims_of(dns_name):
-                message = f"{dns_name.spec.name} belongs to {other} of group {other.group!r} already"
-                yield Fault(ref, "spec.name", message + self._prune_hint(other, ref))
-
-    def _objects_after_apply(self, *kinds: str) -> Iterator[tuple[Ref, pb.Object]]:
-        """Return the user-written objects of these kinds as they will be once this input is applied."""
-        listed = (obj for kind in kinds for obj in self._view.list(kind))
-        stored = {ref: obj for obj in listed if not is_instance((ref := ref_of(obj)).group)}
-        applied = {r: obj for r, obj in self._applied.items() if r.kind in kinds}
-        return ((r, obj) for r, obj in sorted({**stored, **applied}.items()) if not self._is_going_away(r))
-
-    def _prune_hint(self, other: Ref, successor: Ref) -> str:
-        """Return a hint to use ``--prune`` if ``other`` may be the same object under its old name."""
-        renamed = other not in self._applied and other.group == successor.group
-        return f"; if this takes the place of {other.name}, apply with --prune" if renamed else ""
-
-    def _is_going_away(self, ref: Ref) -> bool:
-        return is_going_away(ref, self._view, self._removed)
+            yield Fault(ref, "metadata.name", message + self._state.prune_hint(other, ref))
 
     # ------------------------------------------------------------ start order
     def _changes_start_order(self, ref: Ref, obj: pb.Object) -> bool:
@@ -386,7 +261,7 @@ class _Validator:
         return before is None or before.spec.after != member.spec.after
 
     def _check_start_order(self, group: str) -> Iterator[Fault]:
-        members = self._resources_after_apply(group)
+        members = self._state.resources(group)
         dependencies = {ref.name: member.spec.after for ref, member in members.items()}
         for ref, member in members.items():
             for index, other in enumerate(member.spec.after):
@@ -398,26 +273,3 @@ class _Validator:
         if cycle:
             culprit = next(ref for ref in members if ref.name == cycle[0])
             yield Fault(culprit, "spec.after", f"goes round in a circle: {' -> '.join(cycle)}: take one arrow out")
-
-    def _resources_after_apply(self, group: str) -> dict[Ref, Resource]:
-        """Return the resources that the group will have, with those of the input first."""
-        members: dict[Ref, Resource] = {}
-        for ref, obj in (*self._applied.items(), *self._view.members_of(group).items()):
-            member = resource_in(obj)
-            if ref.group != group or member is None or ref in members or ref in self._removed:
-                continue
-            if ref in self._applied or not member.metadata.HasField("deleting"):
-                members[ref] = member
-        return members
-
-    def _group_of(self, ref: Ref) -> pb.Group | None:
-        given = self._applied.get(Ref("Group", "", ref.group))
-        return given.group if given is not None else self._view.group(ref.group)
-
-    def _node_list(self) -> str:
-        names = [
-            obj.node.metadata.name
-            for obj in self._view.list("Node")
-            if obj.node.spec.role != pb.NodeSpec.Witness
-        ]  # fmt: skip
-        return ", ".join(names) or "the names given to 'hasys init'"

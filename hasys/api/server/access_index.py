@@ -9,8 +9,7 @@ from collections.abc import Sequence
 from hasys.api.client.auth import MANAGER, Caller
 from hasys.api.schema.access import Permissions, Role, applies_to, compute_permissions
 from hasys.api.schema.errors import Denied
-from hasys.api.schema.kinds import Ref, metadata, ref_of
-from hasys.model import cluster_level
+from hasys.api.schema.kinds import KINDS, Ref, metadata, ref_of
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.v1 import objects_pb2 as pb
 
@@ -35,7 +34,7 @@ class AccessIndex:
     @property
     def is_supported(self) -> bool:
         """Whether every member supports Access and Manager objects. Until then, users and managers are viewers."""
-        return self._machine.level >= cluster_level.kind_level("Access")
+        return self._machine.level >= KINDS["Access"].level
 
     def permissions_of(self, caller: Caller) -> Permissions:
         """Return the caller's permissions.

@@ -19,7 +19,7 @@ from hasys.api.client.auth import ADMIN, MANAGER, NODE, Caller
 from hasys.api.schema.access import Permissions, Role
 from hasys.api.schema.convert import now
 from hasys.api.schema.errors import Denied, Fault, Invalid, Relist
-from hasys.api.schema.kinds import Ref, copy_object, kind_of, ref_of, unwrap
+from hasys.api.schema.kinds import KINDS, Ref, copy_object, kind_of, ref_of, unwrap
 from hasys.api.schema.operation_validation import drilled_groups
 from hasys.api.server.access_index import AccessIndex
 from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod
@@ -173,7 +173,7 @@ class Authorizer:
 
     def _denial(self, rule: PermissionRule, caller: Caller, group: str) -> Denied:
         if not self._accesses.is_supported:
-            return Denied(cluster_level.unsupported_message("more than a look", cluster_level.kind_level("Access")))
+            return Denied(cluster_level.unsupported_message("more than a look", KINDS["Access"].level))
         scope = f"group {group}" if group and rule.scope is Scope.GROUP else "all groups"
         if rule.scope in (Scope.NODE, Scope.ONE):  # the names of those groups may be confidential
             scope = f"{'each' if rule.scope is Scope.NODE else 'a'} group that can run there"

@@ -10,8 +10,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.api.schema.convert import now
-from hasys.api.schema.kinds import Ref
-from hasys.model import cluster_level
+from hasys.api.schema.kinds import KINDS, Ref
 from hasys.model.database_replicas import Begin, Change, Lead, Pair, ReplicaRecord, apply_change
 from hasys.model.errors import NotFound, Refused
 from hasys.store.records import group_record, write_record
@@ -27,9 +26,7 @@ def plan_record_change(
     stored = machine.get(Ref("Group", "", request.group))
     database = machine.get(Ref("PostgreSQL", request.group, request.name))
     volume = machine.get(Ref("ReplicatedVolume", request.group, request.name))
-    if stored is None or (
-        database is None and (volume is None or machine.level < cluster_level.kind_level("PostgreSQL"))
-    ):
+    if stored is None or (database is None and (volume is None or machine.level < KINDS["PostgreSQL"].level)):
         raise NotFound(f"PostgreSQL {request.name[:80]!r} does not exist in group {request.group[:80]!r}")
     record = group_record(stored.group.status)
     assignment, first = record.assignment, database.postgresql.spec.first_copy if database is not None else ""

@@ -12,38 +12,17 @@ from collections.abc import Collection, Iterator, Mapping
 
 from hasys.api.schema.access import Permissions
 from hasys.api.schema.errors import Fault
-from hasys.api.schema.kinds import Ref, ref_of
+from hasys.api.schema.kinds import RESOURCES, Ref, ref_of
 from hasys.api.schema.render import to_json
 from hasys.api.server.change_events import flatten
 from hasys.v1 import objects_pb2 as pb
 
-_ORDER_FIELDS = ("after", "onStartFailure")
-_DISK_FIELDS = ("checkTimeout", "mountTimeout", "killAfter", "unmountTimeout", *_ORDER_FIELDS)
-_PROGRAM_FIELDS = ("checkInterval", "restart", *_ORDER_FIELDS)
 EDITABLE_FIELDS: Mapping[str, tuple[str, ...]] = {
     "Group": (
         "mode", "nodes", "network", "failover.mode", "failover.stopTimeout", "failover.limit", "failover.failback",
         "failover.gates", "farm", "needs",
     ),
-    "VirtualIP": ("address", "interface", "announceInterval", "wayIn", *_ORDER_FIELDS),
-    "Delay": ("duration", *_ORDER_FIELDS),
-    "Application": ("run.stopTimeout", "start.timeout", "stop.timeout", "status.timeout", *_PROGRAM_FIELDS),
-    "SharedDisk": _DISK_FIELDS,
-    "ReplicatedVolume": ("promoteTimeout", *_DISK_FIELDS),
-    "Database": ("startTimeout", "stopTimeout", "statusTimeout", *_PROGRAM_FIELDS),
-    "PostgreSQL": ("alone", "restart", *_ORDER_FIELDS),
-    "ReplicatedDirectory": ("compareEvery", "joinLimit", *_ORDER_FIELDS),
-    "ConfigFile": ("reload.timeout", *_ORDER_FIELDS),
-    "Share": _ORDER_FIELDS,
-    "LoadBalancer": (
-        "address", "port", "protocol", "forwarding", "scheduler", "persistence", "check.tcp", "check.http",
-        "check.interval", "check.timeout", "check.failures", "check.port", "servers.address", "servers.port",
-        "servers.weight", "servers.drain", "servers.check.tcp", "servers.check.http", "servers.check.interval",
-        "servers.check.timeout", "servers.check.failures", "servers.check.port", *_ORDER_FIELDS,
-    ),
-    "DnsName": ("ttl", "addresses", *_ORDER_FIELDS),
-    "Command": ("run.timeout", "undo.timeout", *_ORDER_FIELDS),
-    "SystemdUnit": ("startTimeout", "stopTimeout", *_PROGRAM_FIELDS),
+    **{kind.name: (*kind.editable, "after", "onStartFailure") for kind in RESOURCES.values()},
     "Monitor": (
         "process", "processCount", "network", "ping", "cpu", "memory", "mount", "volume.path", "volume.device",
         "volume.usedLimit", "virtualIP", "traffic", "tcp.host", "tcp.port", "tcp.expect", "http", "ip", "group",

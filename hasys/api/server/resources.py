@@ -11,7 +11,7 @@ from hasys.api.schema.convert import expand_timing, seconds
 from hasys.api.schema.deletion import check_deletion
 from hasys.api.schema.errors import Fault, Invalid, Relist, TooLarge
 from hasys.api.schema.event_filter import compile_filter
-from hasys.api.schema.kinds import KINDS, Ref, has_labels, ref_of, unwrap
+from hasys.api.schema.kinds import KINDS, Ref, has_labels, ref_of, resource_in, resource_kind, unwrap
 from hasys.api.schema.quorum_rules import check_etcd, check_voters
 from hasys.api.schema.resource_claims import find_blockers, find_replaced, without_waiting
 from hasys.api.schema.rules import fill_defaults
@@ -371,14 +371,12 @@ async def _retry_on_change(write: Callable[[int], Awaitable[_ResponseT]], *retry
 
 def _required_level(obj: pb.Object) -> tuple[str, int]:
     """Return a description of the object's newest feature, and the cluster level that it requires."""
-    kind = ref_of(obj).kind
+    kind, resource = ref_of(obj).kind, resource_in(obj)
+    if resource is not None and (feature := resource_kind(resource).feature_level(resource)):
+        return feature
     match kind:
         case "Monitor" if obj.monitor.spec.HasField("copy") or obj.monitor.spec.action == mpb.MonitorSpec.Prefer:
             return "this monitor", cluster_level.PREFERENCES
-        case "ConfigFile" if obj.config_file.spec.HasField("check"):
-            return "the check of a file", cluster_level.CONFIG_FILE_CHECKS
-        case "VirtualIP" if obj.virtual_ip.spec.nodes:
-            return "an address of some nodes", cluster_level.SITE_TAKEOVER
         case "Group" if obj.group.spec.HasField("drill"):
             return "a schedule of drills", cluster_level.DRILLS
         case "Group" if obj.group.spec.mode == pb.GroupSpec.Farm:
@@ -387,4 +385,4 @@ def _required_level(obj: pb.Object) -> tuple[str, int]:
             return "takeover of a group's node", cluster_level.SITES
         case "Group" if obj.group.spec.needs:
             return "a group that needs others", cluster_level.FARMS
-    return f"kind {kind}", cluster_level.kind_level(kind)
+    return f"kind {kind}", KINDS[kind].level

@@ -12,7 +12,7 @@ import click
 
 from hasys.api.schema.access import Role
 from hasys.api.schema.convert import format_time
-from hasys.api.schema.kinds import Ref, wrap
+from hasys.api.schema.kinds import KINDS, Ref, wrap
 from hasys.cli.context import context_option, current_cluster_dir
 from hasys.cli.join_tokens import JOIN_PORT_OPTION
 from hasys.cli.language import echo
@@ -21,7 +21,6 @@ from hasys.cli.output.printing import output_option, print_json, print_table
 from hasys.cli.session import ClusterClient, run_with_client
 from hasys.config import DNS_LABEL
 from hasys.config.members import member_from
-from hasys.model import cluster_level
 from hasys.model.errors import ConfigRefused, NotFound
 from hasys.node.cluster_plan import api_endpoints
 from hasys.node.invitations import MANAGER_SUFFIX
@@ -68,7 +67,7 @@ def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | Non
     directory.mkdir(mode=0o700)
     write_client_dir(directory / "client", authority, issued, cluster.name, cluster.servers)
     ((_, token),) = invite_members(cluster_dir, [directory.name], door_port)
-    if cluster.level < cluster_level.kind_level("Manager"):
+    if cluster.level < KINDS["Manager"].level:
         echo("look: this cluster is being upgraded: until that has ended the manager may look at everything, and change"
              " nothing; then type this again", err=True)  # fmt: skip
     else:
@@ -95,7 +94,7 @@ async def _fetch_cluster_info(cluster: ClusterClient) -> _ClusterInfo:
     (cluster_object,) = (await cluster.list("Cluster")).objects
     managers: frozenset[str] = frozenset()
     # Members that are not yet upgraded lack this kind.
-    if cluster_object.cluster.status.level >= cluster_level.kind_level("Manager"):
+    if cluster_object.cluster.status.level >= KINDS["Manager"].level:
         managers = frozenset(obj.manager.metadata.name for obj in (await cluster.list("Manager")).objects)
     nodes = [obj.node for obj in (await cluster.list("Node")).objects]
     endpoints = api_endpoints(member_from(node.metadata.name, node.spec) for node in nodes)

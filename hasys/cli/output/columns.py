@@ -2,30 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any, TypeAlias
+from typing import Any
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.convert import format_duration, format_elapsed, format_time
+from hasys.api.schema.kinds import RESOURCES
+from hasys.api.schema.kinds.base import Column
 from hasys.api.schema.monitor_rules import monitor_type
 from hasys.cli.output.printing import TimeFormatter
-from hasys.config import endpoint
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
-
-CellFormatter: TypeAlias = Callable[[Any], str]
-
-
-@dataclass(frozen=True, slots=True)
-class Column:
-    """A table column: its heading, the function that formats its cells, and whether only ``-o wide`` shows it."""
-
-    heading: str
-    format_cell: CellFormatter
-    wide: bool = False
 
 
 def build_table(
@@ -55,22 +43,6 @@ def format_age(created: Timestamp, now: datetime) -> str:
     if hours:
         return f"{hours}h{minutes}m"
     return f"{minutes}m{total % 60}s" if minutes else f"{total}s"
-
-
-def _format_interface(spec: pb.VirtualIPSpec) -> str:
-    per_node = spec.interface.per_node
-    return ",".join(f"{node}:{per_node[node]}" for node in sorted(per_node)) or spec.interface.name
-
-
-def _format_command(spec: pb.ApplicationSpec) -> str:
-    command = spec.run.command if spec.HasField("run") else spec.start.command
-    return _format_argv(command)
-
-
-def _format_argv(command: Sequence[str]) -> str:
-    """Join a command line and truncate it to 48 characters."""
-    text = " ".join(command)
-    return text if len(text) <= 48 else text[:47] + "…"
 
 
 def _format_state(message: Any) -> str:
@@ -111,33 +83,6 @@ _TIME = Column("TIME", lambda o: format_time(o.time))
 _AGE = (Column("AGE", lambda pair: format_age(pair[0].metadata.created, pair[1])),)
 
 
-def _replica_states(status: pb.ResourceStatus) -> Iterator[tuple[str, str]]:
-    """Yield the node and state of each replica of a replicated directory.
-
-    The primary's view of a replica takes precedence over the state that the replica reports itself.
-    """
-    primary_view = {
-        node: o for c in status.copies.values() if c.state == "Writing" for node, o in c.directory.others.items()
-    }
-    for node, replica in sorted(status.copies.items()):
-        peer = primary_view.get(node)
-        is_following = peer is not None and peer.far and peer.HasField("until")
-        yield (
-            node,
-            replica.state if peer is None else "InStep" if peer.in_step else "Following" if is_following else "Behind",
-        )
-
-
-def _format_backend_count(balancer: pb.LoadBalancer) -> str:
-    """Return the number of backends as ``serving/total``, or only the total while the load balancer is not running."""
-    backends = balancer.status.servers
-    return (
-        f"{sum(not problem for problem in backends.values())}/{len(backends)}"
-        if backends
-        else str(len(balancer.spec.servers))
-    )
-
-
 COLUMNS: dict[str, tuple[Column, ...]] = {
     "Group": (
         _NAME,
@@ -149,83 +94,10 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
         Column("FAILOVER", _format_failover, wide=True),
         Column("REASON", lambda o: o.status.reason, wide=True),
     ),
-    "VirtualIP": (
-        _GROUP, _NAME,
-        Column("ADDRESS", lambda o: o.spec.address),
-        Column("INTERFACE", lambda o: _format_interface(o.spec)),
-        *_RESOURCE_STATUS,
-    ),
-    "Application": (
-        _GROUP, _NAME,
-        Column("COMMAND", lambda o: _format_command(o.spec)),
-        *_RESOURCE_STATUS,
-        Column("RESTARTS", lambda o: str(o.status.restarts)),
-    ),
-    "Delay": (_GROUP, _NAME, Column("DURATION", lambda o: format_duration(o.spec.duration)), *_RESOURCE_STATUS),
-    "SharedDisk": (
-        _GROUP, _NAME,
-        Column("DEVICE", lambda o: o.spec.device),
-        Column("MOUNTPOINT", lambda o: o.spec.mount_point),
-        *_RESOURCE_STATUS,
-    ),
-    "ReplicatedVolume": (
-        _GROUP, _NAME,
-        Column("RESOURCE", lambda o: o.spec.drbd_resource),
-        Column("DEVICE", lambda o: o.spec.device),
-        Column("MOUNTPOINT", lambda o: o.spec.mount_point),
-        *_RESOURCE_STATUS,
-    ),
-    "Database": (
-        _GROUP, _NAME,
-        Column("START", lambda o: _format_argv(o.spec.start)),
-        Column("USER", lambda o: o.spec.user),
-        *_RESOURCE_STATUS,
-        Column("RESTARTS", lambda o: str(o.status.restarts)),
-    ),
-    "PostgreSQL": (
-        _GROUP, _NAME,
-        Column("CLUSTER", lambda o: o.spec.cluster),
-        *_RESOURCE_STATUS,
-        Column("COPIES", lambda o: " ".join(f"{node}:{c.state}" for node, c in sorted(o.status.copies.items()))),
-    ),
-    "ReplicatedDirectory": (
-        _GROUP, _NAME,
-        Column("PATH", lambda o: o.spec.path),
-        *_RESOURCE_STATUS,
-        Column("COPIES", lambda o: " ".join(f"{node}:{state}" for node, state in _replica_states(o.status))),
-    ),
-    "ConfigFile": (
-        _GROUP, _NAME,
-        Column("PATH", lambda o: o.spec.path),
-        *_RESOURCE_STATUS,
-    ),
-    "Share": (
-        _GROUP, _NAME,
-        Column("PATH", lambda o: o.spec.path),
-        Column("PROTOCOL", lambda o: pb.ShareSpec.Protocol.Name(o.spec.protocol)),
-        Column("CLIENTS", lambda o: ",".join(o.spec.clients)),
-        *_RESOURCE_STATUS,
-    ),
-    "LoadBalancer": (
-        _GROUP, _NAME,
-        Column("ADDRESS", lambda o: endpoint(o.spec.address, o.spec.port)),
-        Column("SCHEDULER", lambda o: pb.LoadBalancerSpec.Scheduler.Name(o.spec.scheduler)),
-        Column("SERVERS", _format_backend_count),
-        *_RESOURCE_STATUS,
-    ),
-    "DnsName": (
-        _GROUP, _NAME,
-        Column("DNS NAME", lambda o: o.spec.name),
-        Column("SERVERS", lambda o: ",".join(o.spec.servers)),
-        *_RESOURCE_STATUS,
-    ),
-    "Command": (_GROUP, _NAME, Column("COMMAND", lambda o: _format_argv(o.spec.run.command)), *_RESOURCE_STATUS),
-    "SystemdUnit": (
-        _GROUP, _NAME,
-        Column("UNIT", lambda o: o.spec.unit),
-        *_RESOURCE_STATUS,
-        Column("RESTARTS", lambda o: str(o.status.restarts)),
-    ),
+    **{
+        kind.name: (_GROUP, _NAME, *kind.columns, *_RESOURCE_STATUS, *kind.status_columns)
+        for kind in RESOURCES.values()
+    },
     "Monitor": (
         _GROUP, _NAME,
         Column("WATCHES", lambda o: monitor_type(o.spec)),

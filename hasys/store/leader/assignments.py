@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
+from typing import cast
 
 from hasys.api.schema import kinds
 from hasys.api.schema.convert import seconds, timing_of
@@ -203,7 +204,7 @@ class AssignmentCache:
         if (overrun := self._overruns.get(group)) is None:
             stored_group = self._machine.group(group)
             members = [
-                kinds.unwrap(obj)
+                cast("kinds.Resource | pb.Monitor", kinds.unwrap(obj))
                 for obj in self._machine.members_of(group).values()
                 if runs_directly(stored_group, obj)
             ]

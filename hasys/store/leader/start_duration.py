@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from hasys.api.schema import convert
-from hasys.api.schema.convert import seconds_of
-from hasys.api.schema.kinds import Ref, resource_in, unwrap
+from hasys.api.schema.kinds import Ref, resource_in, resource_kind
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -17,7 +15,7 @@ def max_start_duration(members: Mapping[Ref, pb.Object]) -> float:
     for ref, obj in members.items():
         member = resource_in(obj)
         if member is not None:
-            durations[ref.name] = _resource_start_duration(obj)
+            durations[ref.name] = resource_kind(member).start_duration(member)
             after[ref.name] = list(member.spec.after)
     ready_at: dict[str, float] = {}
 
@@ -30,21 +28,3 @@ def max_start_duration(members: Mapping[Ref, pb.Object]) -> float:
         return ready_at[name]
 
     return max((ready_time(name, frozenset()) for name in durations), default=0.0)
-
-
-def _resource_start_duration(obj: pb.Object) -> float:
-    match unwrap(obj):
-        case pb.Delay(spec=spec):
-            return convert.seconds(spec.duration)
-        case pb.Application(spec=spec) if spec.HasField("run"):
-            return seconds_of(spec.restart, "start_time")
-        case pb.Application(spec=spec):
-            return seconds_of(spec.start, "timeout")
-        case pb.Database(spec=spec):
-            return seconds_of(spec, "start_timeout")
-        case pb.CommandStep(spec=spec):
-            return seconds_of(spec.run, "timeout")
-        case pb.SystemdUnit(spec=spec):
-            return seconds_of(spec, "start_timeout")
-        case _:
-            return 0.0

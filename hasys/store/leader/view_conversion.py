@@ -8,7 +8,7 @@ from typing import Any
 from hasys.api.schema.addresses import interface_on as interface_on
 from hasys.api.schema.convert import seconds, seconds_of
 from hasys.api.schema.farms import runs_directly
-from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_in
+from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_in, resource_kind
 from hasys.api.schema.rules import fill_defaults
 from hasys.lease.node_facts import NodeFacts
 from hasys.model import cluster_view as model
@@ -185,6 +185,7 @@ def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
         deleting=stored.metadata.HasField("deleting"),
         boot=status.boot,
         degraded=status.degraded,
+        is_disk=resource_kind(stored).unmount_timeout is not None,
     )
 
 

@@ -496,7 +496,7 @@ async def test_user_certificate_gets_permissions_of_its_access_object(
 
 async def test_manager_has_read_only_access_to_everything_during_upgrade(two_groups: Cluster) -> None:
     files = two_groups.authority.issue("office", MANAGER)
-    two_groups.set_feature_level(cluster_level.kind_level("Access") - 1)
+    two_groups.set_feature_level(KINDS["Access"].level - 1)
     for server in ("n1", "n2"):
         async with Client(two_groups.context(files, server)) as office:
             assert len((await office.on_behalf("kim").list("Group")).objects) == 2

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.schema import addresses
+from hasys.api.schema.kinds import virtual_ip
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 
@@ -28,10 +29,10 @@ def test_address_applies_to_listed_nodes_or_to_all_by_default(
 
 def test_address_nodes_are_rejected_outside_group_and_in_farms() -> None:
     spec = pb.VirtualIPSpec(nodes=["n1", "n9"])
-    assert list(addresses.check(spec, group("n1", "dr1"))) == [
+    assert list(virtual_ip.check_nodes(spec, group("n1", "dr1"))) == [
         ("spec.nodes[1]", "group 'web' cannot run on 'n9': only on n1, dr1")
     ]
-    (fault,) = addresses.check(pb.VirtualIPSpec(nodes=["n1"]), group("n1", mode=pb.GroupSpec.Farm))
+    (fault,) = virtual_ip.check_nodes(pb.VirtualIPSpec(nodes=["n1"]), group("n1", mode=pb.GroupSpec.Farm))
     assert fault[0] == "spec.nodes"
 
 

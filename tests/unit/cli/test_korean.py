@@ -45,7 +45,7 @@ ERROR_SOURCES = (
 VALIDATION_SOURCES = tuple(
     f"api/schema/{name}.py"
     for name in (
-        "validation", "group_dependencies", "rules", "formats", "manifest", "monitor_rules", "load_balancer_rules",
+        "validation", "group_dependencies", "rules", "formats", "manifest", "monitor_rules", "pending_state",
         "access",
     )
 )  # fmt: skip
@@ -109,7 +109,7 @@ def test_web_manager_errors_are_translated(korean: Catalog) -> None:
 
 
 def test_errors_are_translated(korean: Catalog) -> None:
-    errors = [*find_error_messages(*ERROR_SOURCES, exclude=UNCHECKED_SOURCES), *find_messages(*VALIDATION_SOURCES)]
+    errors = [*find_error_messages(*ERROR_SOURCES, exclude=UNCHECKED_SOURCES), *find_messages(*VALIDATION_SOURCES, "api/schema/kinds")]
     missing = list(_untranslated(errors, korean))
     assert len(missing) <= MAX_UNTRANSLATED_ERRORS, f"{missing}: {FIX_HINT}"
 

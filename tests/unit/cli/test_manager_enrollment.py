@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from hasys.api.client import join_manager, load_context
-from hasys.api.schema.kinds import Ref
+from hasys.api.schema.kinds import KINDS, Ref
 from hasys.model import cluster_level
 from hasys.model.errors import Refused
 from hasys.node.pki import common_name, fingerprint, organizational_unit, read_certificate
@@ -103,7 +103,7 @@ def test_unnamed_managers_get_unique_names_and_can_be_listed_and_revoked(
 def test_manager_invited_during_upgrade_is_read_only_and_user_is_warned(
     upgraded_cluster: FakeCluster, joinable: JoinableCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    upgraded_cluster.objects[Ref("Cluster", "", "demo")].cluster.status.level = cluster_level.kind_level("Manager") - 1
+    upgraded_cluster.objects[Ref("Cluster", "", "demo")].cluster.status.level = KINDS["Manager"].level - 1
     original_list = upgraded_cluster.list
 
     async def list_on_old_leader(kind: str = "", *args: Any) -> Any:

@@ -217,7 +217,7 @@ def test_last_report_of_lost_node_is_not_shown_as_current(hasys: Run, cluster: F
 def test_every_kind_has_its_columns(hasys: Run, cluster: FakeCluster, kind: str) -> None:
     cluster.put(unwrap(filled_object(MessageFiller(), kind)))
     assert len(hasys("get", kind, "-o", "wide").stdout.splitlines()) == 2, (
-        "a row of COLUMNS in hasys/cli/output/columns.py"
+        "the columns of a resource are in its description, the others in hasys/cli/output/columns.py"
     )
 
 

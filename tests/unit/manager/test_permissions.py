@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from hasys.api.schema.access import Role
+from hasys.api.schema.kinds import KINDS
 from hasys.manager.cluster_state import ClusterState, SentState
 from hasys.manager.v1 import manager_pb2 as manager_pb
-from hasys.model import cluster_level
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.manager.cluster_objects import apply_objects, cluster_state
@@ -20,7 +20,7 @@ def test_user_has_only_permissions_of_own_access_object(cluster_state: ClusterSt
 
 
 def test_every_user_is_viewer_while_cluster_level_predates_access(cluster_state: ClusterState) -> None:
-    old = pb.ClusterStatus(level=cluster_level.kind_level("Access") - 1)
+    old = pb.ClusterStatus(level=KINDS["Access"].level - 1)
     apply_objects(cluster_state, pb.Cluster(metadata=pb.Metadata(name="c"), status=old))
     assert (cluster_state.is_legacy, cluster_state.rights("park").global_role) == (True, Role.VIEWER)
 

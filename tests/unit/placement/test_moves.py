@@ -36,7 +36,7 @@ BUSY = "n1 still uses /dev/sdb: in.img on this disk is /dev/loop7"
 
 
 def disk_resource(state: ResourceState, message: str, epoch: int = 1) -> Resource:
-    return Resource("SharedDisk", "data", "n1", epoch, state, message)
+    return Resource("SharedDisk", "data", "n1", epoch, state, message, is_disk=True)
 
 
 def app_resource(state: ResourceState, epoch: int = 1) -> Resource:

@@ -22,7 +22,9 @@ from tests.unit.placement.builders import make_node, with_changes
 from tests.unit.placement.decisions import DecisionSummary, decide
 
 NOW = 100.0
-DISK = Resource("SharedDisk", "data", "n1", 3, ResourceState.RUNNING, MOVE_BLOCKED_MARKER + "bash (4711) uses it")
+DISK = Resource(
+    "SharedDisk", "data", "n1", 3, ResourceState.RUNNING, MOVE_BLOCKED_MARKER + "bash (4711) uses it", is_disk=True
+)
 WEB = Group("web", (Candidate("n1", 100), Candidate("n2", 50)), record=GroupRecord(Assignment("n1", 3), Phase.RUNNING))
 STOPPED = GroupRecord(Assignment(epoch=4, cause="stop by kim", stopped=True, last_node="n1"), reason="stop by kim")
 

@@ -55,7 +55,7 @@ def try_raise_level(log: CommandLog, levels: Mapping[str, int], stores: tuple[Me
 
 def test_only_original_kinds_and_operations_have_base_level() -> None:
     """Anything added later needs a higher level. hasys/model/cluster_level.py explains how to add one."""
-    assert {kind for kind in KINDS if cluster_level.kind_level(kind) == cluster_level.BASE_LEVEL} == BASE_KINDS, (
+    assert {kind for kind in KINDS if KINDS[kind].level == cluster_level.BASE_LEVEL} == BASE_KINDS, (
         "it needs a level of its own"
     )
     assert {t for t in OPERATIONS if cluster_level.operation_level(t) == cluster_level.BASE_LEVEL} == BASE_OPERATIONS
@@ -74,7 +74,7 @@ def test_each_new_feature_has_its_own_level() -> None:
         if type(number) is int and name not in ("LEVEL", "BASE_LEVEL")
     ]
     needed = [
-        *map(cluster_level.kind_level, {*KINDS} - {"Manager", "ConfigFile", "Share", "LoadBalancer", "DnsName"}),
+        *(KINDS[kind].level for kind in {*KINDS} - {"Manager", "ConfigFile", "Share", "LoadBalancer", "DnsName"}),
         *map(cluster_level.operation_level, {*OPERATIONS} - {"Start", "Cancel", "Restart"}),
         *feature_levels,
     ]
@@ -88,10 +88,7 @@ def test_documentation_lists_features_of_each_level() -> None:
     rows = {int(number): features for number, features in re.findall(r"^\| [^|]+ \| (\d+) \| (.*)\|$", page, re.M)}
     assert list(rows) == list(range(cluster_level.BASE_LEVEL, cluster_level.LEVEL + 1))
     assert [
-        kind
-        for kind in KINDS
-        if cluster_level.kind_level(kind) > cluster_level.BASE_LEVEL
-        and kind not in rows[cluster_level.kind_level(kind)]
+        kind for kind in KINDS if KINDS[kind].level > cluster_level.BASE_LEVEL and kind not in rows[KINDS[kind].level]
     ] == []
 
 

@@ -1,35 +1,39 @@
 """The registry of object kinds, and accessors for the ``Object`` envelope.
 
+Each kind of resource is described in a module of this package. Every client imports these modules, so they import
+nothing heavy.
+
 Objects are protobuf messages. Treat a shared object as immutable, and copy it before changing it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import NamedTuple, TypeAlias
+from typing import Any, TypeAlias, cast
 
 from google.protobuf.message import Message
 
-from hasys.v1 import objects_pb2 as pb
-
-Resource: TypeAlias = (
-    pb.VirtualIP
-    | pb.Application
-    | pb.Delay
-    | pb.SharedDisk
-    | pb.ReplicatedVolume
-    | pb.PostgreSQL
-    | pb.ReplicatedDirectory
-    | pb.ConfigFile
-    | pb.Share
-    | pb.LoadBalancer
-    | pb.DnsName
-    | pb.Database
-    | pb.CommandStep
-    | pb.SystemdUnit
+from hasys.api.schema.kinds import (
+    application,
+    command,
+    config_file,
+    database,
+    delay,
+    dns_name,
+    load_balancer,
+    postgresql,
+    replicated_directory,
+    replicated_volume,
+    share,
+    shared_disk,
+    systemd_unit,
+    virtual_ip,
 )
-"""The message types of the resources that a group runs."""
+from hasys.api.schema.kinds.base import Kind as Kind
+from hasys.api.schema.kinds.base import Ref as Ref
+from hasys.api.schema.kinds.base import Resource as Resource
+from hasys.api.schema.kinds.base import ResourceKind
+from hasys.v1 import objects_pb2 as pb
 
 ObjectMessage: TypeAlias = (
     pb.Group
@@ -47,132 +51,37 @@ ObjectMessage: TypeAlias = (
 
 API_VERSION = "hasys/v1"
 
-
-class Ref(NamedTuple):
-    """The identity of an object. ``group`` is empty for objects that do not belong to a group."""
-
-    kind: str
-    group: str
-    name: str
-
-    def __str__(self) -> str:
-        return f"{self.kind}/{self.name}"
-
-    def key(self) -> pb.Key:
-        return pb.Key(kind=self.kind, group=self.group, name=self.name)
-
-    @staticmethod
-    def of_key(key: pb.Key) -> Ref:
-        return Ref(key.kind, key.group, key.name)
-
-
-@dataclass(frozen=True, slots=True)
-class Kind:
-    """The description of one kind of object."""
-
-    name: str
-    field: str
-    """The name of the kind's field in the ``Object`` envelope."""
-    plural: str
-    aliases: tuple[str, ...]
-    message: type[Message]
-    grouped: bool = False
-    """Whether objects of this kind belong to a group, which their key names."""
-    is_monitor: bool = False
-    """Whether the kind belongs to a group without being a resource, so that it is never started, stopped or waited
-    for.
-    """
-    user_writable: bool = False
-    """Whether users write the kind with ``apply``. hasys writes the other kinds itself."""
-
+RESOURCES: dict[str, ResourceKind[Any]] = {
+    kind.name: kind
+    for kind in (
+        virtual_ip.KIND,
+        application.KIND,
+        delay.KIND,
+        shared_disk.KIND,
+        database.KIND,
+        command.KIND,
+        systemd_unit.KIND,
+        replicated_volume.KIND,
+        postgresql.KIND,
+        replicated_directory.KIND,
+        config_file.KIND,
+        share.KIND,
+        load_balancer.KIND,
+        dns_name.KIND,
+    )
+}
+"""The kinds that a group runs, by name, in the order in which messages and tables list them."""
 
 KINDS: dict[str, Kind] = {
     kind.name: kind
     for kind in (
         Kind("Group", "group", "groups", ("grp",), pb.Group, user_writable=True),
         Kind("Node", "node", "nodes", ("no",), pb.Node),
-        Kind("VirtualIP", "virtual_ip", "virtualips", ("vip", "vips"), pb.VirtualIP, grouped=True, user_writable=True),
-        Kind(
-            "Application",
-            "application",
-            "applications",
-            ("app", "apps"),
-            pb.Application,
-            grouped=True,
-            user_writable=True,
-        ),
-        Kind("Delay", "delay", "delays", (), pb.Delay, grouped=True, user_writable=True),
-        Kind(
-            "SharedDisk",
-            "shared_disk",
-            "shareddisks",
-            ("disk", "disks"),
-            pb.SharedDisk,
-            grouped=True,
-            user_writable=True,
-        ),
-        Kind("Database", "database", "databases", ("db", "dbs"), pb.Database, grouped=True, user_writable=True),
-        Kind("Command", "command", "commands", ("cmd", "cmds"), pb.CommandStep, grouped=True, user_writable=True),
-        Kind(
-            "SystemdUnit",
-            "systemd_unit",
-            "systemdunits",
-            ("unit", "units"),
-            pb.SystemdUnit,
-            grouped=True,
-            user_writable=True,
-        ),
-        Kind(
-            "ReplicatedVolume",
-            "replicated_volume",
-            "replicatedvolumes",
-            ("volume", "volumes", "drbd"),
-            pb.ReplicatedVolume,
-            grouped=True,
-            user_writable=True,
-        ),
-        Kind(
-            "PostgreSQL",
-            "postgresql",
-            "postgresqls",
-            ("pg", "postgres"),
-            pb.PostgreSQL,
-            grouped=True,
-            user_writable=True,
-        ),
-        Kind(
-            "ReplicatedDirectory",
-            "replicated_directory",
-            "replicateddirectories",
-            ("directory", "directories", "dir", "dirs"),
-            pb.ReplicatedDirectory,
-            grouped=True,
-            user_writable=True,
-        ),
-        Kind(
-            "ConfigFile",
-            "config_file",
-            "configfiles",
-            ("file", "files", "config"),
-            pb.ConfigFile,
-            grouped=True,
-            user_writable=True,
-        ),
-        Kind("Share", "share", "shares", (), pb.Share, grouped=True, user_writable=True),
-        Kind(
-            "LoadBalancer",
-            "load_balancer",
-            "loadbalancers",
-            ("lb", "lbs", "balancer"),
-            pb.LoadBalancer,
-            grouped=True,
-            user_writable=True,
-        ),
-        Kind("DnsName", "dns_name", "dnsnames", ("dns",), pb.DnsName, grouped=True, user_writable=True),
+        *RESOURCES.values(),
         Kind("Monitor", "monitor", "monitors", ("mon",), pb.Monitor, grouped=True, is_monitor=True, user_writable=True),
-        Kind("Fencing", "fencing", "fencings", ("fence", "fences"), pb.Fencing, user_writable=True),
-        Kind("Access", "access", "accesses", (), pb.Access, user_writable=True),
-        Kind("Manager", "manager", "managers", (), pb.Manager, user_writable=True),
+        Kind("Fencing", "fencing", "fencings", ("fence", "fences"), pb.Fencing, user_writable=True, level=2),
+        Kind("Access", "access", "accesses", (), pb.Access, user_writable=True, level=7),
+        Kind("Manager", "manager", "managers", (), pb.Manager, user_writable=True, level=7),
         Kind("Operation", "operation", "operations", ("op", "ops"), pb.Operation),
         Kind("Event", "event", "events", ("ev",), pb.Event),
         Kind("Cluster", "cluster", "clusters", (), pb.Cluster, user_writable=True),
@@ -182,12 +91,11 @@ KINDS: dict[str, Kind] = {
 MEMBER_KINDS: tuple[str, ...] = tuple(kind.name for kind in KINDS.values() if kind.grouped)
 """The kinds that belong to a group."""
 
-RESOURCE_KINDS: tuple[str, ...] = tuple(kind.name for kind in KINDS.values() if kind.grouped and not kind.is_monitor)
-"""The kinds that a group runs."""
+RESOURCE_KINDS: tuple[str, ...] = tuple(RESOURCES)
+"""The names of the kinds that a group runs."""
 
-_RESOURCES = frozenset(RESOURCE_KINDS)
 _BY_FIELD = {kind.field: kind for kind in KINDS.values()}
-_BY_MESSAGE: dict[type[Message], str] = {kind.message: kind.name for kind in KINDS.values()}
+_BY_MESSAGE: dict[type, str] = {kind.message: kind.name for kind in KINDS.values()}
 _BY_SPELLING = {
     spelling: kind
     for kind in KINDS.values()
@@ -219,6 +127,12 @@ def metadata(obj: pb.Object) -> pb.Metadata:
     return unwrap(obj).metadata
 
 
+def spec_of(message: ObjectMessage) -> Message:
+    """Return the spec as a plain message, for code that works on any spec. An event has none."""
+    assert not isinstance(message, pb.Event)
+    return cast(Message, message.spec)
+
+
 def has_labels(obj: pb.Object, labels: Mapping[str, str]) -> bool:
     """Return whether the object has all of these labels with these values."""
     return not labels or labels.items() <= metadata(obj).labels.items()
@@ -243,6 +157,10 @@ def kind_name(message: ObjectMessage) -> str:
     return _BY_MESSAGE[type(message)]
 
 
+def resource_kind(resource: Resource) -> ResourceKind[Resource]:
+    return RESOURCES[kind_name(resource)]
+
+
 def wrap(message: ObjectMessage) -> pb.Object:
     """Return an envelope that holds a copy of the message."""
     obj = pb.Object()
@@ -265,7 +183,7 @@ def copy_object(obj: pb.Object) -> pb.Object:
 def resource_in(obj: pb.Object) -> Resource | None:
     """Return the resource in the envelope, or None if the envelope holds something else."""
     field = obj.WhichOneof("kind")
-    if field is None or _BY_FIELD[field].name not in _RESOURCES:
+    if field is None or _BY_FIELD[field].name not in RESOURCES:
         return None
     message: Resource = getattr(obj, field)
     return message

@@ -1,19 +1,20 @@
-"""Validate a LoadBalancer against its address, its servers and the start order of its group.
-
-These are the checks that the per-field rules of the schema cannot express.
-"""
+"""The LoadBalancer kind: rules that distribute the clients of a virtual IP among other servers."""
 
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds import Ref, Resource
-from hasys.api.schema.rules import Problem
+from hasys.api.schema.kinds.base import Column, Ref, Resource, ResourceKind
 from hasys.v1 import objects_pb2 as pb
 
+if TYPE_CHECKING:
+    from hasys.api.schema.pending_state import PendingState
+    from hasys.api.schema.rules import Problem
 
-def check(spec: pb.LoadBalancerSpec) -> Iterator[Problem]:
+
+def _check_spec(spec: pb.LoadBalancerSpec) -> Iterator[Problem]:
     """Yield the cross-field problems of a spec whose individual fields are valid."""
     virtual_address, seen = ipaddress.ip_address(spec.address), set[tuple[str, int]]()
     for index, server in enumerate(spec.servers):
@@ -39,18 +40,19 @@ def check(spec: pb.LoadBalancerSpec) -> Iterator[Problem]:
                 yield f"{path}.http.statuses[{index}]", f"{status} is no HTTP status: 100 to 599"
 
 
-def check_in_group(
-    balancer: pb.LoadBalancer, group: pb.Group, members: Mapping[Ref, Resource], nodes: Iterable[pb.Node]
-) -> Iterator[Problem]:
+def _check_in_state(ref: Ref, balancer: pb.LoadBalancer, state: PendingState) -> Iterator[Problem]:
     """Yield the conflicts between a load balancer and its group, the group's resources and the group's nodes."""
-    spec = balancer.spec
+    spec, group = balancer.spec, state.group(ref.group)
+    if group is None:
+        return
+    yield from state.check_exclusive(ref, balancer)
     if group.spec.mode == pb.GroupSpec.Farm:
         yield "kind", f"group {group.metadata.name!r} is a Farm, which shares its clients by itself"
         return
     group_nodes = {node.name for node in group.spec.nodes}
     node_by_address = {
         address: node.metadata.name
-        for node in nodes
+        for node in (obj.node for obj in state.stored.list("Node"))
         if node.metadata.name in group_nodes
         for address in node.spec.addresses
     }
@@ -59,16 +61,16 @@ def check_in_group(
             yield (
                 f"spec.servers[{index}].address",
                 f"{server.address} is node {node_by_address[server.address]!r} of the group, "
-                "which drops what is not for it: "
-                "name machines outside of the group",
+                "which drops what is not for it: name machines outside of the group",
             )
-    addresses = [member.spec.address for member in members.values() if isinstance(member, pb.VirtualIP)]
+    members = state.resources(ref.group).values()
+    addresses = [member.spec.address for member in members if isinstance(member, pb.VirtualIP)]
     if not any(_is_same_address(spec.address, address) for address in addresses):
         address_list = ", ".join(addresses) or "none"
         yield "spec.address", f"{spec.address} is no VirtualIP of group {group.metadata.name!r}: it has {address_list}"
 
 
-def check_start_order(members: Mapping[Ref, Resource]) -> Iterator[tuple[Ref, str, str]]:
+def _check_start_order(members: Mapping[Ref, Resource]) -> Iterator[tuple[Ref, str, str]]:
     """Yield a problem for each address that would come up before its load balancer.
 
     The node would then reset the connections that it does not know.
@@ -99,3 +101,51 @@ def _predecessors(name: str, members: Mapping[Ref, Resource]) -> set[str]:
         predecessors |= new
         pending += new
     return predecessors
+
+
+def _claims(balancer: pb.LoadBalancer) -> dict[str, str]:
+    spec = balancer.spec
+    protocol = pb.LoadBalancerSpec.Protocol.Name(spec.protocol)
+    return {"port": f"{protocol} {spec.port} of {ipaddress.ip_address(spec.address)}"}
+
+
+def _format_endpoint(balancer: pb.LoadBalancer) -> str:
+    spec = balancer.spec
+    return f"[{spec.address}]:{spec.port}" if ":" in spec.address else f"{spec.address}:{spec.port}"
+
+
+def _format_backend_count(balancer: pb.LoadBalancer) -> str:
+    """Return the number of backends as ``serving/total``, or only the total while the load balancer is not running."""
+    backends = balancer.status.servers
+    return (
+        f"{sum(not problem for problem in backends.values())}/{len(backends)}"
+        if backends
+        else str(len(balancer.spec.servers))
+    )
+
+
+KIND = ResourceKind[pb.LoadBalancer](
+    name="LoadBalancer",
+    field="load_balancer",
+    plural="loadbalancers",
+    aliases=('lb', 'lbs', 'balancer'),
+    message=pb.LoadBalancer,
+    level=10,
+    check_spec=lambda balancer: _check_spec(balancer.spec),
+    check_in_state=_check_in_state,
+    check_group=_check_start_order,
+    claims=_claims,
+    awaits_release=False,
+    editable=(
+        "address", "port", "protocol", "forwarding", "scheduler", "persistence", "check.tcp", "check.http",
+        "check.interval", "check.timeout", "check.failures", "check.port", "servers.address", "servers.port",
+        "servers.weight", "servers.drain", "servers.check.tcp", "servers.check.http", "servers.check.interval",
+        "servers.check.timeout", "servers.check.failures", "servers.check.port",
+    ),
+    outlives_lease=False,  # The rules have no effect without the addresses.
+    columns=(
+        Column("ADDRESS", _format_endpoint),
+        Column("SCHEDULER", lambda balancer: pb.LoadBalancerSpec.Scheduler.Name(balancer.spec.scheduler)),
+        Column("SERVERS", _format_backend_count),
+    ),
+)  # fmt: skip

@@ -1,0 +1,30 @@
+"""The Application kind: a program that runs in the foreground or is controlled by scripts."""
+
+from __future__ import annotations
+
+from hasys.api.schema.convert import seconds_of
+from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, format_argv
+from hasys.v1 import objects_pb2 as pb
+
+
+def _start_duration(application: pb.Application) -> float:
+    spec = application.spec
+    return seconds_of(spec.restart, "start_time") if spec.HasField("run") else seconds_of(spec.start, "timeout")
+
+
+def _format_command(application: pb.Application) -> str:
+    spec = application.spec
+    return format_argv(spec.run.command if spec.HasField("run") else spec.start.command)
+
+
+KIND = ResourceKind[pb.Application](
+    name="Application",
+    field="application",
+    plural="applications",
+    aliases=("app", "apps"),
+    message=pb.Application,
+    editable=("run.stopTimeout", "start.timeout", "stop.timeout", "status.timeout", "checkInterval", "restart"),
+    start_duration=_start_duration,
+    columns=(Column("COMMAND", _format_command),),
+    status_columns=(RESTARTS_COLUMN,),
+)

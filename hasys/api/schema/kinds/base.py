@@ -1,0 +1,148 @@
+"""The types in which a kind of object is described. See "Adding a kind of resource" in docs/development.md."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, MutableSequence, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar
+
+from google.protobuf.message import Message
+
+from hasys.model.cluster_level import BASE_LEVEL
+from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.api.schema.pending_state import PendingState
+    from hasys.api.schema.rules import Problem
+
+
+class Ref(NamedTuple):
+    """The identity of an object. ``group`` is empty for objects that do not belong to a group."""
+
+    kind: str
+    group: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"{self.kind}/{self.name}"
+
+    def key(self) -> pb.Key:
+        return pb.Key(kind=self.kind, group=self.group, name=self.name)
+
+    @staticmethod
+    def of_key(key: pb.Key) -> Ref:
+        return Ref(key.kind, key.group, key.name)
+
+
+class ResourceSpec(Protocol):
+    """The fields that the spec of every resource has."""
+
+    @property
+    def after(self) -> MutableSequence[str]: ...
+
+    @property
+    def on_start_failure(self) -> pb.OnFailure.ValueType: ...
+
+
+class Resource(Protocol):
+    """The message of any resource that a group runs."""
+
+    @property
+    def metadata(self) -> pb.Metadata: ...
+
+    @property
+    def spec(self) -> ResourceSpec: ...
+
+    @property
+    def status(self) -> pb.ResourceStatus: ...
+
+
+ResourceT = TypeVar("ResourceT", bound=Resource)
+
+
+class Column(NamedTuple):
+    """A column of ``hasys get``: its heading, the function that formats a cell, and whether it needs ``-o wide``."""
+
+    heading: str
+    format_cell: Callable[[Any], str]
+    wide: bool = False
+
+
+RESTARTS_COLUMN = Column("RESTARTS", lambda resource: str(resource.status.restarts))
+
+
+def format_argv(command: Sequence[str]) -> str:
+    """Join a command line and truncate it to 48 characters."""
+    text = " ".join(command)
+    return text if len(text) <= 48 else text[:47] + "…"
+
+
+@dataclass(frozen=True)
+class Kind:
+    """The description of one kind of object."""
+
+    name: str
+    field: str
+    """The name of the kind's field in the ``Object`` envelope."""
+    plural: str
+    aliases: tuple[str, ...]
+    message: type[Message]
+    grouped: bool = False
+    """Whether objects of this kind belong to a group, which their key names."""
+    is_monitor: bool = False
+    """Whether the kind belongs to a group without being a resource, so that it is never started, stopped or waited
+    for.
+    """
+    user_writable: bool = False
+    """Whether users write the kind with ``apply``. hasys writes the other kinds itself."""
+    level: int = BASE_LEVEL
+    """The cluster level that is required to store objects of this kind (:mod:`hasys.model.cluster_level`)."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ResourceKind(Kind, Generic[ResourceT]):
+    """The description of one kind of resource. Every function is pure.
+
+    :class:`hasys.resources.implementation.Implementation` describes how a node runs the kind.
+    """
+
+    grouped: bool = True
+    user_writable: bool = True
+    feature_level: Callable[[ResourceT], tuple[str, int] | None] = lambda resource: None
+    """Return a description and the level of a feature that the resource uses and that is newer than its kind."""
+
+    check_spec: Callable[[ResourceT], Iterable[Problem]] = lambda resource: ()
+    """Yield the contradictions between fields that are individually valid."""
+    check_in_state: Callable[[Ref, ResourceT, PendingState], Iterable[Problem]] = lambda ref, resource, state: ()
+    """Yield the conflicts between a valid resource and the other objects."""
+    check_group: Callable[[Mapping[Ref, Resource]], Iterable[tuple[Ref, str, str]]] | None = None
+    """Yield the problems among the resources of a group that has this kind, whenever a member is applied."""
+    farm_obstacle: str = ""
+    """The reason why a farm cannot contain this kind, or "" if it can."""
+
+    claims: Callable[[ResourceT], dict[str, str]] | None = None
+    """Return the values that no other resource may use at the same time, by field. ``check_in_state`` enforces them."""
+    mount_point: Callable[[ResourceT], str] | None = None
+    """Return the path at which the resource is mounted on one node at a time."""
+    awaits_release: bool = True
+    """Whether another group gets a claim or a mount point only after the resource that had it is gone."""
+    has_replicas: bool = False
+    """Whether each node has a replica that a monitor of type ``copy`` can watch."""
+
+    editable: tuple[str, ...] = ()
+    """The paths below ``spec`` that an editor may change, besides ``after`` and ``onStartFailure``.
+
+    Never list a field that decides what a node runs, mounts or writes as root.
+    """
+
+    start_duration: Callable[[ResourceT], float] = lambda resource: 0.0
+    """Return the seconds that a start may take according to the spec."""
+    outlives_lease: bool = True
+    """Whether the resource can still act after the node's lease has expired."""
+    unmount_timeout: Callable[[ResourceT], float] | None = None
+    """For a block device, return the seconds that a lost node gets to unmount it after its lease has expired."""
+
+    columns: tuple[Column, ...] = ()
+    """The columns of ``hasys get`` between the name and the node."""
+    status_columns: tuple[Column, ...] = ()
+    """The columns of ``hasys get`` after the state."""

@@ -1,0 +1,27 @@
+"""The ConfigFile kind: a file whose content is kept in the store."""
+
+from __future__ import annotations
+
+from hasys.api.schema.kinds.base import Column, ResourceKind
+from hasys.model import cluster_level
+from hasys.v1 import objects_pb2 as pb
+
+
+def _feature_level(file: pb.ConfigFile) -> tuple[str, int] | None:
+    return ("the check of a file", cluster_level.CONFIG_FILE_CHECKS) if file.spec.HasField("check") else None
+
+
+KIND = ResourceKind[pb.ConfigFile](
+    name="ConfigFile",
+    field="config_file",
+    plural="configfiles",
+    aliases=("file", "files", "config"),
+    message=pb.ConfigFile,
+    level=9,
+    feature_level=_feature_level,
+    check_in_state=lambda ref, file, state: state.check_exclusive(ref, file),
+    farm_obstacle="each node may have another one",
+    claims=lambda file: {"path": file.spec.path},
+    editable=("reload.timeout",),
+    columns=(Column("PATH", lambda file: file.spec.path),),
+)

@@ -1,0 +1,23 @@
+"""The Database kind: a database server that commands start, stop and check."""
+
+from __future__ import annotations
+
+from hasys.api.schema.convert import seconds_of
+from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, format_argv
+from hasys.v1 import objects_pb2 as pb
+
+KIND = ResourceKind[pb.Database](
+    name="Database",
+    field="database",
+    plural="databases",
+    aliases=("db", "dbs"),
+    message=pb.Database,
+    farm_obstacle="every node would start it on data of its own",
+    editable=("startTimeout", "stopTimeout", "statusTimeout", "checkInterval", "restart"),
+    start_duration=lambda database: seconds_of(database.spec, "start_timeout"),
+    columns=(
+        Column("START", lambda database: format_argv(database.spec.start)),
+        Column("USER", lambda database: database.spec.user),
+    ),
+    status_columns=(RESTARTS_COLUMN,),
+)

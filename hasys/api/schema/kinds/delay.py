@@ -1,0 +1,18 @@
+"""The Delay kind: a pause between two steps of a start."""
+
+from __future__ import annotations
+
+from hasys.api.schema.convert import format_duration, seconds
+from hasys.api.schema.kinds.base import Column, ResourceKind
+from hasys.v1 import objects_pb2 as pb
+
+KIND = ResourceKind[pb.Delay](
+    name="Delay",
+    field="delay",
+    plural="delays",
+    aliases=(),
+    message=pb.Delay,
+    editable=("duration",),
+    start_duration=lambda delay: seconds(delay.spec.duration),
+    columns=(Column("DURATION", lambda delay: format_duration(delay.spec.duration)),),
+)

@@ -1,0 +1,49 @@
+"""The DnsName kind: a name in the DNS that resolves to the node or the addresses of its group."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
+from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.api.schema.pending_state import PendingState
+    from hasys.api.schema.rules import Problem
+
+
+def _check_in_state(ref: Ref, dns_name: pb.DnsName, state: PendingState) -> Iterator[Problem]:
+    known = [member.name for member in state.resources(ref.group) if member.kind == "VirtualIP"]
+    for index, name in enumerate(dns_name.spec.addresses):
+        if name not in known:
+            message = f"group {ref.group!r} has no VirtualIP {name!r}: it has {', '.join(sorted(known)) or 'none'}"
+            yield f"spec.addresses[{index}]", message
+    for other, obj in state.objects(ref.kind):
+        if other != ref and _claims(obj.dns_name) == _claims(dns_name):
+            message = f"{dns_name.spec.name} belongs to {other} of group {other.group!r} already"
+            yield "spec.name", message + state.prune_hint(other, ref)
+
+
+def _claims(dns_name: pb.DnsName) -> dict[str, str]:
+    return {"name": dns_name.spec.name.rstrip(".").lower()}
+
+
+KIND = ResourceKind[pb.DnsName](
+    name="DnsName",
+    field="dns_name",
+    plural="dnsnames",
+    aliases=("dns",),
+    message=pb.DnsName,
+    level=15,
+    check_in_state=_check_in_state,
+    farm_obstacle="its address is the same on every node",
+    claims=_claims,
+    awaits_release=False,
+    editable=("ttl", "addresses"),
+    outlives_lease=False,  # An earlier writer never overwrites the name.
+    columns=(
+        Column("DNS NAME", lambda dns_name: dns_name.spec.name),
+        Column("SERVERS", lambda dns_name: ",".join(dns_name.spec.servers)),
+    ),
+)

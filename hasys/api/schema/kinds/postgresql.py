@@ -1,0 +1,40 @@
+"""The PostgreSQL kind: a database with a streaming replica on each node of its group."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
+from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.api.schema.pending_state import PendingState
+    from hasys.api.schema.rules import Problem
+
+
+def _check_in_state(ref: Ref, database: pb.PostgreSQL, state: PendingState) -> Iterator[Problem]:
+    """Check that only one group opens a node's replica of the database for writing."""
+    yield from state.check_group_node(ref, database.spec.first_copy, "spec.firstCopy")
+    yield from state.check_exclusive(ref, database)
+
+
+def _format_replicas(database: pb.PostgreSQL) -> str:
+    return " ".join(f"{node}:{replica.state}" for node, replica in sorted(database.status.copies.items()))
+
+
+KIND = ResourceKind[pb.PostgreSQL](
+    name="PostgreSQL",
+    field="postgresql",
+    plural="postgresqls",
+    aliases=("pg", "postgres"),
+    message=pb.PostgreSQL,
+    level=4,
+    check_in_state=_check_in_state,
+    farm_obstacle="a database has one primary",
+    claims=lambda database: {"cluster": database.spec.cluster},
+    has_replicas=True,
+    editable=("alone", "restart"),
+    columns=(Column("CLUSTER", lambda database: database.spec.cluster),),
+    status_columns=(Column("COPIES", _format_replicas),),
+)

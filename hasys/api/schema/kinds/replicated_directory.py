@@ -1,0 +1,56 @@
+"""The ReplicatedDirectory kind: a directory that hasys replicates to each node of its group."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
+from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.api.schema.pending_state import PendingState
+    from hasys.api.schema.rules import Problem
+
+
+def _check_in_state(ref: Ref, directory: pb.ReplicatedDirectory, state: PendingState) -> Iterator[Problem]:
+    yield from state.check_mount(ref, directory, "spec.path")
+    yield from state.check_group_node(ref, directory.spec.first_copy, "spec.firstCopy")
+
+
+def _format_replicas(directory: pb.ReplicatedDirectory) -> str:
+    return " ".join(f"{node}:{state}" for node, state in _replica_states(directory.status))
+
+
+def _replica_states(status: pb.ResourceStatus) -> Iterator[tuple[str, str]]:
+    """Yield the node and state of each replica of a replicated directory.
+
+    The primary's view of a replica takes precedence over the state that the replica reports itself.
+    """
+    primary_view = {
+        node: o for c in status.copies.values() if c.state == "Writing" for node, o in c.directory.others.items()
+    }
+    for node, replica in sorted(status.copies.items()):
+        peer = primary_view.get(node)
+        is_following = peer is not None and peer.far and peer.HasField("until")
+        yield (
+            node,
+            replica.state if peer is None else "InStep" if peer.in_step else "Following" if is_following else "Behind",
+        )
+
+
+KIND = ResourceKind[pb.ReplicatedDirectory](
+    name="ReplicatedDirectory",
+    field="replicated_directory",
+    plural="replicateddirectories",
+    aliases=("directory", "directories", "dir", "dirs"),
+    message=pb.ReplicatedDirectory,
+    level=9,
+    check_in_state=_check_in_state,
+    farm_obstacle="every node would write into it",
+    mount_point=lambda directory: directory.spec.path,
+    has_replicas=True,
+    editable=("compareEvery", "joinLimit"),
+    columns=(Column("PATH", lambda directory: directory.spec.path),),
+    status_columns=(Column("COPIES", _format_replicas),),
+)

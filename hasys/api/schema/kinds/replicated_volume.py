@@ -1,0 +1,27 @@
+"""The ReplicatedVolume kind: a file system on a volume that DRBD replicates."""
+
+from __future__ import annotations
+
+from hasys.api.schema.convert import seconds_of
+from hasys.api.schema.kinds.base import Column, ResourceKind
+from hasys.v1 import objects_pb2 as pb
+
+KIND = ResourceKind[pb.ReplicatedVolume](
+    name="ReplicatedVolume",
+    field="replicated_volume",
+    plural="replicatedvolumes",
+    aliases=("volume", "volumes", "drbd"),
+    message=pb.ReplicatedVolume,
+    level=2,
+    check_in_state=lambda ref, volume, state: state.check_mount(ref, volume, "spec.mountPoint"),
+    farm_obstacle="every node would mount it",
+    claims=lambda volume: {"device": volume.spec.device, "drbdResource": volume.spec.drbd_resource},
+    mount_point=lambda volume: volume.spec.mount_point,
+    editable=("promoteTimeout", "checkTimeout", "mountTimeout", "killAfter", "unmountTimeout"),
+    unmount_timeout=lambda volume: seconds_of(volume.spec, "unmount_timeout"),
+    columns=(
+        Column("RESOURCE", lambda volume: volume.spec.drbd_resource),
+        Column("DEVICE", lambda volume: volume.spec.device),
+        Column("MOUNTPOINT", lambda volume: volume.spec.mount_point),
+    ),
+)

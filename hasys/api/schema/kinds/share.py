@@ -1,0 +1,20 @@
+"""The Share kind: a directory that is exported over NFS or SMB."""
+
+from __future__ import annotations
+
+from hasys.api.schema.kinds.base import Column, ResourceKind
+from hasys.v1 import objects_pb2 as pb
+
+KIND = ResourceKind[pb.Share](
+    name="Share",
+    field="share",
+    plural="shares",
+    aliases=(),
+    message=pb.Share,
+    level=9,
+    columns=(
+        Column("PATH", lambda share: share.spec.path),
+        Column("PROTOCOL", lambda share: pb.ShareSpec.Protocol.Name(share.spec.protocol)),
+        Column("CLIENTS", lambda share: ",".join(share.spec.clients)),
+    ),
+)

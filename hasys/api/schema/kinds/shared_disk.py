@@ -1,0 +1,22 @@
+"""The SharedDisk kind: a file system on storage that several nodes can reach."""
+
+from __future__ import annotations
+
+from hasys.api.schema.convert import seconds_of
+from hasys.api.schema.kinds.base import Column, ResourceKind
+from hasys.v1 import objects_pb2 as pb
+
+KIND = ResourceKind[pb.SharedDisk](
+    name="SharedDisk",
+    field="shared_disk",
+    plural="shareddisks",
+    aliases=("disk", "disks"),
+    message=pb.SharedDisk,
+    check_in_state=lambda ref, disk, state: state.check_mount(ref, disk, "spec.mountPoint"),
+    farm_obstacle="every node would mount it",
+    claims=lambda disk: {"device": disk.spec.device},
+    mount_point=lambda disk: disk.spec.mount_point,
+    editable=("checkTimeout", "mountTimeout", "killAfter", "unmountTimeout"),
+    unmount_timeout=lambda disk: seconds_of(disk.spec, "unmount_timeout"),
+    columns=(Column("DEVICE", lambda disk: disk.spec.device), Column("MOUNTPOINT", lambda disk: disk.spec.mount_point)),
+)

@@ -1,0 +1,20 @@
+"""The SystemdUnit kind: a service that systemd runs."""
+
+from __future__ import annotations
+
+from hasys.api.schema.convert import seconds_of
+from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind
+from hasys.v1 import objects_pb2 as pb
+
+KIND = ResourceKind[pb.SystemdUnit](
+    name="SystemdUnit",
+    field="systemd_unit",
+    plural="systemdunits",
+    aliases=("unit", "units"),
+    message=pb.SystemdUnit,
+    claims=lambda unit: {"unit": unit.spec.unit},
+    editable=("startTimeout", "stopTimeout", "checkInterval", "restart"),
+    start_duration=lambda unit: seconds_of(unit.spec, "start_timeout"),
+    columns=(Column("UNIT", lambda unit: unit.spec.unit),),
+    status_columns=(RESTARTS_COLUMN,),
+)

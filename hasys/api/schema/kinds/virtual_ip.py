@@ -1,0 +1,90 @@
+"""The VirtualIP kind: an address that follows its group."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
+from hasys.model import cluster_level
+from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.api.schema.pending_state import PendingState
+    from hasys.api.schema.rules import Problem
+
+
+def _check_in_state(ref: Ref, vip: pb.VirtualIP, state: PendingState) -> Iterator[Problem]:
+    if (group := state.group(ref.group)) is not None:
+        yield from check_nodes(vip.spec, group)
+        yield from _check_interfaces(vip.spec, group, state)
+        yield from _check_address(ref, _bare_address(vip), state)
+
+
+def check_nodes(spec: pb.VirtualIPSpec, group: pb.Group) -> Iterator[Problem]:
+    """Yield the problems of a ``nodes`` list that is inconsistent with the group."""
+    candidates = [node.name for node in group.spec.nodes]
+    candidate_list = ", ".join(candidates)
+    for index, node in enumerate(spec.nodes):
+        if node not in candidates:
+            yield (
+                f"spec.nodes[{index}]",
+                f"group {group.metadata.name!r} cannot run on {node!r}: only on {candidate_list}",
+            )
+    if spec.nodes and group.spec.mode == pb.GroupSpec.Farm:
+        yield "spec.nodes", "every node of a farm has its address: take it out"
+
+
+def _check_interfaces(spec: pb.VirtualIPSpec, group: pb.Group, state: PendingState) -> Iterator[Problem]:
+    if not spec.interface.per_node:
+        if not spec.interface.name:
+            yield "spec.interface", "is missing: name the interface that gets the address"
+        return
+    for name in sorted(spec.interface.per_node):
+        if state.stored.node(name) is None:
+            yield f"spec.interface.{name}", f"node {name!r} does not exist: use {state.node_list()}"
+    for name in spec.nodes or [node.name for node in group.spec.nodes]:
+        if name not in spec.interface.per_node:
+            yield "spec.interface", f"names no interface for node {name!r}, where the group can run"
+
+
+def _check_address(ref: Ref, address: str, state: PendingState) -> Iterator[Problem]:
+    for obj in state.stored.list("Node"):
+        if any(_is_same_address(address, node_address) for node_address in obj.node.spec.addresses):
+            yield "spec.address", f"{address} is the address of node {obj.node.metadata.name!r}: use a free one"
+    for other in state.claim_address(ref, address):
+        message = f"{address} belongs to {other} of group {other.group!r} already: use a free one"
+        yield "spec.address", message + state.prune_hint(other, ref)
+
+
+def _bare_address(vip: pb.VirtualIP) -> str:
+    return str(ipaddress.ip_interface(vip.spec.address).ip)
+
+
+def _is_same_address(address: str, other: str) -> bool:
+    """Return whether ``other``, in any spelling, is the normalized ``address``."""
+    try:
+        return str(ipaddress.ip_address(other)) == address
+    except ValueError:
+        return False
+
+
+def _format_interface(vip: pb.VirtualIP) -> str:
+    per_node = vip.spec.interface.per_node
+    return ",".join(f"{node}:{per_node[node]}" for node in sorted(per_node)) or vip.spec.interface.name
+
+
+KIND = ResourceKind[pb.VirtualIP](
+    name="VirtualIP",
+    field="virtual_ip",
+    plural="virtualips",
+    aliases=("vip", "vips"),
+    message=pb.VirtualIP,
+    feature_level=lambda vip: ("an address of some nodes", cluster_level.SITE_TAKEOVER) if vip.spec.nodes else None,
+    check_in_state=_check_in_state,
+    claims=lambda vip: {"address": _bare_address(vip)},
+    editable=("address", "interface", "announceInterval", "wayIn"),
+    outlives_lease=False,  # The kernel blocks the address in time.
+    columns=(Column("ADDRESS", lambda vip: vip.spec.address), Column("INTERFACE", _format_interface)),
+)
