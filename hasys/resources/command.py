@@ -14,16 +14,19 @@ from dataclasses import replace
 
 import anyio
 
+from hasys.api.schema.kinds.command import KIND
 from hasys.model.error_output import best_error_line
 from hasys.model.errors import HasysError
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import KILL_TIMEOUT_SECONDS, Cgroup
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, terminate
+from hasys.resources.application.preflight import check_program
 from hasys.resources.application.script_runner import ScriptResult
 from hasys.resources.application.service import ServicePaths, build_command
 from hasys.resources.application.supervision import command_fingerprint
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
+from hasys.resources.implementation import Implementation
 from hasys.v1 import objects_pb2
 
 
@@ -112,3 +115,14 @@ class CommandDriver(Driver):
         message = f"{name} {result.cause}{': ' + detail if detail else ''}"
         self.set_state(failure_state, message, exit_code=result.code, output=output_tail)
         return result
+
+
+COMMAND = Implementation(
+    kind=KIND,
+    create_driver=lambda resource, context, factory: CommandDriver(
+        context, resource.spec, factory.service_paths(context)
+    ),
+    preflight=lambda resource, context: check_program(resource.spec.run, context),
+    may_provide=True,
+    create_drill_driver=lambda resource, context, sandbox: CommandDriver(context, resource.spec, sandbox.paths),
+)

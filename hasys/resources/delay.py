@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import anyio
 
+from hasys.api.schema.kinds.delay import KIND
 from hasys.resources import spec_defaults
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
+from hasys.resources.implementation import Implementation
 from hasys.resources.runtime_records import RuntimeRecords
 from hasys.v1 import objects_pb2
 
@@ -47,3 +49,10 @@ class DelayDriver(Driver):
 
     async def stop(self, *, force: bool) -> None:
         self._records.delete(self.context.instance.group, self.context.instance.name)
+
+
+DELAY = Implementation(
+    kind=KIND,
+    create_driver=lambda resource, context, factory: DelayDriver(context, resource.spec, factory.records),
+    create_drill_driver=lambda resource, context, sandbox: DelayDriver(context, resource.spec, sandbox.paths.records),
+)

@@ -17,12 +17,14 @@ from uuid import UUID
 import anyio
 from anyio import to_thread
 
+from hasys.api.schema.kinds.share import KIND
 from hasys.linux.disks.mount_namespaces import mount_table
 from hasys.linux.disks.related_mounts import is_below
 from hasys.model.error_output import best_error_line
 from hasys.model.errors import HasysError
 from hasys.model.mounts import Mount
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, PermanentError, State, TemporaryError
+from hasys.resources.implementation import Implementation
 from hasys.resources.system_commands import CommandHung, CommandRunner
 from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.v1 import objects_pb2 as pb
@@ -275,3 +277,8 @@ def create_share_driver(context: DriverContext, resource: pb.Share) -> ShareDriv
     if spec.protocol == pb.ShareSpec.SMB:
         return ShareDriver(context, SmbExporter(spec, context.instance.group, meta.name))
     return ShareDriver(context, NfsExporter(spec, meta.uid))
+
+
+SHARE = Implementation(
+    kind=KIND, create_driver=lambda resource, context, factory: create_share_driver(context, resource)
+)

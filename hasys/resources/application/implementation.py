@@ -1,0 +1,58 @@
+"""The driver, preflight check and drill behavior of Application and Database resources."""
+
+from __future__ import annotations
+
+from hasys.api.schema.kinds import application, database
+from hasys.resources.application.driver import create_application_driver, create_database_driver
+from hasys.resources.application.preflight import check_program
+from hasys.resources.implementation import (
+    SWITCHOVER_HINT,
+    Implementation,
+    PreflightContext,
+)
+from hasys.v1 import objects_pb2 as pb
+
+
+async def _check_application(resource: pb.Application, context: PreflightContext) -> str:
+    spec = resource.spec
+    return await check_program(spec.run if spec.HasField("run") else spec.start, context)
+
+
+async def _check_database(resource: pb.Database, context: PreflightContext) -> str:
+    spec = resource.spec
+    script = pb.Script(command=spec.start, user=spec.user, working_directory=spec.working_directory, env=spec.env)
+    return await check_program(script, context)
+
+
+def _drill_obstacle(resource: pb.Application | pb.Database) -> str:
+    if not resource.spec.runs_in:
+        return ""
+    cgroups = ", ".join(resource.spec.runs_in)
+    return f"a service of the machine runs it ({cgroups}), and no drill may reach that; {SWITCHOVER_HINT}"
+
+
+APPLICATION = Implementation(
+    kind=application.KIND,
+    create_driver=lambda resource, context, factory: create_application_driver(
+        context, resource.spec, factory.service_paths(context, resource.spec.runs_in)
+    ),
+    preflight=_check_application,
+    may_provide=True,
+    create_drill_driver=lambda resource, context, sandbox: create_application_driver(
+        context, resource.spec, sandbox.paths
+    ),
+    drill_obstacle=_drill_obstacle,
+)
+
+DATABASE = Implementation(
+    kind=database.KIND,
+    create_driver=lambda resource, context, factory: create_database_driver(
+        context, resource.spec, factory.service_paths(context, resource.spec.runs_in)
+    ),
+    preflight=_check_database,
+    may_provide=True,
+    create_drill_driver=lambda resource, context, sandbox: create_database_driver(
+        context, resource.spec, sandbox.paths
+    ),
+    drill_obstacle=_drill_obstacle,
+)

@@ -1,0 +1,75 @@
+"""The description of how a node runs one kind of resource. See "Adding a kind of resource" in docs/development.md."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Generic
+
+import anyio
+
+from hasys.api.schema.kinds.base import ResourceKind, ResourceT
+from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
+
+if TYPE_CHECKING:
+    from hasys.resources.application.service import ServicePaths
+    from hasys.resources.preflight import Preflight
+    from hasys.resources.registry import DriverFactory
+    from hasys.resources.systemd_unit.systemctl import Systemctl
+
+SWITCHOVER_HINT = "at a quiet time 'hasys switchover' tries the same for real"
+"""The advice that ends the reason why a group cannot be drilled."""
+
+
+@dataclass(frozen=True, slots=True)
+class PreflightContext:
+    """The circumstances under which one resource is checked."""
+
+    host: Preflight
+    mount_points: Collection[str]
+    """The places where groups mount their disks while they run here."""
+    independent: bool
+    """Whether no earlier step of the group can provide anything."""
+
+
+@dataclass(frozen=True, slots=True)
+class DrillSandbox:
+    """The dependencies of one driver inside the sandbox of a drill."""
+
+    paths: ServicePaths
+    systemctl: Systemctl
+    """The client of the sandbox's systemd."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Implementation(Generic[ResourceT]):
+    """The driver, preflight check and drill behavior of one kind of resource."""
+
+    kind: ResourceKind[ResourceT]
+    create_driver: Callable[[ResourceT, DriverContext, DriverFactory], Driver]
+    """Return a new driver. The factory has the dependencies that drivers share."""
+    preflight: Callable[[ResourceT, PreflightContext], Awaitable[str]] | None = None
+    """Return what this node certainly lacks to run the resource and how to fix it, or ""."""
+    may_provide: bool = False
+    """Whether the resource may create a file or a device for later resources."""
+    create_drill_driver: Callable[[ResourceT, DriverContext, DrillSandbox], Driver] | None = None
+    """Return the driver for a drill. Without this function, drills skip the resource and their reports say so."""
+    drill_obstacle: Callable[[ResourceT], str] = lambda resource: ""
+    """Return why a group with this resource cannot be drilled, or "" if it can."""
+
+
+class PreprovisionedDriver(Driver):
+    """The driver of a resource that already exists when the drill begins."""
+
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        return ()
+
+    async def adopt(self) -> bool:
+        return True
+
+    async def run(self) -> None:
+        self.set_state(State.RUNNING)
+        await anyio.sleep_forever()
+
+    async def stop(self, *, force: bool) -> None:
+        return

@@ -1,0 +1,32 @@
+"""The driver, preflight check and drill behavior of LoadBalancer resources."""
+
+from __future__ import annotations
+
+import functools
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.kinds import load_balancer
+from hasys.resources.driver import Driver, DriverContext
+from hasys.resources.implementation import (
+    Implementation,
+)
+from hasys.resources.load_balancer.driver import LoadBalancerDriver
+from hasys.resources.load_balancer.ipvs import KernelIpvs
+from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.resources.registry import DriverFactory
+
+
+def _create_driver(resource: pb.LoadBalancer, context: DriverContext, factory: DriverFactory) -> Driver:
+    create_check = functools.partial(factory.create_server_check, resource)
+    return LoadBalancerDriver(
+        context, resource.spec, factory.ipvs, create_check, factory.records, resource.status.servers
+    )
+
+
+LOAD_BALANCER = Implementation(
+    kind=load_balancer.KIND,
+    create_driver=_create_driver,
+    preflight=lambda resource, context: KernelIpvs().preflight_error(),
+)

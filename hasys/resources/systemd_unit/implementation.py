@@ -1,0 +1,33 @@
+"""The driver, preflight check and drill behavior of SystemdUnit resources."""
+
+from __future__ import annotations
+
+from hasys.api.schema.kinds import systemd_unit
+from hasys.resources.application.cgroup import find_mount
+from hasys.resources.driver import TemporaryError
+from hasys.resources.implementation import (
+    Implementation,
+    PreflightContext,
+)
+from hasys.resources.systemd_unit.driver import create_systemd_unit_driver, preflight_error
+from hasys.v1 import objects_pb2 as pb
+
+
+async def _check_unit(resource: pb.SystemdUnit, context: PreflightContext) -> str:
+    try:
+        return await preflight_error(resource.spec.unit, context.host.systemctl)
+    except TemporaryError:
+        return ""
+
+
+SYSTEMD_UNIT = Implementation(
+    kind=systemd_unit.KIND,
+    create_driver=lambda resource, context, factory: create_systemd_unit_driver(
+        context, resource.spec, factory.service_paths(context), factory.base.path.parent, factory.systemctl
+    ),
+    preflight=_check_unit,
+    may_provide=True,
+    create_drill_driver=lambda resource, context, sandbox: create_systemd_unit_driver(
+        context, resource.spec, sandbox.paths, find_mount(), sandbox.systemctl
+    ),
+)

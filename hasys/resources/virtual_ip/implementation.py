@@ -1,0 +1,59 @@
+"""The driver, preflight check and drill behavior of VirtualIP resources."""
+
+from __future__ import annotations
+
+import functools
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.addresses import applies_to_node, interface_on
+from hasys.api.schema.kinds import virtual_ip
+from hasys.model.farms import is_instance
+from hasys.resources import spec_defaults
+from hasys.resources.driver import Driver, DriverContext
+from hasys.resources.implementation import (
+    Implementation,
+    PreflightContext,
+    PreprovisionedDriver,
+)
+from hasys.resources.noop_driver import NoopDriver
+from hasys.resources.virtual_ip.driver import VirtualIPDriver
+from hasys.resources.virtual_ip.farm_driver import FarmInstanceIP
+from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.resources.registry import DriverFactory
+
+
+def _create_driver(resource: pb.VirtualIP, context: DriverContext, factory: DriverFactory) -> Driver:
+    if not applies_to_node(resource.spec, context.instance.node):
+        return NoopDriver(context, resource.spec.nodes)
+    conflict, farm = functools.partial(factory.address_conflict, resource), factory.get_farm(context.instance.group)
+    if farm is not None and is_instance(context.instance.group):
+        return FarmInstanceIP(context, resource.spec, factory.addresses, farm, conflict)
+    send, relay, first_start = factory.announcer.send, farm is not None, not resource.status.node
+    return VirtualIPDriver(
+        context,
+        resource.spec,
+        factory.addresses,
+        send,
+        factory.watch_claims,
+        conflict,
+        relay=relay,
+        first_start=first_start,
+    )
+
+
+async def _check_address(resource: pb.VirtualIP, context: PreflightContext) -> str:
+    host = context.host
+    if not applies_to_node(resource.spec, host.node):
+        return ""
+    interface = interface_on(resource.spec, host.node)
+    return host.conflict(resource) if interface else spec_defaults.no_interface_message(host.node)
+
+
+VIRTUAL_IP = Implementation(
+    kind=virtual_ip.KIND,
+    create_driver=_create_driver,
+    preflight=_check_address,
+    create_drill_driver=lambda resource, context, sandbox: PreprovisionedDriver(context),
+)

@@ -1,0 +1,52 @@
+"""The driver, preflight check and drill behavior of SharedDisk and ReplicatedVolume resources."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.kinds import replicated_volume, shared_disk
+from hasys.resources.driver import Driver, DriverContext
+from hasys.resources.implementation import (
+    SWITCHOVER_HINT,
+    Implementation,
+    PreflightContext,
+)
+from hasys.resources.volume.in_sync_replicas import InSyncRecorder
+from hasys.resources.volume.replicated_volume import DrbdReplica
+from hasys.resources.volume.shared_disk import SharedDiskDriver
+from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.resources.registry import DriverFactory
+
+
+async def _check_device(resource: pb.SharedDisk, context: PreflightContext) -> str:
+    if context.independent and not context.host.mounts.disk(resource.spec.device).number:
+        return f"{resource.spec.device} is no block device on this node: connect it or correct spec.device"
+    return ""
+
+
+def _create_volume_driver(resource: pb.ReplicatedVolume, context: DriverContext, factory: DriverFactory) -> Driver:
+    recorder = factory.get_volume_record and InSyncRecorder(
+        context.instance, resource.metadata.uid, factory.get_volume_record(resource)
+    )
+    replica = DrbdReplica(context, resource.spec, factory.drbd, recorder)
+    return SharedDiskDriver(context, resource.spec, factory.service_paths(context), factory.mounts, replica)
+
+
+def _drill_obstacle(resource: pb.SharedDisk | pb.ReplicatedVolume) -> str:
+    return f"its files can be seen on one node at a time; {SWITCHOVER_HINT}"
+
+
+SHARED_DISK = Implementation(
+    kind=shared_disk.KIND,
+    create_driver=lambda resource, context, factory: SharedDiskDriver(
+        context, resource.spec, factory.service_paths(context), factory.mounts
+    ),
+    preflight=_check_device,
+    drill_obstacle=_drill_obstacle,
+)
+
+REPLICATED_VOLUME = Implementation(
+    kind=replicated_volume.KIND, create_driver=_create_volume_driver, drill_obstacle=_drill_obstacle
+)
