@@ -14,6 +14,7 @@ from pathlib import Path
 from hasys.api.client import Client, join_manager, keep_servers, load_context
 from hasys.api.schema.access import Permissions
 from hasys.api.schema.errors import Invalid
+from hasys.api.schema.kinds import RESOURCE_KINDS
 from hasys.manager.auth.accounts import User
 from hasys.manager.cluster_state import ClusterState
 from hasys.manager.outages.probe import merge_responses, probe_servers
@@ -24,14 +25,9 @@ from hasys.v1 import objects_pb2 as objects
 
 log = logging.getLogger("hasys.manager")
 
-WATCHED_KINDS = (
-    "Group", "VirtualIP", "Application", "Delay", "SharedDisk", "Database", "Command", "SystemdUnit",
-    "ReplicatedVolume", "PostgreSQL", "Event", "Cluster",
-)  # fmt: skip
+WATCHED_KINDS = ("Group", *RESOURCE_KINDS, "Event", "Cluster")
 ACCESS_KIND = "Access"
 """The kind that holds permissions. Older clusters do not support it."""
-NEWER_KINDS = ("ReplicatedDirectory", "ConfigFile", "Share", "LoadBalancer", "DnsName")
-"""The kinds that clusters of the previous version do not support."""
 SERVER_REFRESH_SECONDS = 600.0
 """How often the stored list of servers is updated from the cluster's members."""
 MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 1.0, 5.0
@@ -147,7 +143,7 @@ class WatchedCluster:
 
     async def _follow_objects(self) -> None:
         """Watch the cluster's objects. If an older cluster rejects a kind as unknown, retry without that kind."""
-        kinds = [*WATCHED_KINDS, *NEWER_KINDS, ACCESS_KIND]
+        kinds = [*WATCHED_KINDS, ACCESS_KIND]
         while True:
             try:
                 return await self._watch_objects(kinds)

@@ -9,14 +9,15 @@ from typing import Any, cast
 import pytest
 
 from hasys.api.schema.errors import Invalid
+from hasys.api.schema.kinds import KINDS
 from hasys.manager.cluster_state import ClusterState
-from hasys.manager.clusters import ACCESS_KIND, NEWER_KINDS, WATCHED_KINDS, WatchedCluster
+from hasys.manager.clusters import WATCHED_KINDS, WatchedCluster
 
 pytestmark = pytest.mark.anyio
 
 
 async def test_watch_falls_back_to_kinds_that_cluster_supports() -> None:
-    unsupported, requested = ("PostgreSQL", *NEWER_KINDS, ACCESS_KIND), list[str]()
+    unsupported, requested = [kind.name for kind in KINDS.values() if kind.level > 2], list[str]()
 
     async def watch_objects(kinds: Sequence[str]) -> None:
         for kind in unsupported:
