@@ -13,7 +13,7 @@ import {
   withValue,
 } from '../src/form/manifests'
 import { revertChange } from '../src/form/revert'
-import { getFields, getUnions, isPerNode, SPECS, STEP_KINDS } from '../src/form/schema'
+import { getFields, getUnions, isPerNode, RESTARTABLE_KINDS, SPECS, STEP_KINDS } from '../src/form/schema'
 import { findNodesMissing } from '../src/form/suggestions'
 import { buildManifests, DEFAULT_ANSWERS, detectProduct } from '../src/form/wizard'
 import { InventoryResponseSchema } from '../src/generated/hasys/v1/api_pb'
@@ -179,4 +179,13 @@ test('reverting a change restores the manifests and their dependencies', () => {
   expect(revertChange(items, deleted)).toHaveLength(4)
   expect(revertChange(items, makeEvent('ObjectChanged', 'VirtualIP', 'ip', ip))).toBeUndefined()
   expect(revertChange(items, makeEvent('ObjectChanged', 'VirtualIP', 'ip'))).toBeUndefined()
+})
+
+test('the kinds of resources come from the schema', () => {
+  const resources = [...SPECS].filter(([, spec]) => 'after' in spec.field).map(([kind]) => kind)
+  expect([...STEP_KINDS].sort()).toEqual(resources.sort())
+  expect(RESTARTABLE_KINDS).toEqual(
+    expect.arrayContaining(['Application', 'Database', 'SystemdUnit', 'PostgreSQL']),
+  )
+  expect(RESTARTABLE_KINDS).not.toContain('Monitor')
 })

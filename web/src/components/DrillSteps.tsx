@@ -16,7 +16,7 @@ export function DrillSteps({ report }: { report: DrillReport }) {
         <li key={`${step.group}/${step.kind}/${step.name}`}>
           <div>
             <b>{hasMultipleGroups ? `${step.group}/${step.name}` : step.name}</b>{' '}
-            <span className="quiet small">{t(`kind.${step.kind}`)}</span>
+            <span className="quiet small">{t(`kind.${step.kind}`, { defaultValue: step.kind })}</span>
             {step.message && <div className="small">{localize(step.message)}</div>}
           </div>
           <Health condition={CONDITIONS[step.outcome] ?? 'stopped'}>

@@ -6,9 +6,9 @@ import type { Draft } from './draft'
 import { Fields } from './Fields'
 import { getManifestKey, type Manifest, withValue } from './manifests'
 import type { Faults } from './Review'
-import { SPECS } from './schema'
+import { RESTARTABLE_KINDS, SPECS } from './schema'
 import { findNodesMissing, useSuggestions } from './suggestions'
-import { RESTARTABLE_KINDS, summarizeManifest } from './summary'
+import { summarizeManifest } from './summary'
 
 /** The kinds whose name is not entered in this form. */
 const KINDS_WITH_FIXED_NAME = ['Group', 'Cluster', 'Fencing']

@@ -11,11 +11,7 @@ import { STEP_KINDS } from './schema'
 export function revertChange(items: readonly Manifest[], event: Event): Manifest[] | undefined {
   const key = `${event.regarding?.kind}/${event.regarding?.name}`
   const current = items.find((item) => getManifestKey(item) === key)
-  if (
-    event.reason === 'ObjectCreated' &&
-    current &&
-    STEP_KINDS.includes(current.kind as (typeof STEP_KINDS)[number])
-  )
+  if (event.reason === 'ObjectCreated' && current && STEP_KINDS.includes(current.kind))
     return removeStep(current.metadata.name, items)
   if (event.reason === 'ObjectCreated')
     return current && current.kind !== 'Group' && current.kind !== 'Cluster'

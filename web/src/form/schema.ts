@@ -78,8 +78,8 @@ export const SPECS: ReadonlyMap<string, DescMessage> = new Map(
   }),
 )
 
-/** The kinds of resources that a group runs, in the order in which users look for them. */
-export const STEP_KINDS = [
+/** The order in which users look for kinds. Kinds that are not listed come last. */
+const MENU_ORDER = [
   'VirtualIP',
   'SharedDisk',
   'ReplicatedVolume',
@@ -94,4 +94,14 @@ export const STEP_KINDS = [
   'ConfigFile',
   'Command',
   'Delay',
-] as const
+]
+
+function findKindsWith(fieldName: string): string[] {
+  return [...SPECS].filter(([, spec]) => fieldName in spec.field).map(([kind]) => kind)
+}
+
+/** The kinds of resources that a group runs. */
+export const STEP_KINDS = [...new Set([...MENU_ORDER, ...findKindsWith('onStartFailure')])]
+
+/** The kinds that are restarted in place. */
+export const RESTARTABLE_KINDS = findKindsWith('restart').filter((kind) => STEP_KINDS.includes(kind))

@@ -2,9 +2,7 @@
 // group moves".
 import type { TFunction } from 'i18next'
 import type { FieldData, Manifest } from './manifests'
-
-/** The kinds that are restarted in place. */
-export const RESTARTABLE_KINDS = ['Application', 'Database', 'SystemdUnit', 'PostgreSQL']
+import { RESTARTABLE_KINDS } from './schema'
 
 /** Return one sentence for each situation that the settings cover. */
 export function summarizeManifest(manifest: Manifest, t: TFunction): string[] {

@@ -121,7 +121,7 @@ export default function FlowEditor({ cluster: id, group: name }: { cluster: stri
                   const Icon = getKindIcon(kind)
                   return (
                     <Menu.Item key={kind} leftSection={<Icon size={18} />} onClick={() => addStep(kind)}>
-                      {t(`kind.${kind}`)}
+                      {t(`kind.${kind}`, { defaultValue: kind })}
                     </Menu.Item>
                   )
                 })}
@@ -155,7 +155,9 @@ export default function FlowEditor({ cluster: id, group: name }: { cluster: stri
         onClose={() => setEditedName('')}
         position="right"
         size="lg"
-        title={edited && `${t(`kind.${edited.kind}`)}: ${edited.metadata.name}`}
+        title={
+          edited && `${t(`kind.${edited.kind}`, { defaultValue: edited.kind })}: ${edited.metadata.name}`
+        }
         closeButtonProps={{ 'aria-label': t('action.close') }}
       >
         {edited && (
