@@ -1,0 +1,113 @@
+"""Test that every kind of resource is fully registered, and that generic code does not name any of them."""
+
+from __future__ import annotations
+
+import re
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+import hasys
+from hasys.api.schema.kinds import KINDS, RESOURCES
+from hasys.resources.registry import IMPLEMENTATIONS
+from hasys.v1 import objects_pb2 as pb
+
+ROOT = Path(hasys.__file__).parent
+HINT = "see 'Adding a kind of resource' in docs/development.md"
+
+NOT_GENERIC = ("cli/commands/new/", "importing/", "lab/")
+"""The code that writes manifests, and may therefore name any kind."""
+ALLOWED: dict[str, tuple[str, ...]] = {
+    "VirtualIP": (
+        # An address is unique in the cluster, is filtered by the guard, and is shown in the status of its group.
+        "api/schema/addresses.py", "api/schema/resource_claims.py", "api/server/address_conflicts.py",
+        "drill/runner.py", "manager/cluster_state.py", "reconciler/address_", "reconciler/release.py",
+        "resources/preflight.py", "resources/registry.py", "resources/spec_defaults.py", "store/indexes.py",
+        "store/leader/status.py", "store/leader/view_conversion.py", "store/transaction.py",
+        # Farms, monitors, sites and two other kinds refer to addresses.
+        "api/schema/farms.py", "api/server/local_groups.py", "reconciler/farms.py", "api/schema/monitor_rules.py",
+        "monitors/", "cli/commands/site_checklist.py", "modules/site_addresses.py", "api/schema/kinds/dns_name.py",
+        "reconciler/dns_targets.py", "api/schema/kinds/load_balancer.py",
+        # 'hasys init' offers a first address.
+        "cli/init_prompts.py",
+    ),
+    # The agent unmounts a block device that is mounted on the wrong node.
+    "SharedDisk": ("reconciler/readiness.py", "reconciler/release.py"),
+    # These three kinds have replicas, which have records, reports, checks and commands of their own.
+    "ReplicatedVolume": (
+        "api/schema/monitor_rules.py", "api/server/database_replicas.py", "cli/commands/volume/",
+        "monitors/agent_state.py", "node/doctor/", "reconciler/readiness.py", "reconciler/release.py",
+        "resources/registry.py", "store/leader/view_conversion.py", "store/restore.py", "workflows/volumes/",
+        "node/volumes/",
+    ),
+    "PostgreSQL": (
+        "api/schema/quorum_rules.py", "api/server/agent_reports.py", "api/server/database_replicas.py",
+        "cli/commands/what_if.py", "cli/output/site_data_loss.py", "cli/output/stale_status.py", "node/doctor/",
+        "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py", "store/leader/status.py",
+        "store/leader/view_conversion.py",
+    ),
+    "ReplicatedDirectory": (
+        "api/schema/quorum_rules.py", "api/server/agent_reports.py", "cli/commands/directory.py", "directories/",
+        "node/doctor/", "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py",
+        "store/leader/replica_status.py", "store/leader/status.py", "store/leader/view_conversion.py",
+        "store/restore.py",
+    ),
+    # A drill starts a systemd of its own for units.
+    "SystemdUnit": ("reconciler/drills.py",),
+    # An edit on a node is saved to the store.
+    "ConfigFile": ("api/server/config_files.py",),
+    # A replicated directory must know whether NFS exports it.
+    "Share": ("reconciler/replicas/",),
+    # The agent supplies the health checks of servers, and the addresses of a name.
+    "LoadBalancer": ("monitors/backend_checks.py", "resources/registry.py"),
+    "DnsName": ("cli/commands/site_checklist.py", "node/doctor/", "reconciler/dns_targets.py", "resources/registry.py"),
+}  # fmt: skip
+"""For each kind, the prefixes of the other paths that may name it, because they implement one feature."""
+
+
+@cache
+def _sources() -> dict[str, str]:
+    files = (file for file in sorted(ROOT.rglob("*.py")) if "_pb2" not in file.name)
+    return {str(file.relative_to(ROOT)): file.read_text("utf-8") for file in files}
+
+
+def _files_that_name(kind: str) -> list[str]:
+    """Return the files that name the kind, apart from its description, its implementation and ``NOT_GENERIC``."""
+    field, message = RESOURCES[kind].field, RESOURCES[kind].message.__name__
+    mention = re.compile(
+        rf'"{kind}"'  # the name
+        rf"|\b(pb|objects|objects_pb2)\.({message}|{kind}Spec)\b"  # the message types
+        rf'|\b(obj|object|item)\.({field}\b|HasField\("{field}"\))'  # the field of the envelope
+        rf'|\.{field}\.(metadata|spec|status)\b|"kind"\) == "{field}"'
+    )
+    package = IMPLEMENTATIONS[kind].create_driver.__module__.split(".")[2]
+    own = (f"api/schema/kinds/{field}.py", f"resources/{package}.py", f"resources/{package}/", *NOT_GENERIC)
+    return [file for file, text in _sources().items() if not file.startswith(own) and mention.search(text)]
+
+
+@pytest.mark.parametrize("kind", RESOURCES)
+def test_generic_code_does_not_name_kind(kind: str) -> None:
+    files, allowed = _files_that_name(kind), ALLOWED.get(kind, ())
+    assert [file for file in files if not file.startswith(allowed)] == [], f"read the kind's description; {HINT}"
+    assert [path for path in allowed if not any(file.startswith(path) for file in files)] == [], "remove from ALLOWED"
+
+
+def test_every_field_of_envelope_is_a_registered_kind() -> None:
+    fields = {field.name: field.message_type for field in pb.Object.DESCRIPTOR.fields}
+    assert {kind.field: kind.message.DESCRIPTOR for kind in KINDS.values()} == fields, HINT
+
+
+def test_every_resource_kind_has_an_implementation() -> None:
+    assert {name: implementation.kind for name, implementation in IMPLEMENTATIONS.items()} == RESOURCES, HINT
+
+
+@pytest.mark.parametrize("kind", sorted(RESOURCES.keys() - {"VirtualIP", "PostgreSQL"}))
+def test_web_page_can_derive_name_of_kind_from_its_field(kind: str) -> None:
+    """``toKindName`` in web/src/state/objects.ts knows the two exceptions."""
+    assert RESOURCES[kind].field.title().replace("_", "") == kind
+
+
+def test_no_two_kinds_share_a_spelling() -> None:
+    spellings = [word for kind in KINDS.values() for word in (kind.name.lower(), kind.plural, *kind.aliases)]
+    assert len(spellings) == len(set(spellings))
