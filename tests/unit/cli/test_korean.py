@@ -58,6 +58,7 @@ IGNORED_FRAGMENTS = (
     "{names} {stay} on {node}, no other node can take {them}: {obstacles}; {move} when one can", "blocked by ",
     "this node", "{join} has {device}", "the list of processes", "{executor} with {agent}: {reason}",
     "last known objects not kept", "a report did not leave", "0+0 records in",
+    "the check of a file", "{protocol} {port} of {ip_address}",
 )  # fmt: skip
 """Fragments that are translated as part of a whole sentence, or that appear in no message."""
 
@@ -109,7 +110,10 @@ def test_web_manager_errors_are_translated(korean: Catalog) -> None:
 
 
 def test_errors_are_translated(korean: Catalog) -> None:
-    errors = [*find_error_messages(*ERROR_SOURCES, exclude=UNCHECKED_SOURCES), *find_messages(*VALIDATION_SOURCES, "api/schema/kinds")]
+    errors = [
+        *find_error_messages(*ERROR_SOURCES, exclude=UNCHECKED_SOURCES),
+        *find_messages(*VALIDATION_SOURCES, "api/schema/kinds"),
+    ]
     missing = list(_untranslated(errors, korean))
     assert len(missing) <= MAX_UNTRANSLATED_ERRORS, f"{missing}: {FIX_HINT}"
 
