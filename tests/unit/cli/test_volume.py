@@ -250,7 +250,7 @@ def test_volume_is_formatted_only_when_empty_or_formatting_was_interrupted(
 ) -> None:
     detected, formats = [contents], []
 
-    def mkfs(*argv: str, limit: float) -> None:
+    def mkfs(*argv: str, timeout: float) -> None:
         formats.append(argv[0])
         detected[0] = contents
         if len(formats) == 1:
