@@ -25,6 +25,12 @@ CODE_BLOCK = re.compile(r"^```\w*\n(.*?)^```", re.M | re.S)
 PAGES = sorted([ROOT / "README.md", ROOT / "witness" / "README.md", *(ROOT / "docs").rglob("*.md")])
 COMMAND_PAGES = [page for page in PAGES if page.parent.name != "decisions"]
 """The pages whose commands are checked. Decision records are excluded because they also mention rejected commands."""
+WALKTHROUGHS = [
+    "path.md",
+    "architecture/power-loss.md",
+    "architecture/replicated-write.md",
+    "architecture/postgresql-rewind.md",
+]
 
 
 def _function_names(path: Path) -> set[str]:
@@ -135,11 +141,21 @@ def test_referenced_source_files_exist(page: Path) -> None:
     assert [n for n in sorted(referenced) if not ((ROOT / n).exists() or (ROOT / "hasys" / n).exists())] == []
 
 
-def test_functions_in_apply_walkthrough_exist() -> None:
-    rows = re.findall(r"^\| \d+ \| \[`(\S+)`\]\(\S+\) \| `(\S+)` \|", (ROOT / "docs/path.md").read_text("utf-8"), re.M)
-    assert rows
-    missing = [name for file, name in rows if name not in _qualified_names(ast.parse((ROOT / file).read_text("utf-8")))]
-    assert missing == []
+@pytest.mark.parametrize("page", WALKTHROUGHS)
+def test_functions_in_walkthrough_exist(page: str) -> None:
+    text = (ROOT / "docs" / page).read_text("utf-8")
+    steps = re.findall(r"^\| (\d+) \| \[`(\S+)`\]\((?:\.\./)+\2\) \| `(\S+)` \|", text, re.M)
+    assert steps
+    assert [number for number, _, _ in steps] == re.findall(r"^\| (\d+) \|", text, re.M), "a step is malformed"
+    assert [f"{file}: {name}" for _, file, name in steps if name not in _defined_names(ROOT / file)] == []
+
+
+def _defined_names(path: Path) -> set[str]:
+    """Return the functions that a C file defines, or the qualified functions and classes of a Python file."""
+    source = path.read_text("utf-8")
+    if path.suffix == ".c":
+        return set(re.findall(r"^\w[\w *]*?(\w+)\([^;{]*\)\n\{", source, re.M))
+    return set(_qualified_names(ast.parse(source)))
 
 
 def _qualified_names(scope: ast.AST, prefix: str = "") -> Iterator[str]:
