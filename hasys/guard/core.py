@@ -219,7 +219,7 @@ class Guard:
     def apply(self, effects: Iterable[lease.Effect], requested_group: str = "") -> None:
         """Carry out the lease holder's effects in order. All revocations in one batch form a single fence.
 
-        No ``permit_state`` event is pushed for ``requested_group``, because the agent learns of that permit from the
+        No ``permitted`` event is pushed for ``requested_group``, because the agent learns of that permit from the
         reply to its request.
         """
         revoked: list[lease.Revoke] = []
@@ -344,7 +344,7 @@ class Guard:
 
     # ---- Requests from the agent
     def plan(self, plan: Plan) -> str:
-        """Store a plan, put its addresses under the filter, and return ``permit_state`` or ``pending``.
+        """Store a plan, put its addresses under the filter, and return ``permitted`` or ``pending``.
 
         Raise ``StaleEpoch`` or ``Refused`` if the plan cannot be accepted.
         """
@@ -429,7 +429,7 @@ class Guard:
             self.state.save_or_raise(self.persistent.with_reports(remaining))
 
     def permit_state(self, group: str, epoch: int) -> str:
-        """Return ``permit_state`` or ``pending`` for an action that is about to start. May raise ``StaleEpoch``."""
+        """Return ``permitted`` or ``pending`` for an action that is about to start. May raise ``StaleEpoch``."""
         if self.fences.is_fencing(group) or group in self.releasing:
             return "pending"
         return self.deps.holder.permit_state(group, epoch, self.now())

@@ -101,7 +101,10 @@ class PersistentState:
     tokens: Mapping[str, int] = field(default_factory=dict)
     """The epoch at which this node holds each group, or held it last (:mod:`hasys.lease.rights`)."""
     up_to_date: bool = False
-    """Whether a leader has answered since this machine booted (two-node clusters only)."""
+    """Whether a leader has answered since this machine booted (two-node clusters only).
+
+    The ``arbiter`` policy stores its stricter :attr:`hasys.lease.arbiter_locks.ArbiterLocks.up_to_date` here.
+    """
     level: int = BASE_LEVEL
     """The cluster level that every store supports, as the agent last reported it. It never decreases."""
 

@@ -88,7 +88,8 @@ class LeaseHolder:
         self.schedule = KeepAliveSchedule(stores, timing.keepalive, nonce)
         self.rules = RULES_BY_POLICY[policy]
         self.fence_budget = timing.fence_budget
-        self.ttl = self._seed_ttl = self._renewal_ttl = timing.ttl  # an override renews by the last; leaders rely on it
+        # An override renews itself for ``_renewal_ttl``. Leaders rely on that limit when they wait for it to expire.
+        self.ttl = self._seed_ttl = self._renewal_ttl = timing.ttl
         self.claim_table = ClaimTable(node, LOCK_LIFETIME_TTLS * timing.ttl)
         """This node's claims on the arbiter disk (``arbiter`` policy only)."""
         self.isolation_timeout = (
@@ -363,7 +364,7 @@ class LeaseHolder:
     def register_plan(self, group: str, epoch: int, version: int, now: float) -> tuple[str, list[Effect]]:
         """Register a plan that is already durable.
 
-        Return ``permit_state`` or ``pending``, and the effects to carry out.
+        Return ``permitted`` or ``pending``, and the effects to carry out.
 
         Raise :class:`StaleEpoch`, without any effect, if the epoch is stale.
         """
@@ -375,7 +376,7 @@ class LeaseHolder:
         return self._current_state(group, epoch, now), effects
 
     def permit_state(self, group: str, epoch: int, now: float) -> str:
-        """Return ``permit_state`` or ``pending`` for an action that is about to start.
+        """Return ``permitted`` or ``pending`` for an action that is about to start.
 
         May raise :class:`StaleEpoch`.
         """
@@ -434,7 +435,7 @@ class LeaseHolder:
         until = self.claim_table.valid_until(group)
         if until - self.fence_budget <= now:
             raise Refused(f"group {group}: its lock on the arbiter's disk is not here")
-        # the lock has already waited
+        # Winning the lock already included the wait for all of the peer's rights to expire.
         return self._begin_override(group, QuorumOverride(epoch, now), Right.TAKEOVER, until, now)
 
     def _begin_override(

@@ -133,8 +133,9 @@ class ReplicaMetadata:
     it.
     """
     until: int = 0
-    """For a lagging replica, the time at which the primary had the same data, in nanoseconds since 1970. 0 if it never
-    did.
+    """For an asynchronous replica, the time at which the primary had the same data.
+
+    It is in nanoseconds since 1970, or 0 if the primary never had the same data.
     """
     clock: str = ""
     """The node whose clock ``until`` refers to."""
@@ -335,8 +336,8 @@ def resolve_divergence(record: CopySet, metadata: Iterable[ReplicaMetadata]) -> 
     """Return the current in-sync set for two nodes of which each may continue without the other.
 
     This is the counterpart of :func:`merge_offline_changes`. Call it only while no node writes and the metadata of all
-    replicas is available. If both nodes continued, the set of the last primary wins, and the other node's files are
-    quarantined.
+    replicas is available. If both nodes continued, the set of the primary in ``record`` wins, and the other node's
+    files are quarantined.
     """
     newer = [meta.copies for meta in metadata if meta.since and meta.newest_set(record) is meta.copies]
     if not newer or not record.members or record.permitted:

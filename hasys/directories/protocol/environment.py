@@ -163,8 +163,8 @@ class InSyncStore(Protocol):
         """Request a change to the given generation of the set.
 
         ``on_response`` is always called, within a few seconds at most. The response never comes from a mere read of the
-        record. Whether and when the guard gives up the right to continue without quorum depends on this: the set has to
-        shrink first.
+        record. If the other node of a two-node cluster may take over, a smaller set is declared to the guard first, so
+        that an arbiter disk, if there is one, shows it before any write is acknowledged under it.
         """
 
 

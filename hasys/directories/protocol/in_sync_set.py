@@ -119,7 +119,8 @@ class InSyncSet:
     def request(self, change: Add | Drop | Settle) -> None:
         """Request a change to the current generation of the set, unless another request is outstanding.
 
-        If the store does not know about local decisions yet, they are reported first.
+        If the store does not know about local decisions yet, it refuses the request. The decisions are then reported,
+        and the caller has to repeat the request.
         """
         if self.request_pending:
             return

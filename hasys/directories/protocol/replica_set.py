@@ -279,8 +279,8 @@ class ReplicaSet:
     def _admit(self, peer: Peer) -> None:
         """Start to send changes to a replica, if possible.
 
-        An identical replica that is still a member resumes as a member. Any other replica needs a resync, which can
-        start only after it has left the in-sync set.
+        An identical replica that is still a member resumes as a member. A replica that differs needs a resync, which
+        can start only after it has left the in-sync set.
         """
         record = self._in_sync_set.record
         if self._backoff.is_delayed(peer.node, self.now):

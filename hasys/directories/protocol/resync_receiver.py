@@ -4,7 +4,7 @@ During a resync, the replica is inconsistent: it holds a mix of its own state an
 belongs to another object is moved to the staging directory, and is restored from there when its own location is listed.
 
 A resync deletes or overwrites an object only if the write-intent log explains the difference, because the primary has
-then superseded that version or never acknowledged it. These versions are preserved for the administrator:
+then superseded that version or never acknowledged it. Every other version is preserved for the administrator:
 
 * all of them, if the replica has diverged from the primary or shares no checkpoint with it;
 * mismatched files, and the entries of mismatched directories (see :mod:`hasys.directories.protocol.mismatches`);

@@ -190,7 +190,7 @@ def _count_span(cluster: PostgresCluster, control: ControlData, span: WalSpan, s
         control_data.format_lsn(span.start),
     ]
     argv += ["-e", control_data.format_lsn(span.end)] if span.end is not None else []
-    argv += [present[0].name, present[-1].name]  # Or it may take the segment size from a preallocated file.
+    argv += [present[0].name, present[-1].name]  # Otherwise it may read the segment size of a preallocated file.
     with tempfile.TemporaryFile("w+", errors="replace") as errors:
         try:
             dump = subprocess.Popen(

@@ -295,7 +295,7 @@ class PrimaryRole:
         await self._wait_for_permit()
         await context.server.session.query("select pg_promote(false)")  # Its own wait polls only ten times a second.
         with anyio.move_on_after(PROMOTE_TIMEOUT_SECONDS):
-            # There is no event.
+            # Poll, because no event signals the end of the recovery.
             while await context.server.session.query_value("select pg_is_in_recovery()"):  # noqa: ASYNC110
                 await anyio.sleep(0.005)
         await context.cluster.threads.run(control_data.write_standby_signal, context.cluster)

@@ -26,7 +26,10 @@ PROGRESS_SECONDS = 2.0
 """The interval between progress checks during a clone."""
 _WAL_FILES = re.compile(r"\.?[0-9A-F]{8}.*|archive_status|summaries|xlogtemp\..*|RECOVERY(XLOG|HISTORY)")
 _REWIND_STARTED = re.compile(r"need to copy|kB \(\d+%\) copied")
-"""Output showing that pg_rewind began to change files. After a long run only the second pattern remains visible."""
+"""Output without which pg_rewind cannot have changed any file.
+
+pg_rewind prints the first pattern before it changes files. Only the second is left in the output of a long run.
+"""
 
 
 async def rewind(context: ReplicaContext, peer: Peer, primary: Upstream) -> str:
@@ -42,7 +45,7 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: Upstream) -> str:
     await context.cluster.threads.run(control_data.set_marker, context.cluster, MarkerKind.REWINDING)
     await context.cluster.threads.run(_save_logs, context.cluster)
     await context.cluster.threads.run(control_data.remove_signal_files, context.cluster)
-    # Its recovery must keep the WAL that the rewind reads.
+    # The crash recovery that precedes the rewind must not remove the WAL that the rewind reads.
     context.settings.write_standby_settings(wal_keep_size="100TB")
     await context.cluster.threads.run(data_directories.create_tablespace_dirs, context.cluster, primary.tablespaces)
     args = [

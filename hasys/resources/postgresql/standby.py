@@ -133,7 +133,7 @@ class StandbyRole:
                     self._context.set_state(ReplicaState.STARTING, str(e))
                 await self._stop_if_port_changed()
             except StartFailed as e:
-                # If it hangs, clone it.
+                # A start that hangs, unlike one that exits, allows another rebuild.
                 self._failed_starts, self._rebuilt = self._failed_starts + 1, self._rebuilt and e.code is not None
                 await self._context.server.kill()
                 if self._failed_starts >= MAX_FAILURES:
@@ -404,7 +404,7 @@ class StandbyRole:
             if await self._request_release(peer, primary):
                 await context.server.stop(STOP_TIMEOUT_SECONDS)
         elif not receiver and now > self._streamed_at + RECHECK_SECONDS and peer is not None:
-            # A new receiver gets a second check.
+            # A receiver that has just appeared is not diagnosed here; the next check accepts or rejects it.
             self._streamed_at = now
             await self._diagnose_not_streaming(
                 peer, max(row["settled"], self._streamed_timeline), row["replayed"], position

@@ -225,8 +225,8 @@ class SyncReplication:
     async def _drop_standby(self, cause: str, candidates: Sequence[str]) -> None:
         """Drop the synchronous standby, and switch to the first of ``candidates`` if there is one.
 
-        The store is updated first, so that no commit is acknowledged without a standby that could still be given the
-        group.
+        The store is updated first. As long as it names the standby, that standby may be given the group, and so must
+        have every acknowledged commit.
         """
         if not await self._update_record(Pair("", await self._sync_names.emit_wal_record())):
             return

@@ -55,8 +55,8 @@ def schedule_takeover(
     """Arrange for this member's site to take over at the next start of the store.
 
     ``unusable_groups`` names the groups whose replicas on this node cannot be used. With ``planned``, nothing is
-    scheduled unless the local log names this member as the successor; the store then replicates that entry again.
-    Raises ``Refused`` if the log cannot be used, or ``OSError``.
+    scheduled unless the local log names this member as the successor. If the entry is missing, the store replicates it
+    again. Raises ``Refused`` if the log cannot be used, or ``OSError``.
     """
     machine, journal, members = replay_log(directory, config)
     if machine.cluster() is None:
@@ -194,7 +194,7 @@ def build_next_state(
 ) -> store_pb2.Snapshot:
     """Return the first state of the next cluster generation, in which the site of member ``local`` is the primary site.
 
-    A planned move keeps the records of which replicas are complete, so that no group can start on any other replica. A
+    A planned move keeps the records of which replicas are in sync, so that no group can start on any other replica. A
     site that takes its own switchover back keeps them too. After a disaster those records may be out of date, and the
     best replicas at the site become authoritative. ``unusable_groups`` names the groups whose replicas on ``local`` are
     unusable.
@@ -260,7 +260,7 @@ def _assign_role(node: objects_pb2.NodeSpec, primary_site: str) -> None:
 
 
 def _make_authoritative(obj: objects_pb2.Object, node: str) -> None:
-    """Make the group start from the replicas on this node, even if they are incomplete."""
+    """Make the group start from the replicas on this node, even if they are not in sync."""
     record = group_record(obj.group.status)
     replicas = {name: replica_record.force_primary(node) for name, replica_record in record.copies.items()}
     directories = (

@@ -12,7 +12,7 @@ _UNUSABLE_STATES = ("Broken", "Copying", "Rewinding")
 
 
 def is_in_sync(group: Group, node: str) -> bool:
-    """Return whether the store records every replica of the group on this node as complete."""
+    """Return whether the store records every replica of the group on this node as in sync."""
     members = group.record.directories.members
     return not group.outdated_reason(node) and (not group.has_directories or not members or node in members)
 
@@ -38,7 +38,7 @@ def _is_reported_unusable(group: Group, node: str) -> bool:
 def choose_recovery_node(group: Group, site_nodes: Collection[str], local: str, *, local_is_usable: bool) -> str:
     """Return the node of the site whose replicas become authoritative, or "" if no node has usable ones.
 
-    A replica that is recorded as complete comes first. Next comes the one on ``local``, the node where the command
+    A replica that is recorded as in sync comes first. Next comes the one on ``local``, the node where the command
     runs, because only its data loss can be announced exactly. Priority decides last, because it is unrelated to the
     data.
     """

@@ -103,7 +103,7 @@ def list_blockers(site: str, view: ClusterView, *, groups_run: bool, prepared: b
     """Yield one line for each group that prevents the move.
 
     With ``groups_run``, the groups are stopped later, and must be able to stop gracefully. With ``prepared``, replicas
-    that :func:`prepare_destinations` can bring in sync count as complete.
+    that :func:`prepare_destinations` can bring in sync count as already in sync.
     """
     for name, group in sorted(view.groups.items()):
         assignment = group.assignment
