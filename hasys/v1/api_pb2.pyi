@@ -136,10 +136,13 @@ class Fault(_message.Message):
     KEY_FIELD_NUMBER: _builtins.int
     FIELD_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
+    CODE_FIELD_NUMBER: _builtins.int
     field: _builtins.str
     """The path as written in a manifest: spec.nodes[1].name."""
     message: _builtins.str
     """The problem and how to fix it."""
+    code: _builtins.str
+    """AdministratorOnly, or empty. More values may be added."""
     @_builtins.property
     def key(self) -> _objects_pb2.Key: ...
     def __init__(
@@ -148,10 +151,11 @@ class Fault(_message.Message):
         key: _objects_pb2.Key | None = ...,
         field: _builtins.str = ...,
         message: _builtins.str = ...,
+        code: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["key", b"key"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["field", b"field", "key", b"key", "message", b"message"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "field", b"field", "key", b"key", "message", b"message"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -761,7 +765,7 @@ Global___ReportResponse: _TypeAlias = ReportResponse  # noqa: Y015
 
 @_typing.final
 class ChangeCopiesRequest(_message.Message):
-    """Requests a change of a database's replica record. The response is the updated record. See hasys/model/copies.py."""
+    """Requests a change of a database's replica record. The response is the updated record. See hasys/model/database_replicas.py."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -877,7 +881,7 @@ Global___ChangeCopiesRequest: _TypeAlias = ChangeCopiesRequest  # noqa: Y015
 
 @_typing.final
 class ChangeCopySetRequest(_message.Message):
-    """Requests a change of the in-sync set of a group's directories. See hasys/model/copyset.py."""
+    """Requests a change of the in-sync set of a group's directories. See hasys/model/directory_replicas.py."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1530,6 +1534,7 @@ class NodeView(_message.Message):
     ADDRESSES_FIELD_NUMBER: _builtins.int
     LOST_FIELD_NUMBER: _builtins.int
     SITE_FIELD_NUMBER: _builtins.int
+    MESSAGE_CODE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     role: _builtins.str
     state: _builtins.str
@@ -1538,6 +1543,8 @@ class NodeView(_message.Message):
     message: _builtins.str
     site: _builtins.str
     """The node's site. If empty, it is the first site."""
+    message_code: _builtins.str
+    """Identifies `message`: CertificateExpiring, PathFault, or empty. More may be added."""
     @_builtins.property
     def lease(self) -> Global___LeaseView: ...
     @_builtins.property
@@ -1583,10 +1590,11 @@ class NodeView(_message.Message):
         addresses: _abc.Iterable[_builtins.str] | None = ...,
         lost: _abc.Iterable[Global___WayView] | None = ...,
         site: _builtins.str = ...,
+        message_code: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "figures", b"figures", "guard", b"guard", "lease", b"lease"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "certificate_ends", b"certificate_ends", "cut", b"cut", "figures", b"figures", "guard", b"guard", "lease", b"lease", "lost", b"lost", "message", b"message", "name", b"name", "networks", b"networks", "role", b"role", "site", b"site", "state", b"state", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "certificate_ends", b"certificate_ends", "cut", b"cut", "figures", b"figures", "guard", b"guard", "lease", b"lease", "lost", b"lost", "message", b"message", "message_code", b"message_code", "name", b"name", "networks", b"networks", "role", b"role", "site", b"site", "state", b"state", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

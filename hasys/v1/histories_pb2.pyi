@@ -18,7 +18,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class Todo(_message.Message):
-    """Describes the change that a store makes to its log at its next start. See hasys/store/histories.py."""
+    """Describes the change that a store makes to its log at its next start. See hasys/store/sites/generations.py."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

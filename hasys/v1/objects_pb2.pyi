@@ -1009,7 +1009,7 @@ Global___FarmStatus: _TypeAlias = FarmStatus  # noqa: Y015
 @_typing.final
 class CopySet(_message.Message):
     """Records the in-sync set of a group's directories: the replicas that have every acknowledged change. See
-    hasys/model/copyset.py.
+    hasys/model/directory_replicas.py.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1088,7 +1088,7 @@ Global___CopySet: _TypeAlias = CopySet  # noqa: Y015
 
 @_typing.final
 class Copies(_message.Message):
-    """Records which replicas of a database may take over. Every node of the group has a replica. See hasys/model/copies.py."""
+    """Records which replicas of a database may take over. Every node of the group has a replica. See hasys/model/database_replicas.py."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1337,6 +1337,8 @@ class ResourceStatus(_message.Message):
     BOOT_FIELD_NUMBER: _builtins.int
     SERVERS_FIELD_NUMBER: _builtins.int
     DEGRADED_FIELD_NUMBER: _builtins.int
+    MOVE_BLOCKER_FIELD_NUMBER: _builtins.int
+    PROBING_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     epoch: _builtins.int
     state: _builtins.str
@@ -1355,6 +1357,10 @@ class ResourceStatus(_message.Message):
     """Identifies the boot of that node. The status is obsolete after another boot. 0 if not reported."""
     degraded: _builtins.bool
     """The resource runs but may not serve clients, for the reason in `message`."""
+    move_blocker: _builtins.str
+    """For a running disk: why it could not be unmounted for a move. Empty if it could."""
+    probing: _builtins.bool
+    """For a farm's address: the node sends multicast probes although it is not Running. Absent otherwise."""
     @_builtins.property
     def since(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
@@ -1383,12 +1389,16 @@ class ResourceStatus(_message.Message):
         boot: _builtins.int = ...,
         servers: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         degraded: _builtins.bool = ...,
+        move_blocker: _builtins.str = ...,
+        probing: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["since", b"since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "probing", b"probing", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["boot", b"boot", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "message", b"message", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "restarts", b"restarts", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "boot", b"boot", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "restarts", b"restarts", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__probing: _TypeAlias = _typing.Literal["probing"]  # noqa: Y015
+    _WhichOneofArgType__probing: _TypeAlias = _typing.Literal["_probing", b"_probing"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__probing) -> _WhichOneofReturnType__probing | None: ...
 
 Global___ResourceStatus: _TypeAlias = ResourceStatus  # noqa: Y015
 

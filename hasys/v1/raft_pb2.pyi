@@ -53,7 +53,7 @@ class Hello(_message.Message):
     serves: _builtins.bool
     """The sender follows a leader that may let groups run."""
     level: _builtins.int
-    """The sender's feature level. See hasys/model/level.py. 0 means 1."""
+    """The sender's feature level. See hasys/model/cluster_level.py. 0 means 1."""
     def __init__(
         self,
         *,
@@ -289,7 +289,7 @@ class Sight(_message.Message):
     REACHED_FIELD_NUMBER: _builtins.int
     TOLD_FIELD_NUMBER: _builtins.int
     told: _builtins.bytes
-    """Data from other parts of the process. See hasys/store/hearing.py."""
+    """Data from other parts of the process. See hasys/store/leader/reachability.py."""
     @_builtins.property
     def reached(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The members whose stores accept this member's messages."""
