@@ -27,10 +27,6 @@ class Role(StrEnum):
     OBSERVER = "Observer"
 
 
-MOVE_BLOCKED_MARKER = "a move would fail: "
-"""In the status message of a running disk resource, this marker precedes the reason why the disk cannot move."""
-
-
 class ResourceState(StrEnum):
     """The states of a resource, as they appear in the API."""
 
@@ -191,6 +187,8 @@ class Resource:
     """Whether the resource runs but may not be serving clients. ``message`` gives the reason."""
     is_disk: bool = False
     """Whether the resource is a mounted block device."""
+    move_blocker: str = ""
+    """Why this running disk could not be unmounted for a move, or "" if it could."""
 
     @property
     def key(self) -> str:
@@ -406,8 +404,7 @@ class Group:
 
         Empty if there is no such reason.
         """
-        splits = (r.message.partition(MOVE_BLOCKED_MARKER) for r in self.resources if self.is_current(r))
-        return "; ".join(reason for _, marker, reason in splits if marker)
+        return "; ".join(r.move_blocker for r in self.resources if r.move_blocker and self.is_current(r))
 
     def candidate(self, node: str) -> Candidate | None:
         return next((c for c in self.candidates if c.node == node), None)

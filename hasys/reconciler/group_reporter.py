@@ -60,7 +60,7 @@ class GroupReporter:
             if runner.progress is Progress.WAITING and not runner.stopping:
                 condition = ResourceCondition(message=start_order.explain_wait(name, steps) if should_run else "")
             elif condition.state is State.STARTING and not permitted:
-                condition = replace(condition, message="waiting for the guard's permit")
+                condition = replace(condition, message="waiting for the guard's permit", probing=False)
             self._report_resource(resource, condition, epoch, generation=runner.resource.metadata.generation)
 
     def report_interruptions(self, epoch: int, runners: Mapping[str, ResourceRunner]) -> None:
@@ -150,6 +150,8 @@ class GroupReporter:
             exit_code=condition.exit_code or 0,
             gone=gone,
             servers=condition.servers,
+            move_blocker=condition.move_blocker,
+            probing=condition.probing or None,
             degraded=degraded and self._context.cache.level >= cluster_level.DEGRADED_RESOURCES,
             boot=boot_hash(self._context.guard.boot_id) if self._context.cache.level >= cluster_level.FARMS else 0,
         )

@@ -103,6 +103,10 @@ class ResourceCondition:
     """The servers behind a load balancer, each with the reason why it gets no new clients, or "" if it does."""
     degraded: bool = False
     """Whether the resource runs but may not be serving clients. ``message`` says why."""
+    move_blocker: str = ""
+    """Why a running disk could not be unmounted for a move. Like ``message``, it lasts until the next update."""
+    probing: bool = False
+    """Whether a farm's address sends probes although it is not running. It too lasts until the next update."""
 
     def with_(self, **changes: object) -> ResourceCondition:
         return replace(self, **changes)  # type: ignore[arg-type]
@@ -166,7 +170,7 @@ class Driver(ABC):
 
     def set_state(self, state: State, message: str = "", **changes: object) -> None:
         """Update the condition, and notify the reconciler if anything changed."""
-        updated = self._condition.with_(state=state, message=message, **changes)
+        updated = self._condition.with_(state=state, message=message, move_blocker="", probing=False).with_(**changes)
         if updated != self._condition:
             self._condition = updated
             self.context.on_change()

@@ -284,5 +284,6 @@ def _with_status(old: pb.Object, status: pb.ResourceStatus) -> pb.Object | None:
     for node, replica_status in before.status.copies.items():
         member.status.copies[node].CopyFrom(replica_status)
     member.status.message = one_line(status.message)[:MAX_MESSAGE_CHARS]
+    member.status.move_blocker = one_line(status.move_blocker)[:MAX_MESSAGE_CHARS]
     member.status.output = status.output[-MAX_OUTPUT_CHARS:]
     return None if new == old else new

@@ -20,6 +20,7 @@ import anyio
 
 from hasys.api.schema.addresses import interface_on
 from hasys.linux.netlink import ETHERNET, Link
+from hasys.model import compat
 from hasys.model.farms import is_instance, multicast_mac
 from hasys.resources import spec_defaults
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, SharedAddressTarget, State, TemporaryError
@@ -36,7 +37,6 @@ from hasys.v1 import objects_pb2 as pb
 CONNTRACK_WARNING_RATIO = 0.8
 """The fill ratio of the connection tracking table that triggers a warning. A full table drops new connections."""
 NETFILTER_SYSCTL_DIR = Path("/proc/sys/net/netfilter")
-_NO_MULTICAST_PREFIX = "deaf: "
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,7 @@ class FarmSettings:
 
 def is_sending_probes(status: pb.ResourceStatus) -> bool:
     """Return whether a live node sends probes, judging by the status that its :class:`FarmInstanceIP` reports."""
-    return status.state == State.RUNNING.value or status.message.startswith(_NO_MULTICAST_PREFIX)
+    return status.state == State.RUNNING.value or status.probing or compat.is_probing(status.message)
 
 
 def belongs_to_group(assigned: AssignedAddress, group: str, *, farm: bool) -> bool:
@@ -190,7 +190,7 @@ class FarmInstanceIP(Driver):
             )
             if self._probe is not None and self._probe.is_ip_blocked:
                 cause = f"multicast snooping holds clients back from {link.name}: switch it off in the bridge or switch"
-            self.set_state(State.STARTING, f"{_NO_MULTICAST_PREFIX}{cause}")
+            self.set_state(State.STARTING, compat.NO_MULTICAST + cause, probing=True)
 
     def _silent_nodes(self, link: Link, now: float) -> str | None:
         """Exchange probes and return the names of the other nodes if none has been received for too long.

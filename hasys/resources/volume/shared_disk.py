@@ -16,8 +16,8 @@ from anyio import to_thread
 
 from hasys.linux.disks.device import Disk, is_removed, number_of
 from hasys.linux.disks.related_mounts import is_mount_of
+from hasys.model import compat
 from hasys.model import mounts as tables
-from hasys.model.cluster_view import MOVE_BLOCKED_MARKER
 from hasys.model.mounts import Mount
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, script_runner
@@ -94,8 +94,8 @@ class SharedDiskDriver(Driver):
         """
         self._killed_holders = ""
         """The blockers at the time when a stop last killed the users of the disk."""
-        self._warning = ""
-        """The last reported warning about what would keep the disk from moving."""
+        self._risks: dict[str, str] = {}
+        """The findings of the last check for risks, by the reason of the event that reports each."""
 
     @property
     def can_keep_running(self) -> bool:
@@ -132,11 +132,8 @@ class SharedDiskDriver(Driver):
     def take_over(self, previous: Driver) -> None:
         super().take_over(previous)
         assert isinstance(previous, SharedDiskDriver)
-        self._real_point, self._mounted_by_us, self._warning = (
-            previous._real_point,
-            previous._mounted_by_us,
-            previous._warning,
-        )
+        self._real_point, self._mounted_by_us = previous._real_point, previous._mounted_by_us
+        self._risks = previous._risks
         self._disk = previous._disk
 
     async def run(self) -> None:
@@ -156,7 +153,7 @@ class SharedDiskDriver(Driver):
             if mount is not None and await self._fail_if_broken(mount):
                 return
             if mount is not None:
-                self.set_state(State.RUNNING, self._warning)
+                self._set_running()
                 await self._watch(mount)
             if self._find_mount() is None:
                 self.context.record_event("DriftRepaired", f"{self._device} was unmounted from {self._point}")
@@ -343,32 +340,29 @@ class SharedDiskDriver(Driver):
                 self._check_risks()
             if polls % POLLS_PER_PROBE == 0 and await self._mounts.has_failed(mount):
                 return
-            self.set_state(State.RUNNING, await self._status_message())
+            self._set_running(await self._replica.check_replication() if self._replica is not None else "")
             polls += 1
             await anyio.sleep(POLL_SECONDS)  # The kernel signals changes only through POLLPRI.
 
-    async def _status_message(self) -> str:
-        """Return the status message for a mounted disk."""
-        replication = await self._replica.check_replication() if self._replica is not None else ""
-        return "; ".join(filter(None, [replication, self._warning]))
+    def _set_running(self, replication: str = "") -> None:
+        """Report that the disk is mounted, with the state of its replication and the known risks."""
+        findings = "; ".join(filter(None, self._risks.values()))
+        is_blocked = bool(self._risks.get("CannotLetGo"))
+        warning = findings and f"runs; {compat.MOVE_BLOCKED if is_blocked else ''}{findings}"
+        message = "; ".join(filter(None, [replication, warning]))
+        self.set_state(State.RUNNING, message, move_blocker=findings if is_blocked else "")
 
     def _check_risks(self) -> None:
         """Report in advance anything that would make the next move fail."""
-        blockers = "; ".join(self._mounts.unmount_blockers(self._current_disk, self._real_point))
-        other_mounters = "; ".join(self._mounts.mounted_by_others(self._current_disk, self._real_point))
-        renamed = self._mounts.rename_warning(self._current_disk)
-        findings = [
-            *([f"{MOVE_BLOCKED_MARKER}{blockers}"] if blockers else []),
-            *filter(None, (other_mounters, renamed)),
-        ]
-        warning = "; ".join(["runs", *findings]) if findings else ""
-        if blockers and blockers not in self._warning:
-            self.context.record_event("CannotLetGo", blockers)
-        if other_mounters and other_mounters not in self._warning:
-            self.context.record_event("OthersMayMount", other_mounters)
-        if renamed and renamed not in self._warning:
-            self.context.record_event("RiskFound", renamed)
-        self._warning = warning
+        risks = {
+            "CannotLetGo": "; ".join(self._mounts.unmount_blockers(self._current_disk, self._real_point)),
+            "OthersMayMount": "; ".join(self._mounts.mounted_by_others(self._current_disk, self._real_point)),
+            "RiskFound": self._mounts.rename_warning(self._current_disk),
+        }
+        for reason, finding in risks.items():
+            if finding not in self._risks.get(reason, ""):  # A list that only got shorter is not reported again.
+                self.context.record_event(reason, finding)
+        self._risks = risks
 
     async def _fail_if_broken(self, mount: Mount) -> bool:
         """Mark the resource as failed if its file system has failed, and return whether it has."""

@@ -12,6 +12,7 @@ from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_in, resource_ki
 from hasys.api.schema.rules import fill_defaults
 from hasys.lease.node_facts import NodeFacts
 from hasys.model import cluster_view as model
+from hasys.model import compat
 from hasys.model.log_format import one_line
 from hasys.model.monitor_findings import Finding, MonitorAction
 from hasys.model.networks import LostNetworks
@@ -186,6 +187,7 @@ def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
         boot=status.boot,
         degraded=status.degraded,
         is_disk=resource_kind(stored).unmount_timeout is not None,
+        move_blocker=status.move_blocker or compat.parse_move_blocker(status.message),
     )
 
 

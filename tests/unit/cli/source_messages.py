@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import hasys
+from hasys.model import compat
 
 ROOT = Path(hasys.__file__).parent
 ERROR_CALLABLES = frozenset({
@@ -91,9 +92,10 @@ def _render(node: ast.expr) -> str:
     if isinstance(node, ast.Constant):
         return node.value if isinstance(node.value, str) else ""
     if isinstance(node, ast.JoinedStr):
-        return "".join(
-            f"{{{_last_name(v.value)}}}" if isinstance(v, ast.FormattedValue) else _render(v) for v in node.values
-        )
+        return "".join(map(_render, node.values))
+    if isinstance(node, ast.FormattedValue):
+        name = _last_name(node.value)
+        return getattr(compat, name) if ast.unparse(node.value) == f"compat.{name}" else f"{{{name}}}"
     if isinstance(node, ast.BinOp):
         return _render(node.left) + _render(node.right)
     return ""

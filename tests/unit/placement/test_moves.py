@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import (
-    MOVE_BLOCKED_MARKER,
     Candidate,
     ClusterView,
     Group,
@@ -93,7 +92,7 @@ def test_automatic_move_is_not_rolled_back_to_failed_node() -> None:
 def test_switchover_that_would_fail_is_refused_before_anything_stops() -> None:
     running = with_changes(
         moving_group(
-            disk_resource(ResourceState.RUNNING, f"runs; {MOVE_BLOCKED_MARKER}in.img on this disk is /dev/loop7")
+            replace(disk_resource(ResourceState.RUNNING, ""), move_blocker="in.img on this disk is /dev/loop7")
         ),
         assignment=Assignment("n1", 1),
         phase=Phase.RUNNING,

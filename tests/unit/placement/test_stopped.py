@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 
 from hasys.model.cluster_view import (
-    MOVE_BLOCKED_MARKER,
     Candidate,
     ClusterView,
     Group,
@@ -22,9 +21,7 @@ from tests.unit.placement.builders import make_node, with_changes
 from tests.unit.placement.decisions import DecisionSummary, decide
 
 NOW = 100.0
-DISK = Resource(
-    "SharedDisk", "data", "n1", 3, ResourceState.RUNNING, MOVE_BLOCKED_MARKER + "bash (4711) uses it", is_disk=True
-)
+DISK = Resource("SharedDisk", "data", "n1", 3, ResourceState.RUNNING, move_blocker="bash (4711) uses it", is_disk=True)
 WEB = Group("web", (Candidate("n1", 100), Candidate("n2", 50)), record=GroupRecord(Assignment("n1", 3), Phase.RUNNING))
 STOPPED = GroupRecord(Assignment(epoch=4, cause="stop by kim", stopped=True, last_node="n1"), reason="stop by kim")
 

@@ -96,7 +96,7 @@ async def test_instance_that_receives_no_probes_is_not_running_and_reports_why(p
         )
         probe.received_at = anyio.current_time()
         await anyio.sleep(0.2)
-        assert instance.condition == replace(instance.condition, state=State.RUNNING, message="")
+        assert instance.condition == replace(instance.condition, state=State.RUNNING, message="", probing=False)
 
 
 async def test_instance_starting_beside_others_runs_once_it_receives_probes(probe: FakeMulticastProbe) -> None:
