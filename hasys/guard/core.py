@@ -24,7 +24,7 @@ from hasys.guard.fence_tracker import FenceTracker
 from hasys.guard.filter_controller import FilterController
 from hasys.guard.ownership_tokens import TokenStore
 from hasys.guard.plan_entries import Address, AnyAddress, RelayEntry
-from hasys.guard.protocol import ADOPTED_CAUSE, Plan, StoreEndpoint
+from hasys.guard.protocol import Plan, StoreEndpoint
 from hasys.guard.quorum_override import OverrideManager
 from hasys.guard.state import GuardState
 from hasys.guard.state_file import PersistentState, StoredPlan
@@ -37,7 +37,7 @@ from hasys.lease.connectivity_probe import MAGIC, ProbeReply
 from hasys.lease.connectivity_probe import decode as decode_probe
 from hasys.lease.rights import MAJORITY
 from hasys.lease.wire import DISK_FAILURE_PREFIX, DatagramRefused, Grant, GuardHealth, LeaderHint, decode, encode
-from hasys.model import cluster_level
+from hasys.model import cluster_level, compat
 from hasys.model.errors import Refused
 from hasys.model.networks import InterfaceFault
 
@@ -259,7 +259,8 @@ class Guard:
         persistent = self.persistent if stored.permitted else self.persistent.with_permitted(permit.group)
         override = persistent.overrides.get(permit.group)
         if override is not None and override.epoch < permit.epoch:
-            persistent = self.overrides.mark_ended(persistent, permit.group, f"{ADOPTED_CAUSE} as epoch {permit.epoch}")
+            cause = f"{compat.ADOPTED} as epoch {permit.epoch}"
+            persistent = self.overrides.mark_ended(persistent, permit.group, cause, adopted=True)
         if persistent is self.persistent or self.state.save(persistent):
             addresses = [e.address for e in stored.plan.entries if isinstance(e, AnyAddress)]
             relays = any(isinstance(e, RelayEntry) for e in stored.plan.entries)

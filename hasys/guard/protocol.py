@@ -30,8 +30,6 @@ DEFAULT_UNMOUNT_SECONDS = 5.0
 
 PERMITTED, PENDING = "permitted", "pending"
 """The states of a plan: the current grant either names its group, epoch and version, or does not do so yet."""
-ADOPTED_CAUSE = "the leader took it over"
-"""The beginning of the cause in the report of an ended quorum override, if the group kept running."""
 
 
 @dataclass(frozen=True, slots=True)

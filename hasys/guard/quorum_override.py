@@ -76,13 +76,15 @@ class OverrideManager:
             persistent if override is None else persistent.with_override(group, replace(override, self_renewing=False))
         )
 
-    def mark_ended(self, persistent: PersistentState, group: str, cause: str) -> PersistentState:
+    def mark_ended(
+        self, persistent: PersistentState, group: str, cause: str, *, adopted: bool = False
+    ) -> PersistentState:
         """Return the state without the group's override, and notify the agent."""
         override = persistent.overrides.get(group)
         if override is None:
             return persistent
         self._push({"event": "oath-ended", "group": group, "epoch": override.epoch})
-        return persistent.with_override(group, None, cause, self._wall_clock())
+        return persistent.with_override(group, None, cause, self._wall_clock(), adopted=adopted)
 
     def mark_released(self, persistent: PersistentState, group: str, epoch: int, cause: str) -> PersistentState:
         """Return the state with the group released at this epoch and below, ending any override up to that epoch."""

@@ -33,6 +33,8 @@ class OverrideReport:
     """
     why: str = ""
     """In the report of an end, the reason for which the override was started."""
+    adopted: bool = False
+    """In the report of an end, whether the leader took the group over while it kept running."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +52,7 @@ class FenceReport:
 
 
 OVERRIDE_REPORT_FIELDS = [field.name for field in fields(OverrideReport)]
-"""The order of the fields of an override report in the state file."""
+"""The order of the fields of an override report in the state file. Add new fields only at the end."""
 Report: TypeAlias = OverrideReport | FenceReport
 ReportT = TypeVar("ReportT", OverrideReport, FenceReport)
 MAX_REPORTS = 100

@@ -109,7 +109,7 @@ class PersistentState:
     """The cluster level that every store supports, as the agent last reported it. It never decreases."""
 
     def with_override(
-        self, group: str, override: StoredOverride | None, cause: str = "", time: float = 0.0
+        self, group: str, override: StoredOverride | None, cause: str = "", time: float = 0.0, *, adopted: bool = False
     ) -> PersistentState:
         """Return the state with the group's override replaced, or removed if ``override`` is None.
 
@@ -133,6 +133,7 @@ class PersistentState:
             report_journal.normalize_text(cause),
             subject.since,
             subject.reason,
+            adopted,
         )
         return replace(state, reports=report_journal.append(self.reports, report))
 

@@ -14,8 +14,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.kinds import Ref
 from hasys.guard.client import FenceReport, OverrideReport
-from hasys.guard.protocol import ADOPTED_CAUSE
-from hasys.model import events
+from hasys.model import compat, events
 from hasys.reconciler.change_sender import ChangeSender
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.split_brain_record import SplitBrainRecorder
@@ -62,7 +61,7 @@ class GuardReporter(ChangeSender):
         """Write a split-brain record for an override that ended without being adopted, and add its path to the
         report.
         """
-        if report.begun or self._recorder is None or report.cause.startswith(ADOPTED_CAUSE):
+        if report.begun or self._recorder is None or report.adopted or compat.is_adopted(report.cause):
             return report
         path = self._recorder.path_for(report)
         try:

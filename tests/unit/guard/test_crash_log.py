@@ -183,7 +183,7 @@ def test_current_files_keep_reports_where_older_version_expects_them(tmp_path: P
     assert [set(r) for r in disk.content["reports"]] == [{"serial", "time", "reason", "groups", "epoch", "cause"}]
     StateFile(tmp_path).save(harness.guard.persistent)
     (stored,) = json.loads((tmp_path / "plan.json").read_text())["reports"]
-    assert stored[2:] == ["db", 1, True, "by root", stored[1], "by root"]
+    assert stored[2:] == ["db", 1, True, "by root", stored[1], "by root", False]
 
 
 def test_hanging_disk_does_not_delay_fence() -> None:

@@ -16,7 +16,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema import kinds
 from hasys.api.schema.kinds import Resource
 from hasys.guard.client import FenceReport, GuardUnavailable, OverrideReport
-from hasys.guard.protocol import ADOPTED_CAUSE, StandbyGroup
+from hasys.guard.protocol import StandbyGroup
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.change_sender import RETRY_SECONDS
 from hasys.reconciler.disk_cache import DiskCache
@@ -282,8 +282,11 @@ async def test_revoked_override_is_saved_as_record_and_event_names_file(
     assert {obj["kind"] for obj in record["objects"]} == {"Group", "VirtualIP", "Application"}
 
 
-async def test_adopted_override_saves_no_split_brain_record(tmp_path: Path) -> None:
-    adopted = OverrideReport(8, 1_700_000_060.0, "web", 5, False, f"{ADOPTED_CAUSE} as epoch 6")
+@pytest.mark.parametrize(
+    ("cause", "flag"), [("xyzzy", True), ("the leader took it over as epoch 6", False)], ids=["field", "older guard"]
+)
+async def test_adopted_override_saves_no_split_brain_record(tmp_path: Path, cause: str, flag: bool) -> None:
+    adopted = OverrideReport(8, 1_700_000_060.0, "web", 5, False, cause, adopted=flag)
     _, ended = await reported_messages(tmp_path, OVERRIDE_STARTED, adopted)
     assert "aside" not in ended
     assert not (tmp_path / "aside").exists()
