@@ -13,7 +13,7 @@ from pathlib import Path
 
 from hasys.api.client import Client, join_manager, keep_servers, load_context
 from hasys.api.schema.access import Permissions
-from hasys.api.schema.errors import Invalid
+from hasys.api.schema.errors import UnknownKind
 from hasys.api.schema.kinds import RESOURCE_KINDS
 from hasys.manager.auth.accounts import User
 from hasys.manager.cluster_state import ClusterState
@@ -147,11 +147,10 @@ class WatchedCluster:
         while True:
             try:
                 return await self._watch_objects(kinds)
-            except Invalid as error:
-                unknown = [kind for kind in kinds if f"{kind!r} is unknown" in str(error)]
-                if not unknown:
+            except UnknownKind as error:
+                if error.kind not in kinds:
                     raise
-                kinds.remove(unknown[0])
+                kinds.remove(error.kind)
                 self.state.supports_users = ACCESS_KIND in kinds
 
     async def _watch_objects(self, kinds: Sequence[str]) -> None:

@@ -32,7 +32,6 @@ from hasys.manager.rpc_dispatch import AccessLevel, Requester, RpcMethod
 from hasys.manager.services.login import csrf_token
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused, Unavailable
-from hasys.v1 import api_pb2
 
 log = logging.getLogger("hasys.manager")
 
@@ -216,9 +215,7 @@ def error_response(error: HasysError) -> tuple[pb.Refusal, int]:
     status, code = next((status, code) for error_type, status, code in _ERROR_STATUSES if isinstance(error, error_type))
     message = pb.Refusal(code=code, message=str(error))
     if isinstance(error, Invalid):
-        message.faults.faults.extend(
-            api_pb2.Fault(key=fault.ref.key(), field=fault.field, message=fault.message) for fault in error.faults
-        )
+        message.faults.faults.extend(fault.to_proto() for fault in error.faults)
     return message, status
 
 

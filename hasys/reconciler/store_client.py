@@ -3,24 +3,21 @@
 from __future__ import annotations
 
 import logging
-import re
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 
 import anyio
 
 from hasys.api.client import Client
-from hasys.api.client.auth import NOT_A_MEMBER
-from hasys.api.schema.errors import Denied
+from hasys.api.schema.errors import NotAMember, UnknownKind
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref
-from hasys.model.errors import Refused, Unavailable, Unknown
+from hasys.model.errors import Unavailable, Unknown
 from hasys.v1 import api_pb2
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
-_UNKNOWN_KIND_PATTERN = re.compile(r"kind '(\w+)' is unknown")
 MAX_INTERVAL_FACTOR = 8
 """While reports go unanswered, their interval grows to at most this multiple of the one the leader requested."""
 REMOVED_RETRY_SECONDS = 5.0
@@ -93,14 +90,13 @@ class StoreClient:
                 async for response in self._watch(kinds):
                     yield to_batch(response)
                 return
-            except Refused as e:
+            except UnknownKind as e:
                 # During an upgrade the leader may run the previous version. It cannot have objects of a kind that it
                 # does not know, so that kind can be omitted.
-                unknown = _UNKNOWN_KIND_PATTERN.search(str(e))
-                if unknown is None or unknown[1] not in kinds:
+                if e.kind not in kinds:
                     raise
-                log.warning("the leader's version knows no kind %s: left out until this agent restarts", unknown[1])
-                kinds.remove(unknown[1])
+                log.warning("the leader's version knows no kind %s: left out until this agent restarts", e.kind)
+                kinds.remove(e.kind)
 
     def set_servers(self, servers: Sequence[str]) -> None:
         """Use these servers (``IP:PORT``) from now on. Call this when the membership changes."""
@@ -121,10 +117,8 @@ class StoreClient:
                     self._set_removed(removed=False)
                     yield response
                 return
-            except Denied as e:
-                if NOT_A_MEMBER not in str(e):
-                    raise
-            self._set_removed(removed=True)
+            except NotAMember:
+                self._set_removed(removed=True)
             await anyio.sleep(REMOVED_RETRY_SECONDS)
 
     def _set_removed(self, *, removed: bool) -> None:

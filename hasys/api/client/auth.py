@@ -15,7 +15,8 @@ from urllib.parse import quote, unquote
 
 from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity, decode_user
 from hasys.api.schema import formats
-from hasys.api.schema.errors import NO_ROLE, Denied, Invalid
+from hasys.api.schema.errors import NO_ROLE, Denied, Invalid, NotAMember
+from hasys.model import compat
 from hasys.v1 import objects_pb2 as pb
 
 ADMIN, NODE, USER, MANAGER = "admin", "node", "person", "manager"
@@ -45,8 +46,6 @@ LEADER_HEALTH_SERVICE = "hasys.leader"
 The other health services tolerate a short election. Older servers respond with NOT_FOUND.
 """
 
-NOT_A_MEMBER = "is no member of this cluster"
-"""The error text for a node whose certificate is valid but which has been removed from the cluster."""
 
 _ATTRIBUTE = re.compile(
     r"(?P<key>[A-Za-z0-9.]+)=(?P<value>(?:[^,+\"\\<>;#=]|\\(?:[,+\"\\<>;#= ]|[0-9A-F]{2}))*)(?:,|$)"
@@ -169,7 +168,7 @@ class Authenticator:
         if role not in (ADMIN, NODE, USER, MANAGER) or not name:
             raise Denied(NO_ROLE)
         if role == NODE and name not in self._members:
-            raise Denied(f"node {name!r} {NOT_A_MEMBER}")
+            raise NotAMember(f"node {name!r} {compat.NOT_A_MEMBER}")
         return _make_caller(role, name, _fingerprint(pem) if role == MANAGER and pem else "")
 
     def _from_forwarded(self, store: Caller, forwarded: str, certificate: str) -> Caller:

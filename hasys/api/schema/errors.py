@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
+from urllib.parse import quote, unquote
 
 import grpc
 from google.protobuf.message import DecodeError
 
 from hasys.api.schema.kinds import Ref
+from hasys.model import compat
+from hasys.model.codes import Code
 from hasys.model.errors import Conflict, HasysError, NoMajority, NotFound, Refused, TimedOut, Unavailable, Unknown
 from hasys.model.log_format import one_line
 from hasys.v1 import api_pb2
@@ -23,6 +26,8 @@ NO_MAJORITY = "hasys-no-majority"
 
 An immediate retry will not help.
 """
+REASON = "hasys-reason"
+"""The trailing metadata key for the :class:`Code` of a refusal. A percent-encoded argument may follow after a slash."""
 
 _MAX_DETAILS_BYTES = 4_000
 """The size limit of the status text. It is sent in HTTP/2 trailers, which other implementations limit to 8 KiB."""
@@ -38,6 +43,11 @@ class Fault:
     """The path of the field as written in a manifest, such as ``spec.nodes[1].name``."""
     message: str
     """The problem and how to fix it."""
+    code: str = ""
+    """A :class:`Code` for the faults that programs must recognize, or ""."""
+
+    def to_proto(self) -> api_pb2.Fault:
+        return api_pb2.Fault(key=self.ref.key(), field=self.field, message=self.message, code=self.code)
 
     def __str__(self) -> str:
         return one_line(f"{self.ref}: {self.field}: {self.message}" if self.field else f"{self.ref}: {self.message}")
@@ -51,8 +61,20 @@ class Invalid(Refused):
         self.faults = tuple(faults)
 
 
+class UnknownKind(Invalid):
+    """The server does not know the object kind ``kind``, possibly because it runs an older version."""
+
+    def __init__(self, kind: str, text: str) -> None:
+        super().__init__((), text)
+        self.kind = kind
+
+
 class Denied(Refused):
     """The caller is not permitted to make this request."""
+
+
+class NotAMember(Denied):
+    """The calling node has a valid certificate but has been removed from the cluster."""
 
 
 class TooLarge(Refused):
@@ -90,6 +112,10 @@ def to_status(error: HasysError) -> tuple[grpc.StatusCode, str, Trailing]:
         trailing.append((NO_MAJORITY, "1"))
     if isinstance(error, Invalid) and error.faults:
         trailing.append((FAULTS, _encode_faults(error.faults)))
+    if isinstance(error, UnknownKind):
+        trailing.append((REASON, f"{Code.UNKNOWN_KIND}/{quote(error.kind)}"))
+    if isinstance(error, NotAMember):
+        trailing.append((REASON, Code.NOT_A_MEMBER.value))
     return code, _truncate(str(error)), tuple(trailing)
 
 
@@ -110,7 +136,12 @@ def from_status(error: grpc.aio.AioRpcError) -> HasysError:
     trailing: dict[str, str | bytes] = dict(pairs)
     if text == NO_ROLE:
         return Older(f"{text}, or one that a later version knows: finish the upgrade first")
+    reason, _, argument = str(trailing.get(REASON) or compat.parse_reason(text)).partition("/")
     match code:
+        case grpc.StatusCode.PERMISSION_DENIED if reason == Code.NOT_A_MEMBER:
+            return NotAMember(text)
+        case grpc.StatusCode.INVALID_ARGUMENT if reason == Code.UNKNOWN_KIND and FAULTS not in trailing:
+            return UnknownKind(unquote(argument), text)
         case grpc.StatusCode.INVALID_ARGUMENT:
             return Invalid(decode_faults(trailing.get(FAULTS)), text)
         case grpc.StatusCode.UNAVAILABLE:
@@ -141,7 +172,7 @@ def _truncate(text: str) -> str:
 def _encode_faults(faults: Sequence[Fault]) -> bytes:
     message, size = api_pb2.Faults(), 0
     for fault in faults:
-        entry = api_pb2.Fault(key=fault.ref.key(), field=fault.field, message=fault.message)
+        entry = fault.to_proto()
         size += entry.ByteSize() + 4
         if size > _MAX_FAULTS_BYTES:
             break
@@ -157,4 +188,7 @@ def decode_faults(data: str | bytes | None) -> list[Fault]:
         message = api_pb2.Faults.FromString(data)
     except DecodeError:
         return []
-    return [Fault(Ref.of_key(entry.key), entry.field, entry.message) for entry in message.faults]
+    return [
+        Fault(Ref.of_key(entry.key), entry.field, entry.message, entry.code or compat.parse_fault_code(entry.message))
+        for entry in message.faults
+    ]

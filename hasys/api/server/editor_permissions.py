@@ -15,6 +15,8 @@ from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import RESOURCES, Ref, ref_of
 from hasys.api.schema.render import to_json
 from hasys.api.server.change_events import flatten
+from hasys.model import compat
+from hasys.model.codes import Code
 from hasys.v1 import objects_pb2 as pb
 
 EDITABLE_FIELDS: Mapping[str, tuple[str, ...]] = {
@@ -50,7 +52,12 @@ def editor_faults(
     new, stored = dict(flatten(after.get("spec", {}), "")), dict(flatten(before.get("spec", {}), ""))
     for field in dict.fromkeys((*new, *stored)):
         if new.get(field) != stored.get(field) and not _may_change(ref.kind, field, new, stored):
-            yield Fault(ref, f"spec.{field}", "decides what the nodes run: an administrator writes it")
+            yield Fault(
+                ref,
+                f"spec.{field}",
+                f"decides what the nodes run: {compat.ADMINISTRATOR_ONLY}",
+                Code.ADMINISTRATOR_ONLY,
+            )
     if ref.kind == "Group":
         yield from _label_faults(ref, obj, old, permission_labels)
         yield from _reference_faults(
@@ -77,7 +84,12 @@ def _label_faults(
     before = old.group.metadata.labels if old is not None else {}
     for key in sorted(permission_labels):
         if obj.group.metadata.labels.get(key) != before.get(key):
-            yield Fault(ref, f"metadata.labels.{key}", "decides who has rights here: an administrator writes it")
+            yield Fault(
+                ref,
+                f"metadata.labels.{key}",
+                f"decides who has rights here: {compat.ADMINISTRATOR_ONLY}",
+                Code.ADMINISTRATOR_ONLY,
+            )
 
 
 def _reference_faults(ref: Ref, references: Mapping[str, str], permissions: Permissions) -> Iterator[Fault]:

@@ -15,8 +15,9 @@ import grpc
 from hasys.api.client.auth import REQUEST_ID_KEY, Caller, get_request_id
 from hasys.api.client.rpc_caller import LEADER_KEY
 from hasys.api.client.tls import CHANNEL_OPTIONS, MAX_CALLS_PER_CONNECTION, TlsIdentity
-from hasys.api.schema.errors import FAULTS, NO_MAJORITY, NOTHING_CHANGED
+from hasys.api.schema.errors import FAULTS, NO_MAJORITY, NOTHING_CHANGED, REASON
 from hasys.config import Member, NodeConfig, endpoint
+from hasys.model import compat
 from hasys.model.errors import NoMajority, Unavailable
 from hasys.store.interfaces import ConsensusEngine, site_recovery_hint
 from hasys.util import cancellation
@@ -173,7 +174,7 @@ class Forwarder:
         self._follow_leader()
         if self.is_leaderless():
             connectivity = _describe_voters(self._engine, self._config.name)
-            raise NoMajority(f"no majority: {connectivity}{site_recovery_hint(self._engine, self._config)}")
+            raise NoMajority(f"{compat.NO_MAJORITY}{connectivity}{site_recovery_hint(self._engine, self._config)}")
         if self._leader in (None, self._config.name):
             await self._wait_for_leader(
                 ELECTION_WAIT_SECONDS if remaining is None else min(remaining / 2, ELECTION_WAIT_SECONDS)
@@ -246,5 +247,5 @@ def grpc_target(member: Member, *, last_first: bool = False) -> str:
 
 async def _relay_error(context: Any, error: grpc.aio.AioRpcError) -> None:
     pairs: Any = error.trailing_metadata() or ()
-    trailing = tuple((key, value) for key, value in pairs if key in (FAULTS, NOTHING_CHANGED, NO_MAJORITY))
+    trailing = tuple((key, value) for key, value in pairs if key in (FAULTS, NOTHING_CHANGED, NO_MAJORITY, REASON))
     await context.abort(error.code(), error.details() or "", trailing)

@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from hasys.api.schema.convert import expand_timing, seconds
 from hasys.api.schema.deletion import check_deletion
-from hasys.api.schema.errors import Fault, Invalid, Relist, TooLarge
+from hasys.api.schema.errors import Fault, Invalid, Relist, TooLarge, UnknownKind
 from hasys.api.schema.event_filter import compile_filter
 from hasys.api.schema.kinds import KINDS, Ref, has_labels, ref_of, resource_in, resource_kind, unwrap
 from hasys.api.schema.quorum_rules import check_etcd, check_voters
@@ -26,7 +26,7 @@ from hasys.api.server.directory_replicas import plan_set_change
 from hasys.api.server.event_list import count_missed, select_events
 from hasys.api.server.report_delay import DelayEstimator
 from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT, StreamLimiter
-from hasys.model import cluster_level
+from hasys.model import cluster_level, compat
 from hasys.model.errors import Conflict, HasysError, NotFound
 from hasys.store.metrics import MAX_REPORTS_PER_SECOND, StoreMetrics
 from hasys.store.node_watches import NodeWatches
@@ -78,7 +78,7 @@ class ResourcesService:
     async def list(self, request: api_pb2.ListRequest, call: CallContext) -> api_pb2.ListResponse:
         """Return the objects of a kind and group, and the version from which to watch."""
         if request.kind and request.kind not in KINDS:
-            raise Invalid((), f"kind {request.kind[:40]!r} is unknown: use one of {', '.join(KINDS)}")
+            raise _unknown_kind(request.kind)
         version = self._machine.revision
         if request.labels:  # events have no labels
             candidates = self._machine.list(request.kind, request.group)
@@ -101,7 +101,7 @@ class ResourcesService:
         """Stream changes as they are committed. Raise ``Relist`` if the requested version is no longer available."""
         for kind in request.kinds:
             if kind not in KINDS:
-                raise Invalid((), f"kind {kind[:40]!r} is unknown: use one of {', '.join(KINDS)}")
+                raise _unknown_kind(kind)
         start = getattr(request, "from")  # "from" is a Python keyword
         filtered = any(field.name != "after" for field, _ in request.events.ListFields())  # "after" only resumes
         if request.node and (request.group or request.labels or filtered):
@@ -126,7 +126,7 @@ class ResourcesService:
 
     def _find(self, ref: Ref) -> pb.Object:
         if ref.kind not in KINDS:
-            raise Invalid((), f"kind {ref.kind[:40]!r} is unknown: use one of {', '.join(KINDS)}")
+            raise _unknown_kind(ref.kind)
         obj = self._machine.get(ref)
         if obj is None:
             where = f" in group {ref.group!r}" if ref.group else ""
@@ -386,3 +386,7 @@ def _required_level(obj: pb.Object) -> tuple[str, int]:
         case "Group" if obj.group.spec.needs:
             return "a group that needs others", cluster_level.FARMS
     return f"kind {kind}", KINDS[kind].level
+
+
+def _unknown_kind(kind: str) -> UnknownKind:
+    return UnknownKind(kind[:40], f"{compat.format_unknown_kind(kind[:40])}: use one of {', '.join(KINDS)}")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any
 
@@ -16,7 +16,7 @@ from google.protobuf.message import Message
 
 from hasys.api.client.auth import Caller
 from hasys.api.schema.access import Permissions, Role, applies_to
-from hasys.api.schema.errors import Denied, Fault, Invalid
+from hasys.api.schema.errors import Denied, Invalid
 from hasys.api.schema.kinds import Ref, copy_object, group_of, ref_of
 from hasys.model.errors import HasysError, NotFound
 from hasys.store.state_machine import ClusterStateMachine
@@ -103,12 +103,9 @@ class ResponseFilter:
         if self._sees_all:
             return error
         if isinstance(error, Invalid):
-            return Invalid([self._redact_fault(fault) for fault in error.faults], self.redact(str(error)))
+            error.faults = tuple(replace(fault, message=self.redact(fault.message)) for fault in error.faults)
         error.args = (self.redact(str(error)),)
         return error
-
-    def _redact_fault(self, fault: Fault) -> Fault:
-        return Fault(fault.ref, fault.field, self.redact(fault.message))
 
 
 # ---------------------------------------------------------------- one filter for each response type

@@ -8,7 +8,7 @@ from typing import Any, cast
 
 import pytest
 
-from hasys.api.schema.errors import Invalid
+from hasys.api.schema.errors import UnknownKind
 from hasys.api.schema.kinds import KINDS
 from hasys.manager.cluster_state import ClusterState
 from hasys.manager.clusters import WATCHED_KINDS, WatchedCluster
@@ -22,7 +22,7 @@ async def test_watch_falls_back_to_kinds_that_cluster_supports() -> None:
     async def watch_objects(kinds: Sequence[str]) -> None:
         for kind in unsupported:
             if kind in kinds:
-                raise Invalid((), f"kind {kind!r} is unknown: use one of Group, Event")
+                raise UnknownKind(kind, "xyzzy")
         requested.extend(kinds)
 
     cluster = SimpleNamespace(state=ClusterState(), _watch_objects=watch_objects)

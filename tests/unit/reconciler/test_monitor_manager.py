@@ -9,8 +9,8 @@ from pathlib import Path
 import anyio
 import pytest
 
+from hasys.api.schema.errors import UnknownKind
 from hasys.api.schema.kinds import Ref
-from hasys.model.errors import Refused
 from hasys.monitors.agent_state import AgentState
 from hasys.reconciler.monitor_manager import MonitorDependencies, MonitorManager
 from hasys.reconciler.store_client import StoreClient
@@ -213,7 +213,7 @@ class OlderServerClient:
     async def watch(self, kinds: list[str], *, node: str) -> AsyncIterator[api.WatchResponse]:
         self.requested_kinds.append(list(kinds))
         if self._unknown_kind in kinds:
-            raise Refused(f"kind '{self._unknown_kind}' is unknown: use one of Group")
+            raise UnknownKind(self._unknown_kind, "xyzzy")
         yield api.WatchResponse()
 
 

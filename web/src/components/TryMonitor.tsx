@@ -101,10 +101,7 @@ async function runCheck(cluster: string, request: CheckRequest): Promise<CheckRe
   } catch (error) {
     if (!(error instanceof ApiError)) throw error
     const faults = error.refusal?.faults?.faults ?? []
-    if (
-      error.code === 'denied' ||
-      faults.some((fault) => fault.message.endsWith('an administrator writes it'))
-    )
+    if (error.code === 'denied' || faults.some((fault) => fault.code === 'AdministratorOnly'))
       throw new PermissionDeniedError(
         request.spec ? 'hasys try -f FILE' : `hasys try ${request.name} -g ${request.group}`,
       )

@@ -59,14 +59,12 @@ async function validate(draft: Draft): Promise<ValidationResult> {
     )
   } catch (error) {
     const faults = error instanceof ApiError ? (error.refusal?.faults?.faults ?? []) : []
-    const denied =
-      (error instanceof ApiError && error.code === 'denied') ||
-      faults.some(({ message }) => isDenial(message))
+    const denied = (error instanceof ApiError && error.code === 'denied') || faults.some(isDenial)
     if (!denied) throw faults.length ? new ValidationError(faults) : error
     return {
       ...parsed,
       yaml: isClusterSettings(draft) ? await getChangedYaml(draft) : parsed.yaml,
-      denied: faults.find(({ message }) => isDenial(message))?.message ?? String((error as Error).message),
+      denied: faults.find(isDenial)?.message ?? String((error as Error).message),
     }
   }
   return { ...parsed, denied: '' }
@@ -94,7 +92,7 @@ class ValidationError extends Error {
   }
 }
 
-const isDenial = (message: string) => message.endsWith('an administrator writes it')
+const isDenial = (fault: Fault) => fault.code === 'AdministratorOnly'
 
 interface ReviewProps {
   draft: Draft
