@@ -26,11 +26,6 @@ SEVERE_LEVEL = FaultLevel.SILENT
 """The lowest level at which no client can be served."""
 
 
-def is_link_fault(interface: str, text: str) -> bool:
-    """Return whether the stored text of an interface fault describes :attr:`FaultLevel.LINK`."""
-    return text.startswith(f"interface {interface} ")
-
-
 class LostNetworks(StrEnum):
     """The policy for how many interfaces must fail before a group leaves its node."""
 
@@ -41,10 +36,37 @@ class LostNetworks(StrEnum):
     NEVER = "Never"
 
 
-UDP_PORT_SUFFIX = "UDP port {port}"
-LARGE_PACKETS_SUFFIX = "with large packets"
-"""Suffixes for an otherwise reachable address that say which traffic does not arrive there."""
-LARGE_PACKETS_LOST = f"any address {LARGE_PACKETS_SUFFIX}"
+class LostTraffic(StrEnum):
+    """The traffic that does not arrive at an address. The values are part of the stored form of a path fault."""
+
+    ALL = ""
+    DATAGRAMS = " UDP port "
+    LARGE_PACKETS = " with large packets"
+
+
+@dataclass(frozen=True, slots=True)
+class PathFault:
+    """A fault on the way to one address of a member. Its string form is stored in ``NodeStatus.cut``."""
+
+    address: str
+    kind: LostTraffic = LostTraffic.ALL
+    port: str = ""
+    """For ``DATAGRAMS``, the UDP port."""
+
+    def __str__(self) -> str:
+        return f"{self.address}{self.kind}{self.port}"
+
+    @classmethod
+    def parse(cls, token: str) -> PathFault:
+        """Return the fault that has this string form."""
+        for kind in (LostTraffic.DATAGRAMS, LostTraffic.LARGE_PACKETS):
+            address, found, port = token.partition(kind)
+            if found:
+                return cls(address, kind, port)
+        return cls(token)
+
+
+LARGE_PACKETS_LOST = str(PathFault("any address", LostTraffic.LARGE_PACKETS))
 """Reported instead of an address if large packets reach none of them. The leader's messages are often large."""
 
 

@@ -23,6 +23,7 @@ from anyio import to_thread
 from anyio.lowlevel import checkpoint
 
 from hasys.linux.neighbor_discovery import ArpListener, NdpListener, NeighborListener
+from hasys.model import compat
 from hasys.model.arp import ArpClaim
 from hasys.model.networks import FaultLevel, InterfaceFault
 from hasys.monitors import routes
@@ -304,12 +305,12 @@ class NetworkMonitor:
     def _link_error(self, name: str) -> str:
         link = self._links.link(name)
         if link is None:
-            return f"interface {name} does not exist"
+            return compat.format_link_fault(name, "does not exist")
         if fault := alternative_name_fault(name, link):
             return fault
         if not link.up:
-            return f"interface {name} is down: ip link set {name} up"
-        return "" if link.carrier else f"interface {name} has no carrier: cable or switch port"
+            return compat.format_link_fault(name, f"is down: ip link set {name} up")
+        return "" if link.carrier else compat.format_link_fault(name, "has no carrier: cable or switch port")
 
 
 def _send_probe(state: _MonitoredInterface, target: str, mac: bytes, *, anonymous: bool = False) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Group
-from hasys.model.networks import FaultLevel
+from hasys.model.networks import FaultLevel, LostTraffic, PathFault
 from hasys.model.records import NodeState
 from hasys.placement import moves, networks, reboots
 from hasys.placement.decision_builder import DecisionBuilder
@@ -69,9 +69,11 @@ def _record_network_paths(builder: DecisionBuilder, name: str, cut: tuple[str, .
     record = builder.nodes[name].record
     builder.set_node(name, replace(record, cut=cut))
     for address in (path for path in cut if path not in record.cut):
-        builder.add_node_event(name, "PacketsLost" if " " in address else "NetworkLost", address=address)
+        is_total = PathFault.parse(address).kind is LostTraffic.ALL
+        builder.add_node_event(name, "NetworkLost" if is_total else "PacketsLost", address=address)
     for address in (path for path in record.cut if path not in cut):
-        builder.add_node_event(name, "PacketsPass" if " " in address else "NetworkBack", address=address)
+        is_total = PathFault.parse(address).kind is LostTraffic.ALL
+        builder.add_node_event(name, "NetworkBack" if is_total else "PacketsPass", address=address)
 
 
 def _record_interfaces(builder: DecisionBuilder, name: str) -> None:

@@ -41,7 +41,7 @@ from hasys.api.server.status import StatusBuilder, StatusService
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError, Refused, Unavailable
-from hasys.model.networks import LARGE_PACKETS_SUFFIX
+from hasys.model.networks import LostTraffic, PathFault
 from hasys.store.interfaces import ConsensusEngine
 from hasys.store.metrics import StoreMetrics
 from hasys.store.node_watches import NodeWatches
@@ -342,7 +342,8 @@ def _is_first_path_down(node: pb.Node) -> bool:
     """
     first = node.spec.addresses[0] if node.spec.addresses else ""
     return bool(node.status.networks) or any(
-        entry in (first, f"{first} {LARGE_PACKETS_SUFFIX}") for entry in node.status.cut
+        fault.address == first and fault.kind is not LostTraffic.DATAGRAMS
+        for fault in map(PathFault.parse, node.status.cut)
     )
 
 

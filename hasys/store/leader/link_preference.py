@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from hasys.model.networks import is_link_fault
+from hasys.model.compat import is_link_fault
 from hasys.model.records import NodeState
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 
 from hasys.config import Member
 from hasys.lease.connectivity_probe import NetworkPath, ProbeRequest
-from hasys.model.networks import LARGE_PACKETS_LOST, LARGE_PACKETS_SUFFIX, UDP_PORT_SUFFIX
+from hasys.model.networks import LARGE_PACKETS_LOST, LostTraffic, PathFault
 from hasys.store.interfaces import EngineStatus, ReconfigurableEngine
 from hasys.v1 import api_pb2 as api
 
@@ -120,8 +120,9 @@ def find_path_faults(
             if large and set(lost) >= usable:
                 descriptions = {LARGE_PACKETS_LOST}
             else:
-                detail = LARGE_PACKETS_SUFFIX if large else UDP_PORT_SUFFIX.format(port=members[name].lease_port)
-                descriptions = {f"{members[name].addresses[network]} {detail}" for network in lost}
+                kind = LostTraffic.LARGE_PACKETS if large else LostTraffic.DATAGRAMS
+                port = "" if large else str(members[name].lease_port)
+                descriptions = {str(PathFault(members[name].addresses[network], kind, port)) for network in lost}
             faults[name] = faults.get(name, frozenset()) | descriptions
     return faults
 
@@ -131,7 +132,7 @@ def merge_faults(unreachable: Sequence[str], faults: Sequence[str]) -> tuple[str
 
     A partial fault is left out if its address is entirely unreachable.
     """
-    return (*unreachable, *(fault for fault in faults if fault.partition(" ")[0] not in unreachable))
+    return (*unreachable, *(fault for fault in faults if PathFault.parse(fault).address not in unreachable))
 
 
 def _usable_networks(member: Member, status: EngineStatus) -> set[int]:

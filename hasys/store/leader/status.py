@@ -18,7 +18,7 @@ from hasys.config import NodeConfig
 from hasys.lease.node_facts import NodeFacts
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation
 from hasys.model.farms import node_of
-from hasys.model.networks import LARGE_PACKETS_SUFFIX
+from hasys.model.networks import LostTraffic, PathFault
 from hasys.model.records import NodeState, Phase
 from hasys.placement import networks
 from hasys.placement.farms import instances_by_node
@@ -175,7 +175,7 @@ class StatusBuilder:
             result.message = result.message or fault.text
         result.lost.extend(self.get_lost_paths(name))
         unreachable = info.seen.unreachable_addresses or ()
-        result.cut.extend(entry for entry in unreachable if " " not in entry)  # plain addresses only
+        result.cut.extend(entry for entry in unreachable if PathFault.parse(entry).kind is LostTraffic.ALL)
         if unreachable and not result.message:
             result.message = f"not reached at {', '.join(unreachable)}{network_advice(unreachable)}"
         result.message = result.message or (self._engine.status().message if name == self._name else "")
@@ -397,10 +397,10 @@ def _monitor_statuses(monitor: pb.Monitor, assignment: pb.Assignment) -> list[ap
 
 def network_advice(faults: Iterable[str]) -> str:
     """Return advice for a network on which only some packets arrive, or "" if there is none."""
-    text = " ".join(faults)
-    if "UDP" in text:
+    kinds = {PathFault.parse(fault).kind for fault in faults}
+    if LostTraffic.DATAGRAMS in kinds:
         return ": open it in the firewall there"
-    return ": the MTU differs on the way" if LARGE_PACKETS_SUFFIX in text else ""
+    return ": the MTU differs on the way" if LostTraffic.LARGE_PACKETS in kinds else ""
 
 
 def mark_unconfirmed(report: api.ResourceView | api.MonitorView, condition: NodeCondition | None) -> None:

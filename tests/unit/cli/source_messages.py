@@ -59,10 +59,16 @@ def _source_files(paths: Sequence[str], exclude: Sequence[str]) -> Iterator[Path
 def _outermost_strings(tree: ast.AST) -> Iterator[ast.expr]:
     """Yield the string literals that are not part of an f-string, and the f-strings themselves."""
     for node in ast.iter_child_nodes(tree):
-        if isinstance(node, ast.JoinedStr) or (isinstance(node, ast.Constant) and isinstance(node.value, str)):
+        is_text = isinstance(node, ast.Constant) and isinstance(node.value, str)
+        if is_text or isinstance(node, ast.JoinedStr) or _is_compat_format(node):
+            assert isinstance(node, ast.expr)
             yield node
-        if not isinstance(node, ast.JoinedStr):
+        else:
             yield from _outermost_strings(node)
+
+
+def _is_compat_format(node: ast.AST) -> bool:
+    return isinstance(node, ast.Call) and ast.unparse(node.func).startswith("compat.format_")
 
 
 def _is_for_developers(node: ast.AST) -> bool:
@@ -93,6 +99,8 @@ def _render(node: ast.expr) -> str:
         return node.value if isinstance(node.value, str) else ""
     if isinstance(node, ast.JoinedStr):
         return "".join(map(_render, node.values))
+    if isinstance(node, ast.Call) and _is_compat_format(node):
+        return str(getattr(compat, _last_name(node))(*(_render(arg) or f"{{{_last_name(arg)}}}" for arg in node.args)))
     if isinstance(node, ast.FormattedValue):
         name = _last_name(node.value)
         return getattr(compat, name) if ast.unparse(node.value) == f"compat.{name}" else f"{{{name}}}"
