@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Group, Node
+from hasys.model.codes import Code
 from hasys.model.networks import LARGE_PACKETS_LOST
 from hasys.model.records import NodeState
 from hasys.model.timing import with_drift
@@ -23,6 +25,8 @@ class NodeCondition:
 
     state: NodeState
     reason: str = ""
+    code: str = ""
+    """The :class:`Code` of the reason, if programs must recognize it. It is not stored."""
 
     @property
     def is_ready(self) -> bool:
@@ -117,7 +121,8 @@ def condition_of(node: Node, view: ClusterView) -> NodeCondition:
     if not seen.agent_alive:
         return NO_AGENT
     if LARGE_PACKETS_LOST in (seen.unreachable_addresses or ()):
-        return NodeCondition(NodeState.NOT_READY, f"not reached at {LARGE_PACKETS_LOST}: the MTU differs on the way")
+        reason = f"{compat.NOT_REACHED} {LARGE_PACKETS_LOST}: the MTU differs on the way"
+        return NodeCondition(NodeState.NOT_READY, reason, Code.PATH_FAULT)
     if seen.disk_failed:
         return NodeCondition(NodeState.NOT_READY, seen.message or "its disk takes no writes")
     return NodeCondition(NodeState.READY)

@@ -16,7 +16,9 @@ from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, resource_in
 from hasys.api.schema.monitor_rules import monitor_type
 from hasys.config import NodeConfig
 from hasys.lease.node_facts import NodeFacts
+from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation
+from hasys.model.codes import Code
 from hasys.model.farms import node_of
 from hasys.model.networks import LostTraffic, PathFault
 from hasys.model.records import NodeState, Phase
@@ -163,11 +165,11 @@ class StatusBuilder:
             result.state, result.message = self._leaderless_state(name)
             return result
         condition = condition_of(info, view)
-        result.state, result.message = condition.state.value, condition.reason
+        result.state, result.message, result.message_code = condition.state.value, condition.reason, condition.code
         if not info.seen.connected and not result.message:
             result.message = "its store does not answer" + (f": {info.seen.message}" if info.seen.message else "")
         if not info.seen.connected and (certificate_error := self._engine.status().certificate_errors.get(name)):
-            result.message = f"its store does not answer: {certificate_error}"
+            result.message, result.message_code = f"its store does not answer: {certificate_error}", ""
         if condition is NO_AGENT and info.seen.message:
             result.message += f": {info.seen.message}"
         for fault in networks.node_faults(name, view):
@@ -177,9 +179,11 @@ class StatusBuilder:
         unreachable = info.seen.unreachable_addresses or ()
         result.cut.extend(entry for entry in unreachable if PathFault.parse(entry).kind is LostTraffic.ALL)
         if unreachable and not result.message:
-            result.message = f"not reached at {', '.join(unreachable)}{network_advice(unreachable)}"
+            result.message = f"{compat.NOT_REACHED} {', '.join(unreachable)}{network_advice(unreachable)}"
+            result.message_code = Code.PATH_FAULT
         result.message = result.message or (self._engine.status().message if name == self._name else "")
-        result.message = result.message or _certificate_warning(node.status, convert.now().ToSeconds())
+        if not result.message and (warning := _certificate_warning(node.status, convert.now().ToSeconds())):
+            result.message, result.message_code = warning, Code.CERTIFICATE_EXPIRING
         metrics = self.metrics.get(name)
         if metrics is not None and not condition.is_lost:
             result.figures.CopyFrom(metrics)
@@ -326,7 +330,7 @@ def _certificate_warning(status: pb.NodeStatus, now: float) -> str:
     if not expires_at or expires_at - now > EXPIRY_WARNING_SECONDS:
         return ""
     day = status.certificate_ends.ToDatetime().strftime("%Y-%m-%d")
-    return f"its certificate ends on {day}: renew it with 'hasys cert renew'"
+    return f"{compat.CERTIFICATE} ends on {day}: renew it with 'hasys cert renew'"
 
 
 def _is_drill_overdue(group: pb.Group) -> bool:
