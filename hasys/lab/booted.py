@@ -82,7 +82,8 @@ def start(cluster: Cluster, *, whole: bool = False) -> None:
         wait_booted(machine)
         config = str(cluster.folder / name / "node.yaml")
         output = machine.run(*hasys_command(), "install", "--config", config, "--start", timeout=120)
-        if f"hasys-demo-{name}.service runs" not in output:
+        state = machine.run("systemctl", "show", "--property=ActiveState", "--value", f"hasys-demo-{name}.service")
+        if state.strip() != "active":
             raise LabError(f"install on {name}: {output.strip()}")
 
 

@@ -32,6 +32,8 @@ SUPERSEDE_GENERATION_STEP = 16
 
 It voids the changes that replica made on its own.
 """
+RESYNCING = "it is brought up to date"
+"""The value of ``OtherCopy.why`` during a resync that has no errors. It is stored and compared, so it never changes."""
 
 
 @dataclass(frozen=True, slots=True)

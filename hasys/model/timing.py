@@ -21,6 +21,11 @@ SYNC_TIMEOUT_SECONDS = 30.0
 class InvalidTiming(ValueError):
     """The timing values contradict each other. The message gives both values and says which to change."""
 
+    def __init__(self, message: str, field: str = "timing") -> None:
+        super().__init__(message)
+        self.field = field
+        """The setting that is wrong: ``timing`` or ``profile``."""
+
 
 @dataclass(frozen=True, slots=True)
 class Timing:
@@ -199,5 +204,5 @@ def resolve_profile(name: str, overrides: Mapping[str, float], profiles: Mapping
     try:
         base = profiles[name]
     except KeyError:
-        raise InvalidTiming(f"profile {name!r} is unknown: use one of {', '.join(profiles)}") from None
+        raise InvalidTiming(f"profile {name!r} is unknown: use one of {', '.join(profiles)}", "profile") from None
     return replace(base, **overrides).check()

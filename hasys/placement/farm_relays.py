@@ -7,7 +7,7 @@ from hasys.model.records import Phase
 from hasys.placement import group_dependencies, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.farms import (
-    NOT_ADMITTING_REASON,
+    explain_not_ready,
     explain_not_serving,
     instances_by_node,
     is_downtime_planned,
@@ -62,8 +62,8 @@ def phase_from_instances(builder: DecisionBuilder, name: str) -> PhaseOverride:
     if any_serving:
         idle = {node: reason for node, reason in idle.items() if not is_downtime_planned(instances[node], view)}
     all_starting = all(
-        instances[node].phase in (Phase.STOPPED, Phase.STARTING) or reason == NOT_ADMITTING_REASON
-        for node, reason in idle.items()
+        instances[node].phase in (Phase.STOPPED, Phase.STARTING) or not explain_not_ready(instances[node], view)
+        for node in idle
     )
     if phase is not Phase.RUNNING or not idle or (any_serving and all_starting and farm.phase is not Phase.DEGRADED):
         return None

@@ -25,7 +25,6 @@ FLAP_WINDOW_SECONDS = 600.0
 """The time after which a monitor failure no longer counts towards flapping."""
 CONNECTION_REPORT_SECONDS = 3.0
 """The time within which a node that receives no new clients reports whether any are still connected."""
-NOT_ADMITTING_REASON = "its guard lets no clients in yet"
 
 
 def instances_by_node(farm: Group, view: ClusterView) -> dict[str, Group]:
@@ -39,6 +38,15 @@ def instances_by_node(farm: Group, view: ClusterView) -> dict[str, Group]:
 # ---------------------------------------------------------------- which instances serve
 def explain_not_serving(instance: Group, view: ClusterView) -> str:
     """Return why the instance cannot serve clients now, or "" if it can."""
+    if reason := explain_not_ready(instance, view):
+        return reason
+    info = view.nodes[instance.candidates[0].node]
+    is_admitting = instance.name in info.seen.serving or not is_in_contact(info, view)  # A new leader awaits the guard.
+    return "" if is_admitting else "its guard lets no clients in yet"
+
+
+def explain_not_ready(instance: Group, view: ClusterView) -> str:
+    """Return why the instance could not serve even if its guard admitted clients, or "" if it could."""
     assignment, node = instance.assignment, instance.candidates[0].node
     info = view.nodes.get(node)
     if info is None:
@@ -56,10 +64,7 @@ def explain_not_serving(instance: Group, view: ClusterView) -> str:
             if state is not ResourceState.RUNNING:
                 return f"{resource.name} is {state.value}" + (f": {resource.message}" if resource.message else "")
     fault = networks.severe_fault(instance, node, view)
-    if fault is not None:
-        return fault.text
-    is_admitting = instance.name in info.seen.serving or not is_in_contact(info, view)  # A new leader awaits the guard.
-    return "" if is_admitting else NOT_ADMITTING_REASON
+    return fault.text if fault is not None else ""
 
 
 def is_serving(instance: Group, view: ClusterView) -> bool:

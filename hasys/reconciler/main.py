@@ -303,17 +303,24 @@ class Agent:
     async def start(self) -> None:
         """Start all components. The local addresses are read first, because the other components rely on them."""
         await self.addresses.refresh_with_retry()
-        components = (
-            self.addresses, self.queue, self.guard, self.reporter, self._outputs, self.disk_cache, self.guard_reporter,
-            self.member_sender, self.monitors,
-            self.readiness,
-            self.networks,
-            self.reboot_handler,
-            self.drill_scheduler,
-            self.quarantine_reporter,
-        )  # fmt: skip
-        for component in components:
-            self._tasks.start_soon(run_until_cancelled, type(component).__name__.lower(), component.run)
+        components = {
+            "addresstable": self.addresses.run,
+            "workqueue": self.queue.run,
+            "guardconnection": self.guard.run,
+            "reporter": self.reporter.run,
+            "outputfiles": self._outputs.run,
+            "diskcache": self.disk_cache.run,
+            "guardreporter": self.guard_reporter.run,
+            "membersender": self.member_sender.run,
+            "monitormanager": self.monitors.run,
+            "standbyreadiness": self.readiness.run,
+            "networkwatcher": self.networks.run,
+            "reboothandler": self.reboot_handler.run,
+            "drillscheduler": self.drill_scheduler.run,
+            "quarantinereporter": self.quarantine_reporter.run,
+        }
+        for name, run in components.items():
+            self._tasks.start_soon(run_until_cancelled, name, run)
         if self._config.policy in TAKEOVER_POLICIES:
             self._tasks.start_soon(run_until_cancelled, "standbys", self.standby_sender.run)
         self._tasks.start_soon(run_until_cancelled, "watch", self._watch_store)

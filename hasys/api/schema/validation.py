@@ -77,8 +77,7 @@ def _cross_field_problems(message: ObjectMessage) -> Iterator[rules.Problem]:
         try:
             requested_timing(message.spec)
         except InvalidTiming as e:
-            text = str(e)
-            yield "spec.profile" if text.startswith("profile") else "spec.timing", text
+            yield f"spec.{e.field}", str(e)
     elif isinstance(message, pb.Access | pb.Manager):
         yield from access.check(message)
     elif isinstance(message, pb.Fencing):

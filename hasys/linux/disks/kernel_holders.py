@@ -55,14 +55,15 @@ def nfs_exports(points: Collection[str]) -> Iterator[str]:
 def stacked_devices(number: str) -> Iterator[str]:
     """Describe each device that is stacked on this one."""
     for holder in holders(number):
-        yield f"/dev/{name_of(holder)}{_mapper_name_suffix(holder)} is made of it"
+        suffix = f" ({name})" if (name := _mapper_name(holder)) else ""
+        yield f"/dev/{name_of(holder)}{suffix} is made of it"
 
 
 def claiming_device(number: str) -> str:
     """Return the path of the device that has claimed this one, such as an LVM or multipath volume, or "" if none."""
     for holder in holders(number):
-        suffix = _mapper_name_suffix(holder)
-        return f"/dev/mapper/{suffix[2:-1]}" if suffix else f"/dev/{name_of(holder)}"
+        name = _mapper_name(holder)
+        return f"/dev/mapper/{name}" if name else f"/dev/{name_of(holder)}"
     return ""
 
 
@@ -92,9 +93,9 @@ def _fstab_device_path(source: str) -> str:
     return f"/dev/disk/by-{tag.lower()}/{value.strip(chr(34))}" if equals and not tag.startswith("/") else source
 
 
-def _mapper_name_suffix(number: str) -> str:
+def _mapper_name(number: str) -> str:
     with suppress(OSError):
-        return f" ({(device.SYS / 'dev/block' / number / 'dm/name').read_text().strip()})"
+        return (device.SYS / "dev/block" / number / "dm/name").read_text().strip()
     return ""
 
 

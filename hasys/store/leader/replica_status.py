@@ -12,6 +12,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema import convert
 from hasys.model.cluster_view import ClusterView
+from hasys.model.directory_replicas import RESYNCING
 from hasys.model.rates import format_bytes
 from hasys.model.timing import format_seconds
 from hasys.placement.node_conditions import condition_of
@@ -26,6 +27,11 @@ MAX_HEALTHY_AGE_SECONDS = 10 * MINUTE
 NOT_YET_REPLICATED = "it is replicated when the group starts again"
 
 
+def is_awaiting_restart(group: pb.Group, directory: pb.ReplicatedDirectory) -> bool:
+    """Return whether the directory was added to a running group, which replicates it only from its next start."""
+    return bool(group.status.directories.members) and not directory.status.copies
+
+
 def replica_views(
     group: pb.Group, directory: pb.ReplicatedDirectory, view: ClusterView | None, now: Timestamp | None = None
 ) -> Iterator[api.CopyView]:
@@ -35,7 +41,7 @@ def replica_views(
     primary = reports.get(record.writer)
     secondaries = primary.directory.others if primary is not None and primary.state == "Writing" else {}
     nodes = sorted(candidate.name for candidate in group.spec.nodes)
-    if record.members and not reports:  # the directory was added to a running group
+    if is_awaiting_restart(group, directory):
         yield from (api.CopyView(node=node, state="Unknown", why=NOT_YET_REPLICATED) for node in nodes)
         return
     for node in nodes:
@@ -126,10 +132,8 @@ def _add_progress(replica: api.CopyView, progress: pb.OtherCopy, dirty_count: in
 
 def summarize(replicas: list[api.CopyView]) -> str:
     """Return a one-line summary of the replicas that need attention, or "" if all are healthy."""
-    # the directory itself reports that
-    reportable = [replica for replica in replicas if replica.why != NOT_YET_REPLICATED]
     return "; ".join(
-        f"{replica.node} {_describe(replica)}" for replica in reportable if replica.why or not _is_healthy(replica)
+        f"{replica.node} {_describe(replica)}" for replica in replicas if replica.why or not _is_healthy(replica)
     )
 
 
@@ -144,7 +148,7 @@ def _describe(replica: api.CopyView) -> str:
         remaining = f"is brought up to date: {format_bytes(replica.bytes_left)} left"
         rate = f", {format_bytes(replica.rate)}/s" if replica.rate else ""
         eta = f", {max(1, round(replica.time_left.seconds / MINUTE))} min" if replica.time_left.seconds else ""
-        cause = "" if replica.why in f"it {remaining}" else f" ({replica.why})"  # omit a redundant reason
+        cause = "" if replica.why in ("", RESYNCING) else f" ({replica.why})"  # omit a redundant reason
         return remaining + rate + eta + cause
     if replica.state == "Broken":
         return f"has no copy to use: {replica.why}"

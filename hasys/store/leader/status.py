@@ -250,9 +250,7 @@ class StatusBuilder:
                 if view is not None and obj.HasField("postgresql"):
                     _add_database_replicas(result.resources[-1], obj.postgresql.status.copies, view)
                 if obj.HasField("replicated_directory"):
-                    _add_directory_replicas(
-                        result.resources[-1], list(replica_status.replica_views(group, obj.replicated_directory, view))
-                    )
+                    _add_directory_replicas(result.resources[-1], group, obj.replicated_directory, view)
             elif obj.HasField("monitor"):
                 result.monitors.extend(_monitor_statuses(obj.monitor, status.assignment))
         info = view.groups.get(group.metadata.name) if view is not None else None
@@ -373,8 +371,13 @@ def _add_database_replicas(result: api.ResourceView, replicas: Mapping[str, pb.C
             result.message += f"{'; ' if result.message else ''}{node}: {replica.message}"
 
 
-def _add_directory_replicas(result: api.ResourceView, replicas: list[api.CopyView]) -> None:
+def _add_directory_replicas(
+    result: api.ResourceView, group: pb.Group, directory: pb.ReplicatedDirectory, view: ClusterView | None
+) -> None:
+    replicas = list(replica_status.replica_views(group, directory, view))
     result.copies.extend(replicas)
+    if replica_status.is_awaiting_restart(group, directory):  # The directory's own message says so.
+        return
     if summary := replica_status.summarize(replicas):
         result.message += f"{'; ' if result.message else ''}{summary}"
 

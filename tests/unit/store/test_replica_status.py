@@ -7,6 +7,8 @@ import time
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.store.leader import replica_status
+from hasys.store.leader.status import _add_directory_replicas
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.store.replica_views import build_views
 
@@ -21,7 +23,11 @@ def test_resyncing_replica_is_joining_before_remaining_size_is_known() -> None:
 def test_directory_added_to_running_group_shows_not_yet_replicated() -> None:
     views = build_views()
     assert {(view.state, view.why) for view in views} == {("Unknown", replica_status.NOT_YET_REPLICATED)}
-    assert replica_status.summarize(views) == ""
+    group = pb.Group(spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n1")]))
+    group.status.directories.members["n1"] = "life"
+    resource = api.ResourceView()
+    _add_directory_replicas(resource, group, pb.ReplicatedDirectory(), None)
+    assert (len(resource.copies), resource.message) == (1, "")
 
 
 def test_a25_remote_replica_lag_is_age_of_its_last_consistent_state() -> None:

@@ -125,7 +125,7 @@ function NestedMessage({ field, message, path, data, onChange }: FieldInputProps
       ) : (
         <Switch
           label={getLabel(field.name)}
-          description={getDescription(kind, path).replace(/^Absent/, 'Off')}
+          description={getDescription(kind, path)}
           checked={data !== undefined}
           error={faults.get(path)}
           onChange={(event) =>

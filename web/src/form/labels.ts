@@ -12,6 +12,14 @@ const KOREAN: {
   meanings: Record<string, string>
 } = korean
 
+/** The English descriptions of switches, for which the schema's wording ("Absent means") does not fit. */
+const SWITCH_DESCRIPTIONS: Record<string, string> = {
+  'Group spec.failover.limit':
+    'Off means that each node is tried once in ten minutes and that failovers are not counted.',
+  'Group spec.failover.failback': 'Off means that the group stays on its current node.',
+  'LoadBalancer spec.servers[].check': 'Off means that the check of the load balancer applies.',
+}
+
 const ACRONYMS = new Set(['cpu', 'http', 'ip', 'rtt', 'tcp', 'ttl', 'url'])
 
 /** Matches choices that keep their external spelling, such as the schedulers of ipvsadm. */
@@ -36,9 +44,9 @@ export function useFieldLabels() {
         (isKorean && KOREAN.choices[value]) || (VERBATIM_CHOICE.test(value) ? value : humanize(value)),
       /** Return the description of a field, or an empty string if its label is sufficient. */
       getDescription(kind: string, path: string): string {
-        const text =
-          meanings[`${kind} ${stripIndexes(path)}`] ?? meanings[`${kind} ${stripIndexes(path)}[]`] ?? ''
-        const localized = (isKorean && KOREAN.meanings[text]) || text
+        const key = `${kind} ${stripIndexes(path)}`
+        const text = meanings[key] ?? meanings[`${key}[]`] ?? ''
+        const localized = (isKorean && KOREAN.meanings[text]) || SWITCH_DESCRIPTIONS[key] || text
         return localized.charAt(0).toUpperCase() + localized.slice(1)
       },
     }
