@@ -48,16 +48,11 @@ def render_placement() -> str:
 
 
 def render_events() -> str:
-    """Return the page with the catalog of event reasons.
-
-    The columns for the meaning, the remedy and the duration exist only in the page, and are preserved.
-    """
-    page = (PAGES_DIR / "events.md").read_text()
-    manual_columns = {row.split(" | ")[0]: row.split("` | ", 1)[1] for row in page.splitlines() if "` | " in row}
+    """Return the page with the catalog of event reasons."""
     lines = [
         "# Events",
         "",
-        "<!-- tools/reference.py writes the first three columns; write the others here, then run it -->\n",
+        GENERATED_NOTICE,
         "Every event names its cause, who caused it (`actor`), the epoch of the group and the node. Its time is that of the",
         "leader's clock (`clock` names the leader), also for what other nodes report: they say how long ago it was.",
         "A duration that began before the present leader led counts from the beginning of its leadership.",
@@ -67,7 +62,7 @@ def render_events() -> str:
         "|---|---|---|---|---|---|",
     ]
     lines += [
-        f"| {r.name} | {r.severity} | `{r.template}` | " + manual_columns.get(f"| {r.name}", "| | |")
+        f"| {r.name} | {r.severity} | `{r.template}` | {r.meaning} | {r.advice or r.no_advice} | {r.measures} |"
         for r in CATALOG.values()
     ]
     return "\n".join(lines) + "\n"

@@ -42,7 +42,7 @@ class Event:
     epoch: int = 0
     actor: str = "controller"
     duration: float | None = None
-    """A duration in seconds. docs/reference/events.md says what it measures for each reason."""
+    """A duration in seconds. hasys/model/events.py says what it measures for each reason."""
     cause: str = ""
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -84,16 +83,9 @@ def test_undeclared_reason_raises_error_that_names_catalog_module() -> None:
         events.format_message("Surprise")
 
 
-def test_events_reference_documents_meaning_and_action_of_every_reason() -> None:
+def test_every_reason_has_meaning_and_action() -> None:
     assert len(CATALOG) == len(events._REASONS), "no reason twice"
-    page = (PACKAGE.parent / "docs" / "reference" / "events.md").read_text("utf-8")
-    rows = {row[1]: row[4:7] for line in page.splitlines() if len(row := re.split(r" ?\| ?", line)) == 8}
-    documented = {name: rows[name] for name in CATALOG}
-    assert [
-        name
-        for name, (meaning, action, _) in documented.items()
-        if not (meaning.endswith(".") and action.endswith("."))
-    ] == []
-    assert [name for name, (_, _, measures) in documented.items() if bool(measures) is not CATALOG[name].timed] == []
+    actions = {name: reason.advice or reason.no_advice for name, reason in CATALOG.items()}
+    assert [name for name in CATALOG if not (CATALOG[name].meaning.endswith(".") and actions[name].endswith("."))] == []
     abnormal = [name for name, reason in CATALOG.items() if reason.severity is not events.Severity.NORMAL]
-    assert {name for name in abnormal if documented[name][1] == "Nothing."} == {"OathEnded", "OathAdopted"}
+    assert {name for name in abnormal if actions[name] == "Nothing."} == {"OathEnded", "OathAdopted"}
