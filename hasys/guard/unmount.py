@@ -14,16 +14,20 @@ from contextlib import suppress
 
 from hasys.linux.disks import process_holders
 from hasys.linux.disks.device import Disk, disk_at
-from hasys.linux.disks.kernel import release_disk
+from hasys.linux.disks.kernel import LinuxDiskOperations
 from hasys.linux.disks.process_holders import HolderCriteria, HolderProcess
-from hasys.linux.disks.release import KILL, UNMOUNT_ONLY, ReleaseResult
+from hasys.linux.disks.release import KILL, UNMOUNT_ONLY, ReleaseResult, release
+from hasys.model.mounts import PROCESSES_LINE
 
 KILL_WAIT_SECONDS = 1.0
 """The time within which killed processes should have closed the device."""
 
 
 def main() -> int:
-    """Release the disk. Return 0 on success, or print one line about what blocks the release and return 1."""
+    """Release the disk. Return 0 on success, or print a last line about what blocks the release and return 1.
+
+    ``PROCESSES_LINE`` precedes that line if a process is among the blockers.
+    """
     parser = argparse.ArgumentParser(prog="hasys.guard.unmount", description="Unmount a disk wherever it is mounted.")
     parser.add_argument("device")
     parser.add_argument("point")
@@ -33,10 +37,13 @@ def main() -> int:
     parser.add_argument("--kill", action="store_true", help="kill the processes that use it")
     args = parser.parse_args()
     disk = Disk(args.device, args.number, args.seq) if args.number else disk_at(args.device)
-    result, blocker = release_disk(disk, args.point, KILL if args.kill else UNMOUNT_ONLY)
+    operations = LinuxDiskOperations(disk, args.point)
+    result, blocker = release(operations, KILL if args.kill else UNMOUNT_ONLY)
     if result is ReleaseResult.FREE and args.opened:
         blocker = _clear_raw_holders(disk, kill=args.kill)
     if blocker:
+        if result is ReleaseResult.FREE or operations.has_process_holders:  # Raw holders are always processes.
+            sys.stdout.write(f"{PROCESSES_LINE}\n")
         sys.stdout.write(f"{blocker}\n")
     return 1 if blocker else 0
 

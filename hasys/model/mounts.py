@@ -13,6 +13,8 @@ MOUNTINFO_PATH = "/proc/self/mountinfo"
 """The mount table of the calling process's mount namespace."""
 SHUTDOWN_OPTIONS = frozenset({"emergency_ro", "shutdown"})
 """The options that mark a file system as stopped after an error, or as shut down. It still shows ``rw``."""
+PROCESSES_LINE = '{"processes": true}'
+"""The line with which ``hasys.guard.unmount`` reports that a process blocks the unmount."""
 
 
 @dataclass(frozen=True, slots=True)

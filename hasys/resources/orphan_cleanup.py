@@ -100,17 +100,18 @@ class OrphanCleaner:
         point = self._mounted_at(mount)
         if not point:
             return ""
-        blocker = await self._mounts.unmount(self._planned_disk(mount), mount.point, kill=False)
+        blocker, _ = await self._mounts.unmount(self._planned_disk(mount), mount.point, kill=False)
         finding = f"{mount.device} was mounted on {point}"
         return f"{finding} and stays: {blocker}: unmount it" if blocker else finding
 
     async def kill_holders(self, mount: MountTarget) -> str:
         """Kill the processes that have the unmounted device itself open. Return a description of any that remain."""
-        return await self._mounts.unmount(self._planned_disk(mount), mount.point, kill=True, include_device=True)
+        result = await self._mounts.unmount(self._planned_disk(mount), mount.point, kill=True, include_device=True)
+        return result.blocker
 
     async def _unmount(self, mounts: Iterable[MountTarget]) -> None:
         for mount in filter(self._mounted_at, mounts):
-            blocker = await self._mounts.unmount(self._planned_disk(mount), mount.point, kill=True)
+            blocker, _ = await self._mounts.unmount(self._planned_disk(mount), mount.point, kill=True)
             if blocker:
                 raise TemporaryError(blocker)
 

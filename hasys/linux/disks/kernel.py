@@ -131,6 +131,11 @@ class LinuxDiskOperations:
         descriptions = [self._describe(process) for process in self._holders[:MAX_NAMED_HOLDERS]]
         return ", ".join([*descriptions, *non_processes]) or "something in the kernel, and no process"
 
+    @property
+    def has_process_holders(self) -> bool:
+        """Whether the last search found a process."""
+        return bool(self._holders)
+
     def kill_holders(self) -> None:
         """Kill the holders that the last search found."""
         protected = process_holders.protected_pids()

@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.linux import syscalls
+from hasys.model import compat
 
 PROC = Path("/proc")
 _AT_FDCWD, _AT_STATX_DONT_SYNC, _STATX_MNT_ID = -100, 0x4000, 0x1000
@@ -51,7 +52,7 @@ class HolderProcess:
     name: str
 
     def __str__(self) -> str:
-        return f"process {self.pid} ({self.name})"
+        return f"{compat.PROCESS}{self.pid} ({self.name})"
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,13 +9,14 @@ from __future__ import annotations
 import sys
 from collections.abc import Collection, Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 from hasys.linux import procfs
 from hasys.linux.disks import device as devices
 from hasys.linux.disks import kernel_holders
 from hasys.linux.disks.device import Disk
 from hasys.linux.disks.related_mounts import is_mount_of
-from hasys.model import mounts
+from hasys.model import compat, mounts
 from hasys.model.mounts import Mount
 from hasys.resources.system_commands import CommandHung, CommandRunner
 
@@ -35,6 +36,15 @@ for path in sys.argv[1:]:
 """
 _WRITE_PROBE_SCRIPT = "import os, sys; os.open(sys.argv[1], os.O_TMPFILE | os.O_WRONLY, 0o600)"
 _FAILURE_MESSAGES = ("Input/output error", "Read-only file system", "Structure needs cleaning")
+
+
+class UnmountResult(NamedTuple):
+    """The outcome of an attempt to unmount a disk."""
+
+    blocker: str = ""
+    """What still uses the disk, or "" once the kernel has released it."""
+    has_processes: bool = False
+    """Whether a process is among the users."""
 
 
 class MountManager:
@@ -125,8 +135,8 @@ class MountManager:
         """Write the dirty data of the file system at ``point`` to disk."""
         await self._run(("sync", "--file-system", "--", point))
 
-    async def unmount(self, disk: Disk, point: str, *, kill: bool, include_device: bool = False) -> str:
-        """Unmount the disk everywhere. Return the blocker, or "" once the kernel has released the disk.
+    async def unmount(self, disk: Disk, point: str, *, kill: bool, include_device: bool = False) -> UnmountResult:
+        """Unmount the disk everywhere.
 
         If ``kill`` is true, kill the processes that use the disk. If ``include_device`` is true, a process that has
         only the device itself open is a blocker too.
@@ -134,17 +144,17 @@ class MountManager:
         for mount in self._mounts_of(disk):
             await self._run(("umount", "--", mount.point))
         if not include_device and not await self.is_in_use(disk):
-            return ""
+            return UnmountResult()
         # This runs in the agent's cgroup, because killing must not outlive a fenced agent. The guard uses the same
         # code.
         options = [f"--number={disk.number}", f"--seq={disk.seq}"]
         options += [flag for flag, enabled in (("--kill", kill), ("--opened", include_device)) if enabled]
         code, output = await self._run((sys.executable, "-I", "-m", "hasys.guard.unmount", *options, disk.path, point))
-        return (
-            ""
-            if code == 0
-            else (output.strip().splitlines() or ["its unmount waits for the disk"])[-1][:MAX_ERROR_CHARS]
-        )
+        if code == 0:
+            return UnmountResult()
+        lines = output.strip().splitlines() or ["its unmount waits for the disk"]
+        blocker = lines[-1][:MAX_ERROR_CHARS]
+        return UnmountResult(blocker, mounts.PROCESSES_LINE in lines or compat.has_processes(blocker))
 
     async def has_failed(self, mount: Mount) -> bool:
         """Return whether the file system has shut down or lost its disk without the mount table showing it."""

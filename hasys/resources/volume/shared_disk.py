@@ -387,16 +387,16 @@ class SharedDiskDriver(Driver):
         """
         if self._busy_since is None:
             self._busy_since = anyio.current_time()
-        blocker = await self._mounts.unmount(
+        blocker, has_processes = await self._mounts.unmount(
             self._current_disk, self._real_point, kill=False, include_device=include_device
         )
         if blocker:
             self.set_state(State.STOPPING, self._busy_message(blocker))
         if blocker and (force or anyio.current_time() - self._busy_since >= self._kill_after):
-            if blocker != self._killed_holders and "process " in blocker:
+            if blocker != self._killed_holders and has_processes:
                 self.context.record_event("MountUsersKilled", f"{self._point} is used by {blocker}")
             self._killed_holders = blocker
-            blocker = await self._mounts.unmount(
+            blocker, _ = await self._mounts.unmount(
                 self._current_disk, self._real_point, kill=True, include_device=include_device
             )
         if blocker:

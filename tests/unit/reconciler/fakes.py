@@ -40,6 +40,7 @@ from hasys.resources.runtime_records import RuntimeRecords
 from hasys.resources.virtual_ip.addresses import AssignedAddress, Link
 from hasys.resources.virtual_ip.driver import VirtualIPDriver
 from hasys.resources.volume.drbd import DrbdAdmin
+from hasys.resources.volume.mounts import UnmountResult
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
@@ -217,17 +218,17 @@ class FakeMounts:
     def rename_warning(self, disk: Disk) -> str:
         return ""
 
-    async def unmount(self, disk: Disk, point: str, *, kill: bool, include_device: bool = False) -> str:
+    async def unmount(self, disk: Disk, point: str, *, kill: bool, include_device: bool = False) -> UnmountResult:
         await checkpoint()
         if point in self.holders and not kill:
-            return f"{point} is used by {self.holders[point]}"
+            return UnmountResult(f"{point} is used by {self.holders[point]}", has_processes=True)
         if point in self.holders:
             self.log.append(f"kill {self.holders.pop(point)}")
             self.on_kill()
         if any(m.point == point for m in self.mounted):
             self.log.append(f"unmount {point}")
         self.mounted = [m for m in self.mounted if m.point != point]
-        return ""
+        return UnmountResult()
 
 
 class FakeStoreClient:
