@@ -267,6 +267,10 @@ class Event:
     """The kind of event, such as ``DirectoryCopies``, ``CopyOutdated`` or ``FilesSetAside``."""
     text: str
     node: str = ""
+    replica: str = ""
+    """The node whose replica ``verdict`` concerns."""
+    verdict: str = ""
+    """``same`` if a comparison found no difference, ``different`` if the replica was dropped, and otherwise empty."""
 
 
 ToWorker: TypeAlias = Settings | Promote | StoreReply | Stop | Verify | Freeze | Thaw

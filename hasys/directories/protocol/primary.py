@@ -21,7 +21,7 @@ from hasys.directories.protocol.interfaces import BLOCK_BYTES, Touched
 from hasys.directories.protocol.messages import Applied, Flush, Flushed, IntentRecords, PutObject, ToPrimary
 from hasys.directories.protocol.peer import Peer, PeerState, ReplicationLimits
 from hasys.directories.protocol.pending_writes import PendingWrites
-from hasys.directories.protocol.replica_set import ReplicaSet
+from hasys.directories.protocol.replica_set import ReplicaEvent, ReplicaSet
 from hasys.model.directory_replicas import Add, Begin, CopySet
 
 
@@ -44,7 +44,7 @@ class Primary:
         nodes: Iterable[str],
         random_bytes: Callable[[int], bytes],
         on_ended: Callable[[str], None],
-        on_event: Callable[[str], None] = lambda text: None,
+        on_event: Callable[[ReplicaEvent], None] = lambda event: None,
         limits: ReplicationLimits | None = None,
         clock: Callable[[], int] = lambda: 0,
     ) -> None:

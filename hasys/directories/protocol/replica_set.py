@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from typing import NamedTuple
 
 from hasys.directories.protocol import messages
 from hasys.directories.protocol.async_sender import UNKNOWN_CHECKPOINT, AsyncSender
@@ -21,10 +22,23 @@ from hasys.directories.protocol.peer import Peer, PeerState, ReplicationLimits
 from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.protocol.resync_queue import LISTING_SIZE, LISTING_SIZE_UNDER_LOAD
 from hasys.directories.protocol.resync_sender import ResyncSender
-from hasys.directories.protocol.verification import VERIFIED_SUFFIX, Verifier
+from hasys.directories.protocol.verification import Verifier
+from hasys.model import compat
+from hasys.model.codes import DIFFERENT, SAME
 from hasys.model.directory_replicas import Add, Drop, Settle
 
 SLOW_DISK_REASON = "its disk kept the application waiting; it joins again after a rest"
+MISMATCH_REASON = "it differs"
+
+
+class ReplicaEvent(NamedTuple):
+    """A message for the administrator, possibly with a verdict on the replica of one node."""
+
+    text: str
+    replica: str = ""
+    verdict: str = ""
+
+
 MAX_BACKOFF_FACTOR = 32
 """The longest resync delay, as a multiple of the initial one."""
 
@@ -66,7 +80,7 @@ class ReplicaSet:
         pending: PendingWrites,
         limits: ReplicationLimits,
         random_bytes: Callable[[int], bytes],
-        on_event: Callable[[str], None],
+        on_event: Callable[[ReplicaEvent], None],
         on_failed: Callable[[str], None],
         is_app_waiting: Callable[[], bool],
         on_required_updated: Callable[[], None],
@@ -191,7 +205,8 @@ class ReplicaSet:
     def _drop(self, peer: Peer, reason: str) -> None:
         """Report that a replica is out of sync, and disconnect it."""
         self._drop_reasons[peer.node] = reason
-        self._on_event(f"the copy on {peer.node} is out of step: {reason}")
+        text = f"{compat.REPLICA_ON} {peer.node} {compat.REPLICA_DIFFERENT}: {reason}"
+        self._on_event(ReplicaEvent(text, peer.node, DIFFERENT))
         self.disconnect(peer, reason)
 
     # ---- messages from receivers
@@ -387,11 +402,13 @@ class ReplicaSet:
         peer.join = None
         verifier.close()
         if not verifier.mismatches:
-            return self._on_event(f"the copy on {peer.node} {VERIFIED_SUFFIX}")
+            return self._on_event(
+                ReplicaEvent(f"{compat.REPLICA_ON} {peer.node} {compat.REPLICA_SAME}", peer.node, SAME)
+            )
         self._remember_mismatches(peer, verifier)
         self.checkpoints.dirty = True
         count = len(verifier.mismatches)
-        drop = partial(self._drop, peer, f"it differs in {count} place{'s' if count > 1 else ''}")
+        drop = partial(self._drop, peer, f"{MISMATCH_REASON} in {count} place{'s' if count > 1 else ''}")
         return self._replica.log.add(tuple(verifier.mismatches), drop)
 
     def checkpoint(self, resynced: Peer | None = None) -> bytes:
@@ -478,7 +495,7 @@ class ReplicaSet:
                 if peer.join is not None:
                     peer.join.close()
                 peer.state, peer.join = PeerState.IN_SYNC, None
-                self._on_event(f"the copy on {peer.node} has everything")
+                self._on_event(ReplicaEvent(f"the copy on {peer.node} has everything"))
         self.update_required()
 
     def update_required(self) -> None:
@@ -504,7 +521,7 @@ class ReplicaSet:
             return None
         lost = tuple(sorted(node for node in in_sync_set.needed() if self._should_drop(node)))
         if lost:
-            self._on_event(f"goes on without the copy on {', '.join(lost)}")
+            self._on_event(ReplicaEvent(f"goes on without the copy on {', '.join(lost)}"))
             return in_sync_set.request(Drop(lost))
         ready = next((peer for peer in self.peers.values() if peer.state == PeerState.READY), None)
         if ready is not None:

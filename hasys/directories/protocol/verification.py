@@ -17,9 +17,6 @@ from hasys.directories.protocol.messages import CompareReply, ListingReply, List
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS, EntryChunk, ObjectWork
 from hasys.directories.protocol.resync_sender import ResyncSender
 
-VERIFIED_SUFFIX = "was compared: it is the same"
-"""The end of the event text for a verification that found no difference."""
-
 
 class Verifier(ResyncSender):
     """Traverses the tree like a resync, but only records the differences that it finds."""

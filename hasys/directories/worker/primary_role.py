@@ -16,7 +16,7 @@ from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.messages import ToPrimary
 from hasys.directories.protocol.peer import PeerState, ReplicationLimits
 from hasys.directories.protocol.primary import Primary
-from hasys.directories.protocol.verification import VERIFIED_SUFFIX
+from hasys.directories.protocol.replica_set import ReplicaEvent
 from hasys.directories.storage import standby_view
 from hasys.directories.storage.local_replica import OpenReplica
 from hasys.directories.storage.object_store import DISK_ERROR_PREFIX
@@ -25,7 +25,8 @@ from hasys.directories.worker.agent_channel import AgentChannel
 from hasys.directories.worker.connections import ConnectError, TlsLink, dial
 from hasys.directories.worker.resync_progress import ResyncProgress, TreeSize, measure_trees
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
-from hasys.model.directory_replicas import CopySet
+from hasys.model.codes import SAME
+from hasys.model.directory_replicas import RESYNCING, CopySet
 from hasys.model.timing import format_seconds
 
 OUTDATED_SECONDS = 600.0
@@ -300,10 +301,10 @@ class PrimaryRole:
         self._work()
 
     # ------------------------------------------------------------ status for the agent
-    def _on_event(self, text: str) -> None:
-        if text.endswith(VERIFIED_SUFFIX):
+    def _on_event(self, event: ReplicaEvent) -> None:
+        if event.verdict == SAME:
             self._opened.record_verification()
-        self._agent.send(Event("DirectoryCopies", text))
+        self._agent.send(Event("DirectoryCopies", event.text, replica=event.replica, verdict=event.verdict))
         self._on_state_changed()
 
     def status(self) -> tuple[CopySet, Mapping[str, PeerStatus]]:
@@ -365,7 +366,7 @@ class PrimaryRole:
         progress.update(resync.counters.bytes_done, resync.counters.files_done, now)
         remaining, activity = (
             progress.remaining(),
-            resync.last_error if resync.last_error.startswith(DISK_ERROR_PREFIX) else "it is brought up to date",
+            resync.last_error if resync.last_error.startswith(DISK_ERROR_PREFIX) else RESYNCING,
         )
         rate, stalled = round(progress.rate), round(progress.seconds_stalled(now))
         return PeerStatus(

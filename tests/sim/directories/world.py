@@ -146,7 +146,14 @@ class Node:
         agent = FakeAgent(world.store, process, self.name, epoch)
         random_bytes = world.rng.randbytes
         primary = self.primary = Primary(
-            replica, agent, world.nodes, random_bytes, self.on_failure, world.trace, LIMITS, world.time_ns
+            replica,
+            agent,
+            world.nodes,
+            random_bytes,
+            self.on_failure,
+            lambda event: world.trace(event.text),
+            LIMITS,
+            world.time_ns,
         )
         if world.remote_names:
             world.on_primary_created(self, primary)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import logging
 import math
-import re
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
@@ -25,6 +24,8 @@ from hasys.directories.control_protocol import Role, Settings, State
 from hasys.directories.fuse import mount
 from hasys.directories.storage import bypass_detection, removal
 from hasys.directories.storage.local_replica import release_replica
+from hasys.model import compat
+from hasys.model.codes import SAME
 from hasys.model.directory_replicas import CopySet
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.plan_builder import ref_of
@@ -57,7 +58,6 @@ PROBE_AFTER_SECONDS = 5.0
 """The time without a message after which the worker is probed."""
 PROBE_TIMEOUT_SECONDS = 10.0
 """The time that the worker has to respond to a probe."""
-_RESULT_PATTERN = re.compile(r"the copy on (\S+) (?:was compared|is out of step)")
 MAX_FREEZE_SECONDS = 0.5
 """The longest time that a freeze may block the primary."""
 RESPONSE_TIMEOUT_SECONDS = 5.0
@@ -106,12 +106,12 @@ class Verification:
         self._same: list[str] = []
         self._different: list[str] = []
 
-    def on_message(self, text: str) -> None:
+    def on_message(self, event: control_protocol.Event) -> None:
         """Record the result in a message from the worker. Unrelated messages are ignored."""
-        match = _RESULT_PATTERN.match(text)
-        if match is not None and match[1] in self._pending:
-            self._pending.remove(match[1])
-            (self._same if "it is the same" in text else self._different).append(text)
+        replica, verdict = (event.replica, event.verdict) if event.verdict else compat.parse_verdict(event.text)
+        if replica in self._pending:
+            self._pending.remove(replica)
+            (self._same if verdict == SAME else self._different).append(event.text)
 
     @property
     def is_done(self) -> bool:
@@ -532,7 +532,7 @@ class WorkerSupervisor:
             case control_protocol.Event():
                 if not self._freezer.on_message(message):
                     log.info("%s: %s: %s", self.group, message.kind, message.text)
-                self._verification.on_message(message.text)
+                self._verification.on_message(message)
                 self._on_change()
                 if message.kind in _REPORTED_EVENTS and (directories := self.directories()):
                     self._context.reporter.record_event(message.kind, ref_of(directories[0]), 0, message.text)
