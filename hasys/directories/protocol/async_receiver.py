@@ -14,9 +14,9 @@ from functools import partial
 
 from hasys.directories.protocol.batch_apply import BatchApplier
 from hasys.directories.protocol.environment import Callback, LocalReplica, Spool
-from hasys.directories.protocol.interfaces import ApplyError
+from hasys.directories.protocol.interfaces import ApplyError, ObjectMissingError
 from hasys.directories.protocol.messages import CommitBatch, Located, ToReceiver
-from hasys.directories.protocol.resync_receiver import OBJECT_MISSING, LocatedObjects, ResyncReceiver
+from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 
 MAX_APPLY_ATTEMPTS = 10
 """The number of attempts after which a batch that refers to missing files is abandoned."""
@@ -40,6 +40,8 @@ class AsyncReceiver:
         self.spooling = False
         self.apply_error = ""
         """The reason why the spooled batch cannot be applied, or an empty string."""
+        self._is_object_missing = False
+        """Whether ``apply_error`` reports a missing object."""
         self._replica = replica
         self._spool = spool
         self._on_backup = on_backup
@@ -155,7 +157,7 @@ class AsyncReceiver:
             if self._applier.step():
                 return True
         except ApplyError as e:
-            self.apply_error, self._applier = str(e), None
+            self.apply_error, self._is_object_missing, self._applier = str(e), isinstance(e, ObjectMissingError), None
             return False
         self.apply_error, self._applier, self._failures = "", None, 0
         self._replica.objects.sync(self._on_applied)
@@ -168,7 +170,7 @@ class AsyncReceiver:
         """
         if not self.apply_error or self._applier is not None:
             return
-        self._failures += self.apply_error == OBJECT_MISSING
+        self._failures += self._is_object_missing
         if self._failures < MAX_APPLY_ATTEMPTS:
             self._create_applier()
         else:
@@ -184,7 +186,7 @@ class AsyncReceiver:
         try:
             backups = self._resync.finish(self._replica.metadata_store.metadata.line)
         except ApplyError as e:
-            self.apply_error = str(e)
+            self.apply_error, self._is_object_missing = str(e), isinstance(e, ObjectMissingError)
             return None
         if backups:
             self._on_backup(backups)

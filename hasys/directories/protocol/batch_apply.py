@@ -14,9 +14,9 @@ from collections.abc import Iterator
 from hasys.directories.protocol import object_diff
 from hasys.directories.protocol.changes import ROOT, Allocated, AttributesChanged, ObjectId, Written
 from hasys.directories.protocol.environment import Spool
-from hasys.directories.protocol.interfaces import ApplyError, ObjectStore
+from hasys.directories.protocol.interfaces import ApplyError, ObjectMissingError, ObjectStore
 from hasys.directories.protocol.messages import AbsentNames, FullListing, Located, PutObject
-from hasys.directories.protocol.resync_receiver import OBJECT_MISSING, LocatedObjects, ResyncReceiver
+from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 
 _NO_OBJECT: ObjectId = b""
 ITEMS_PER_STEP = 64
@@ -39,6 +39,7 @@ class BatchApplier:
         """The objects that this replica may never have had."""
         self._locations: dict[ObjectId, tuple[ObjectId, bytes]] = {}
         self._last_error = ""
+        """The text of the last error, or "" if there was none or it reported a missing object."""
         self._steps = self._run()
 
     def step(self) -> bool:
@@ -133,7 +134,7 @@ class BatchApplier:
                 if index % ITEMS_PER_STEP == 0:
                     yield
             if len(deferred) == len(remaining) and may_create:
-                raise ApplyError(self._last_error or OBJECT_MISSING)
+                raise ApplyError(self._last_error) if self._last_error else ObjectMissingError()
             remaining, may_create = deferred, may_create or len(deferred) == len(remaining)
 
     def _place_object(self, directory: ObjectId, name: bytes, may_create: bool) -> bool:
@@ -149,7 +150,7 @@ class BatchApplier:
         try:
             self._resync.put_object(PutObject(directory, name, put.state, may_create and id in self._creatable))
         except ApplyError as e:
-            self._last_error = str(e)
+            self._last_error = "" if isinstance(e, ObjectMissingError) else str(e)
             return False
         return True
 

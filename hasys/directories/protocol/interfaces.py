@@ -31,6 +31,13 @@ class NoSpaceError(ApplyError):
     """The replica's disk is full."""
 
 
+class ObjectMissingError(ApplyError):
+    """An object does not exist on this replica. Only the primary can fix that."""
+
+    def __init__(self) -> None:
+        super().__init__("it is not here")
+
+
 class IdMismatchError(ApplyError):
     """A name belongs to a different object than it does on the primary."""
 

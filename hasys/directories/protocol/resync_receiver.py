@@ -40,7 +40,14 @@ from hasys.directories.protocol.changes import (
     Written,
 )
 from hasys.directories.protocol.intent_cache import ancestry
-from hasys.directories.protocol.interfaces import BLOCK_BYTES, ApplyError, DirEntry, ObjectState, ObjectStore
+from hasys.directories.protocol.interfaces import (
+    BLOCK_BYTES,
+    ApplyError,
+    DirEntry,
+    ObjectMissingError,
+    ObjectState,
+    ObjectStore,
+)
 from hasys.directories.protocol.messages import Listing, ListingReply, ListingStep, PutObject
 from hasys.directories.protocol.object_ids import preexisting_id
 from hasys.directories.protocol.resync_queue import BACKED_UP_REASON
@@ -48,8 +55,6 @@ from hasys.directories.protocol.sparse import nonzero_runs
 
 BACKUP_PREFIX = b"kept "
 """The name prefix of staged objects that are preserved. A resync that follows an interruption must not restore them."""
-OBJECT_MISSING = "it is not here"
-"""The error for an object that does not exist on this replica. Only the primary can fix that."""
 DISCARD_BATCH_SIZE = 1000
 """The maximum number of staged objects that are deleted at once."""
 NO_TIMELINE = "own"
@@ -462,7 +467,7 @@ class ResyncReceiver:
         if entry is not None or self.reuse_object(wanted.id, parent, name):
             self._located.locate(wanted.id, parent, name)
         elif not message.may_create:
-            raise ApplyError(OBJECT_MISSING)
+            raise ObjectMissingError
         else:
             self._located.forget(wanted.id)
             self._objects.apply(object_diff.creation_change(parent, name, wanted))
