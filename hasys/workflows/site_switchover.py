@@ -25,7 +25,6 @@ _READY_TIMEOUT_SECONDS = 10.0
 _AUTO_RESTART_MARGIN_SECONDS = 30.0
 """The groups restart automatically this long after the stop time, unless they were started earlier."""
 STOP_TIMEOUT_SECONDS = 120.0
-_NO_ANSWER = "no answer"
 FIRST_SITE_LABEL = "the first site"
 
 
@@ -136,10 +135,10 @@ async def _stop_and_move(cluster: Client, target: str, names: Sequence[str], sto
             spec.lasts.CopyFrom(duration(stop_timeout + _AUTO_RESTART_MARGIN_SECONDS))
             stopped.append(name)
             await cluster.create_operation(spec)
-        while obstacles := await _try_move(cluster, target, clock() < retry_deadline):
+        while (obstacles := await _try_move(cluster, target, clock() < retry_deadline)) != "":
             if await _are_all_stopped(cluster, names):  # No replica catches up now, so waiting only extends the outage.
                 deadline = min(deadline, clock() + _READY_TIMEOUT_SECONDS)
-            if clock() >= deadline and obstacles != _NO_ANSWER:
+            if clock() >= deadline and obstacles is not None:
                 raise Refused(f"nothing has moved, and the groups start again where they were: {obstacles}")
             await asyncio.sleep(_POLL_SECONDS)
     except BaseException:
@@ -158,10 +157,10 @@ async def _are_all_stopped(cluster: Client, names: Sequence[str]) -> bool:
     )
 
 
-async def _try_move(cluster: Client, target: str, can_retry: bool) -> str:
+async def _try_move(cluster: Client, target: str, can_retry: bool) -> str | None:
     """Request the move, and return what it is waiting for or "" if it is complete.
 
-    With ``can_retry``, a lost response is reported as an obstacle, so that the caller repeats the request.
+    With ``can_retry``, a lost response yields None, so that the caller repeats the request.
     """
     try:
         return "; ".join((await cluster.move_site(target)).waits)
@@ -170,7 +169,7 @@ async def _try_move(cluster: Client, target: str, can_retry: bool) -> str:
     except Unknown:
         if not can_retry:
             raise
-        return _NO_ANSWER
+        return None
 
 
 async def restart_groups(cluster: Client, names: Sequence[str]) -> None:

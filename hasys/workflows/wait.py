@@ -6,7 +6,7 @@ The conditions are evaluated whenever a watch reports a change. Nothing is polle
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from hasys.api.schema.farms import has_same_config
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref, ref_of, resource_in
@@ -30,6 +30,14 @@ Raises ``Refused`` if a condition can no longer be met.
 """
 
 
+class UnmetCondition(NamedTuple):
+    """One reason why an object is not running yet."""
+
+    line: str
+    is_informative: bool = True
+    """False if the line says only that the node has not reported yet."""
+
+
 async def wait_until_running(cluster: Client, applied: Iterable[Ref], timeout: float) -> list[str]:
     """Wait until every group and resource in ``applied`` runs with its current spec, on any node.
 
@@ -39,10 +47,9 @@ async def wait_until_running(cluster: Client, applied: Iterable[Ref], timeout: f
     groups = dict.fromkeys(Ref("Group", "", ref.group) for ref in refs if ref.group)
 
     def condition(objects: ObjectCache) -> list[str]:
-        lines = [line for ref in refs for line in unmet_conditions(ref, objects)]
-        reasons = [line for ref in groups if lines and ref not in refs for line in unmet_conditions(ref, objects)]
-        informative = [line for line in (*reasons, *lines) if not line.endswith(_WAITING_SUFFIX)]
-        return informative or lines
+        unmet = [item for ref in refs for item in unmet_conditions(ref, objects)]
+        reasons = [item for ref in groups if unmet and ref not in refs for item in unmet_conditions(ref, objects)]
+        return [item.line for item in (*reasons, *unmet) if item.is_informative] or [item.line for item in unmet]
 
     objects = await _wait_for(cluster, condition, timeout, "applied; whether it runs")
     return [
@@ -77,19 +84,18 @@ def _describe_pending_deletion(ref: Ref, objects: ObjectCache) -> str:
     return f"{ref} is being deleted{detail}"
 
 
-_WAITING_SUFFIX = " is waiting for its node"
 _STALLED_PHASES = ("Failed", "Blocked", "Degraded")
 """The phases in which a group does not move to another node by itself, or not soon."""
 
 
-def unmet_conditions(ref: Ref, objects: ObjectCache) -> list[str]:
+def unmet_conditions(ref: Ref, objects: ObjectCache) -> list[UnmetCondition]:
     """Return the reasons why an object is not running yet.
 
     Raises ``Refused`` if its group is stopped or has given up on this spec.
     """
     obj = objects.get(ref)
     if obj is None:
-        return [f"{ref} is not there"]
+        return [UnmetCondition(f"{ref} is not there")]
     if obj.HasField("group"):
         group_status = obj.group.status
         if group_status.assignment.stopped:
@@ -105,7 +111,7 @@ def unmet_conditions(ref: Ref, objects: ObjectCache) -> list[str]:
         return _unmet_farm_conditions(ref, obj, farm.group, objects)
     status = member.status
     if status.observed_generation < member.metadata.generation:
-        return [f"{ref}{_WAITING_SUFFIX}"]
+        return [_waiting_for_node(ref)]
     if status.degraded:
         raise Refused(f"{ref} is degraded on {status.node}: {status.message}")
     if status.state == "Running":
@@ -124,7 +130,7 @@ def unmet_conditions(ref: Ref, objects: ObjectCache) -> list[str]:
     ]
 
 
-def _unmet_farm_conditions(ref: Ref, obj: pb.Object, farm: pb.Group, objects: ObjectCache) -> list[str]:
+def _unmet_farm_conditions(ref: Ref, obj: pb.Object, farm: pb.Group, objects: ObjectCache) -> list[UnmetCondition]:
     """Return the reasons why a farm's resource is not running yet.
 
     The resource runs in the farm's instances and not in the farm itself. It must run in every instance that can
@@ -137,12 +143,16 @@ def _unmet_farm_conditions(ref: Ref, obj: pb.Object, farm: pb.Group, objects: Ob
     if not instance_refs or not all(
         instance_ref in objects and has_same_config(objects[instance_ref], obj) for instance_ref in instance_refs
     ):
-        return [f"{ref}{_WAITING_SUFFIX}"]
-    return [line for instance_ref in instance_refs for line in unmet_conditions(instance_ref, objects)]
+        return [_waiting_for_node(ref)]
+    return [item for instance_ref in instance_refs for item in unmet_conditions(instance_ref, objects)]
 
 
-def _describe_state(ref: Ref, state: str, reason: str) -> str:
-    return f"{ref} is {state or 'Stopped'}" + (f": {reason}" if reason else "")
+def _waiting_for_node(ref: Ref) -> UnmetCondition:
+    return UnmetCondition(f"{ref} is waiting for its node", is_informative=False)
+
+
+def _describe_state(ref: Ref, state: str, reason: str) -> UnmetCondition:
+    return UnmetCondition(f"{ref} is {state or 'Stopped'}" + (f": {reason}" if reason else ""))
 
 
 async def _wait_for(cluster: Client, condition: WaitCondition, timeout: float, progress: str) -> ObjectCache:

@@ -18,6 +18,8 @@ from hasys.cli.context import context_option
 from hasys.cli.name_completion import group_option
 from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE
 from hasys.cli.session import DurationParam, run_with_client
+from hasys.model import compat
+from hasys.model.codes import Code
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.records import Phase
 from hasys.model.timing import format_seconds
@@ -77,9 +79,10 @@ def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[P
                     f"{group.name}: {monitor.name} on {monitor.node}: {monitor.message or 'failed'}",
                 )
     for node in status.nodes:
+        code = node.message_code or compat.parse_node_code(node.message)
         if node.state not in ("Ready", "Drained"):
             yield PluginStatus.WARNING, f"{node.name} is {node.state}{f': {node.message}' if node.message else ''}"
-        elif node.state == "Ready" and node.message and not node.message.startswith("its certificate"):
+        elif node.state == "Ready" and node.message and code != Code.CERTIFICATE_EXPIRING:
             yield PluginStatus.WARNING, f"{node.name}: {node.message}"
         expires_at = node.certificate_ends.ToDatetime(UTC) if node.HasField("certificate_ends") else None
         if expires_at is not None and expires_at - now < CERTIFICATE_WARNING_PERIOD:

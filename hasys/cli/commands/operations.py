@@ -21,6 +21,7 @@ from hasys.cli.output.printing import print_message
 from hasys.cli.session import ClusterClient, DurationParam, run_with_client, timeout_option
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam, to_timestamp
+from hasys.model import compat
 from hasys.model.errors import HasysError, NoMajority, Refused, Unavailable, Unreached
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -352,9 +353,11 @@ def operation_errors(spec: pb.OperationSpec) -> Iterator[None]:
     except Unreached:
         raise
     except NoMajority as error:
-        raise NoMajority(f"no majority: {description} needs one: {str(error).removeprefix('no majority: ')}") from None
+        raise NoMajority(
+            f"{compat.NO_MAJORITY}{description} needs one: {compat.strip_no_majority(str(error))}"
+        ) from None
     except Unavailable as error:
-        raise Unavailable(f"no majority: {description} needs one: {error}") from None
+        raise Unavailable(f"{compat.NO_MAJORITY}{description} needs one: {error}") from None
 
 
 def format_outcome(spec: pb.OperationSpec, operation: pb.Operation) -> str:

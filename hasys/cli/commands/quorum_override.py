@@ -24,6 +24,7 @@ from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.guard.client import GuardClient, GuardUnavailable, connect
 from hasys.guard.protocol import EndOverride
+from hasys.model import compat
 from hasys.model.errors import HasysError, Refused, Unreached
 from hasys.model.farms import farm_of, instance_name
 from hasys.reconciler import disk_cache
@@ -74,7 +75,7 @@ def override_quorum(request: OverrideRequest, store_error: HasysError) -> None:
     ``store_error`` is the error with which the regular operation failed. Raises ``Refused`` if a precondition is not
     met, and ``TimedOut`` if the guard or the agent does not finish in time.
     """
-    cause = str(store_error).removeprefix("no majority: ")
+    cause = compat.strip_no_majority(str(store_error))
     socket_path = _guard_socket_path(load_context(context_path()).cluster, request.node)
     if not socket_path.exists():
         if isinstance(store_error, Unreached):

@@ -28,9 +28,9 @@ _STYLES = {
     **dict.fromkeys(("Ready", "Running", "Active", "Succeeded", "armed", "valid", "created"), _GOOD),
     **dict.fromkeys(
         ("Starting", "Stopping", "FailingOver", "Degraded", "Pending", "Drained", "NotReady", "Unknown", "Warning",
-         "configured", "paused", "not redundant"), _CHANGING
+         "configured", "paused"), _CHANGING
     ),
-    **dict.fromkeys(("Failed", "Blocked", "Lost", "Critical", "no quorum", "expired", "guard must run"), _BAD),
+    **dict.fromkeys(("Failed", "Blocked", "Lost", "Critical", "expired"), _BAD),
     **dict.fromkeys(("Standby", "Stopped", "Normal", "unchanged", "-"), _INACTIVE),
 }  # fmt: skip
 """The style of each state. Other words are printed without a style."""

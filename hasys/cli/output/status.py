@@ -135,7 +135,7 @@ def _node_row(node: api.NodeView, *, has_leader: bool) -> list[str | Text]:
 
 def _guard_cell(guard: api.GuardView) -> Text:
     if not guard.armed:
-        return styled_state("guard must run")
+        return _translated_text("guard must run", style="bold red")
     watchdog = guard.watchdog or "none"
     return styled_state("armed") + Text("" if watchdog == "none" else f", {watchdog}")
 

@@ -19,6 +19,8 @@ from hasys.guard.event_loop import EventLoop
 from hasys.guard.lease_sockets import LeaseSockets
 from hasys.lease.connectivity_probe import NetworkPath, ProbeReply, ProbeRequest, decode, encode
 from hasys.lease.wire import DatagramRefused, parse_secret
+from hasys.model import compat
+from hasys.model.codes import Code
 from hasys.model.errors import HasysError
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
 from hasys.util.role_lock import RoleLock
@@ -106,6 +108,11 @@ def _evaluate_paths(
         yield Finding(GOOD, _CHECK_NAME, f"{', '.join(sorted({name for name, _ in tcp_paths}))} answer by TCP and UDP")
 
 
+def has_path_fault(code: str, message: str) -> bool:
+    """Return whether the message in a node's status reports that some traffic does not reach the node."""
+    return (code or compat.parse_node_code(message)) == Code.PATH_FAULT
+
+
 def _reported_path_problems(config: NodeConfig) -> list[str]:
     """Return the cluster's status messages about members that are not reachable on every network."""
     from hasys.api.client import Client, from_node_config
@@ -113,7 +120,7 @@ def _reported_path_problems(config: NodeConfig) -> list[str]:
     async def fetch() -> list[str]:
         async with Client(replace(from_node_config(config), patience=_TIMEOUT_SECONDS)) as client:
             status = await client.status()
-        return [f"{n.name}: {n.message}" for n in status.nodes if n.message.startswith("not reached at")]
+        return [f"{n.name}: {n.message}" for n in status.nodes if has_path_fault(n.message_code, n.message)]
 
     try:
         return asyncio.run(fetch())

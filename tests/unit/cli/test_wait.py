@@ -119,7 +119,7 @@ async def test_deletion_timeout_names_node_that_may_still_hold_object() -> None:
 
 
 async def test_missing_object_is_an_unmet_condition() -> None:
-    assert unmet_conditions(ADDRESS, {GROUP: wrap(web_group())}) == ["VirtualIP/web-ip is not there"]
+    assert unmet_conditions(ADDRESS, {GROUP: wrap(web_group())}) == [("VirtualIP/web-ip is not there", True)]
 
 
 @pytest.mark.parametrize("error", [NoMajority("no majority"), Unreached("no server"), Unknown("connection reset")])
