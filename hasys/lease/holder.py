@@ -56,6 +56,8 @@ _CARRIED_OVER = -1
 """The permitted version of a group that keeps running from an earlier epoch or override until its new plan arrives."""
 _LATE_WAKEUP_SECONDS = 0.005
 """The wake-up delay above which the reason for a revocation mentions the delay."""
+REVOKED_BY = "revoked by"
+"""The beginning of the cause with which a group is given up because a grant no longer names it."""
 
 
 class LeaseHolder:
@@ -282,7 +284,7 @@ class LeaseHolder:
         """
         own = {(group, epoch) for group, epoch, _ in grant.groups} | {*grant.withheld, *grant.continued}
         return [
-            self._give_up(group, f"revoked by {grant.leader} in term {grant.term}")
+            self._give_up(group, f"{REVOKED_BY} {grant.leader} in term {grant.term}")
             for group, held in list(self._held.items())
             if (group, held.epoch) not in own
             and not (grant.probe and self.rules[held.right].on_probe is OnProbe.IGNORE)
@@ -325,7 +327,7 @@ class LeaseHolder:
             plan = self.epochs.plans.get(group)
             if plan is not None:
                 self.epochs.give_up(group, plan.epoch)
-                effects.append(Revoke(group, plan.epoch, f"revoked by {grant.leader} in term {grant.term}"))
+                effects.append(Revoke(group, plan.epoch, f"{REVOKED_BY} {grant.leader} in term {grant.term}"))
             else:
                 effects.append(self._tokens.drop(group))
         return effects

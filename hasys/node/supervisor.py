@@ -44,6 +44,8 @@ _REALTIME_PRIORITY = 40
 
 _FORCED_STOP_SECONDS = 1.0
 """The time that a child gets to exit after the second Ctrl-C, and after SIGKILL."""
+PROCESS_ENDED = "ended"
+"""The word with which the log reports the exit of a child. Tests check that it is absent."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -292,7 +294,7 @@ class Supervisor:
                 restart_note = f"; again in {delay:g} s" if delay else ""
                 self._log(
                     f"{child.role.name}: pid {pid} "
-                    f"ended{_describe_exit(exit_codes.get(pid))}{restart_note * self._should_restart}"
+                    f"{PROCESS_ENDED}{_describe_exit(exit_codes.get(pid))}{restart_note * self._should_restart}"
                 )
 
     # Stopping

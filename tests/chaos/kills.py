@@ -23,6 +23,7 @@ from pathlib import Path
 
 from hasys.api.client import Client
 from hasys.model.errors import HasysError
+from hasys.store.raft.engine import JOURNAL_DISCARDED
 from tests.chaos.cluster import NAMES, StoreCluster
 from tests.chaos.writers import WriteTracker, make_group, read_all, write_forever
 
@@ -101,7 +102,7 @@ class KillRunner:
         for name in set(NAMES) - set(self._cluster.running):
             self.result.faults.append(f"{name} ended by itself: {self._cluster.log(name)[-300:]}")
         for name in NAMES:
-            if "set aside" in self._cluster.log(name):
+            if JOURNAL_DISCARDED in self._cluster.log(name):
                 self.result.faults.append(f"{name} took its journal for damaged")
 
 

@@ -23,6 +23,7 @@ from pathlib import Path
 
 from hasys.api.client import Client
 from hasys.model.errors import HasysError
+from hasys.store.raft.engine import JOURNAL_DISCARDED
 from tests.chaos.cluster import NAMES, StoreCluster
 from tests.chaos.kills import OBJECTS_PER_WRITER, READY_SECONDS, WRITER_COUNT, CrashResult
 from tests.chaos.writers import WriteTracker, make_group, read_all, write_forever
@@ -100,7 +101,7 @@ async def run(
         result.checked += len(before)
         result.faults += tracker.find_violations(before, stored)
     for name in NAMES:
-        if "set aside" in cluster.log(name):
+        if JOURNAL_DISCARDED in cluster.log(name):
             result.faults.append(f"{name} took its journal for damaged")
     for task in tasks:
         task.cancel()

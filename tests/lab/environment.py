@@ -18,6 +18,7 @@ from hasys.lab.instruments import Probe, Watch
 from hasys.lab.lab import missing
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
+from hasys.node.supervisor import PROCESS_ENDED
 from tests.lab.etcd_cluster import EtcdCluster, EtcdLab
 from tests.lab.instrumented import Cluster, Lab
 
@@ -181,7 +182,7 @@ def start_failover_env(cluster: Cluster) -> FailoverEnv:
     cluster.wait_ready(2 * READY)
     cluster.apply(MANIFEST)
     cluster.wait_running(GROUP)
-    ended = [name for name in cluster.members if " ended " in cluster.machine(name).log.read_text()]
+    ended = [name for name in cluster.members if f" {PROCESS_ENDED} " in cluster.machine(name).log.read_text()]
     assert ended == [], "every process is started once"
     lab = cluster.lab
     return FailoverEnv(cluster, lab.watch([VIP, VIP6], cluster.nodes), lab.probe(VIP), lab.http_probe(VIP, PORT))

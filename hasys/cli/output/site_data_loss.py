@@ -20,6 +20,10 @@ from hasys.store.leader.view_conversion import group_of
 from hasys.store.sites.replica_selection import choose_recovery_node, has_no_directory_replica, is_in_sync
 from hasys.store.state_machine import ClusterStateMachine
 
+STARTS_HERE = "starts here"
+LOST_AFTER = "lost is everything after"
+"""The words before the time from which writes are lost. The disaster tests verify that time."""
+
 
 @dataclass(frozen=True, slots=True)
 class LocalReplicaState:
@@ -54,7 +58,7 @@ def forecast_takeover(state: ClusterStateMachine, config: NodeConfig) -> list[Ta
         replicas = _inspect_local_replicas(group, state, config) if group.candidate(config.name) is not None else []
         usable = not any(replica.fault for replica in replicas)
         if state.primary_site == config.me.site:  # It had handed over, so complete replicas are still complete.
-            forecasts.append(TakeoverForecast(name, "starts here", usable))
+            forecasts.append(TakeoverForecast(name, STARTS_HERE, usable))
             continue
         node = choose_recovery_node(group, site_nodes, config.name, local_is_usable=usable)
         forecasts.append(TakeoverForecast(name, describe_start(group, node, config.name, replicas), usable))
@@ -64,15 +68,15 @@ def forecast_takeover(state: ClusterStateMachine, config: NodeConfig) -> list[Ta
 def describe_start(group: Group, node: str, local: str, replicas: list[LocalReplicaState]) -> str:
     """Describe the start of the group from the replicas on ``node``; ``replicas`` are those on ``local``."""
     if not group.has_data:
-        return "starts here"
+        return STARTS_HERE
     if not node:
         fault = next((replica.fault for replica in replicas if replica.fault), "")
         return f"does not start: {fault or 'no node at this site has a usable replica'}"
-    starts = "starts here" if node == local else f"starts on {node}"
+    starts = STARTS_HERE if node == local else f"starts on {node}"
     if node == local and replicas and all(replica.until for replica in replicas):
         oldest = min(replicas, key=lambda replica: replica.until)
         moment = datetime.fromtimestamp(oldest.until, UTC)
-        return f"{starts}; lost is everything after {moment:%Y-%m-%d %H:%M:%S} UTC ({oldest.clock}'s clock)"
+        return f"{starts}; {LOST_AFTER} {moment:%Y-%m-%d %H:%M:%S} UTC ({oldest.clock}'s clock)"
     if is_in_sync(group, node):
         return f"{starts}; its replicas were in sync at the last contact"
     return f"{starts}; its replicas were not in sync, and an unknown amount of data is lost"

@@ -44,6 +44,9 @@ _Result = TypeVar("_Result")
 
 log = logging.getLogger(__name__)
 
+JOURNAL_DISCARDED = "it was set aside"
+"""The words with which the log reports a damaged journal. Tests check that they are absent."""
+
 
 class RaftEngine:
     """An implementation of ``hasys.store.interfaces.ReconfigurableEngine`` with embedded Raft.
@@ -263,9 +266,10 @@ class RaftEngine:
         loop = asyncio.get_running_loop()
         if opened.loss_reason:
             log.error(
-                "%s: %s; it was set aside, this member will not vote until admitted again",
+                "%s: %s; %s, this member will not vote until admitted again",
                 self._data_dir,
                 opened.loss_reason,
+                JOURNAL_DISCARDED,
             )
         if startup.join_reason and not opened.existed:
             opened = replace(opened, loss_reason=startup.join_reason)

@@ -13,6 +13,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from hasys.cli.output.site_data_loss import LOST_AFTER, STARTS_HERE
 from hasys.lab.cluster import group_of, runs
 from hasys.lab.feed import Status
 from hasys.lab.shell import LabError
@@ -29,7 +30,7 @@ from tests.lab.replicated_directory import DirectoryWorkload
 GROUP = "shop"
 NUMBERS_PER_CLIENT = 10**9
 """The distance between the first numbers of the two clients."""
-_ANNOUNCED_LOSS = re.compile(r"shop starts here; lost is everything after (\S+ \S+) UTC")
+_ANNOUNCED_LOSS = re.compile(rf"{GROUP} {STARTS_HERE}; {LOST_AFTER} (\S+ \S+) UTC")
 
 
 class Violation(AssertionError):
@@ -103,6 +104,7 @@ class DisasterEnv:
         """Check that the remote replica has every write up to the time that ``hasys site recover`` announced."""
         announcement = _ANNOUNCED_LOSS.search(transcript)
         if announcement is None:
+            assert not re.search(rf"\b{GROUP} .*{LOST_AFTER}", transcript), f"unparsed announcement: {transcript}"
             return
         cutoff = datetime.fromisoformat(f"{announcement[1]}+00:00").timestamp()
         stored = self.read_journal(self.workload.replica_path(REMOTE_NODE) / "journal") | self._quarantined_numbers()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from hasys.lease.effects import Effect, Revoke
+from hasys.lease.holder import REVOKED_BY
 from hasys.lease.holder_state import HeldGroup
 from hasys.lease.rights import RULES_BY_POLICY, ExtendedBy, OnExpiry, OnProbe
 from tests.sim.grants.world import Violation
@@ -42,5 +43,5 @@ def check(
         rule = rules[before[group].right]
         if group not in revoked and rule.on_expiry is not OnExpiry.BLOCK:
             raise Violation(f"rights: the {before[group].right.value} of {group} ended without a fence")
-        if cause == PROBE and "revoked by" in revoked.get(group, "") and rule.on_probe is OnProbe.IGNORE:
+        if cause == PROBE and REVOKED_BY in revoked.get(group, "") and rule.on_probe is OnProbe.IGNORE:
             raise Violation(f"rights: a probe ended the {before[group].right.value} of {group}")
