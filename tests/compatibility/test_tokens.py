@@ -1,0 +1,124 @@
+"""Pin the strings that look like prose but are stored, or are compared by another process that may be older.
+
+The expected values are those of commit 72836f7e. Never change one: add a new token instead.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from hasys.api.client.auth import MANAGER, NODE, Caller
+from hasys.api.client.impersonation import UserIdentity
+from hasys.api.schema.errors import NO_ROLE, REASON
+from hasys.cli.lazy_group import _exit
+from hasys.directories.protocol.resync_queue import BACKED_UP_REASON
+from hasys.directories.storage.object_store import DISK_ERROR_PREFIX
+from hasys.guard import table_marker
+from hasys.guard.watchdog import WatchdogManager
+from hasys.lease.wire import DISK_FAILURE_PREFIX, GuardHealth
+from hasys.manager.history.interruptions import _is_user_action
+from hasys.manager.notifications.advice import fill_placeholders
+from hasys.manager.notifications.outbox import SILENCED
+from hasys.manager.outages.tracker import NOT_OBSERVED
+from hasys.model import codes, compat, volume_plan
+from hasys.model.directory_replicas import RESYNCING
+from hasys.model.mounts import PROCESSES_LINE
+from hasys.model.networks import LARGE_PACKETS_LOST, LostTraffic, PathFault
+from hasys.node import unit_files
+from hasys.node.shutdown_handover import DRAIN_REASON
+from hasys.placement.decision import Event
+from hasys.placement.operations import DRILL_COMMAND_PREFIX
+from hasys.resources.dns_name import nameserver
+from hasys.resources.load_balancer.driver import DRAINING_MESSAGE
+from hasys.resources.postgresql import control_data, settings, slots, upstream
+from hasys.v1 import objects_pb2 as pb
+
+
+@pytest.mark.parametrize(
+    ("token", "expected"),
+    [
+        (BACKED_UP_REASON, "the file is set aside first"),
+        (DISK_ERROR_PREFIX, "the disk answers"),
+        (DISK_FAILURE_PREFIX, "disk: "),
+        (DRAINING_MESSAGE, "it drains"),
+        (DRAIN_REASON, "shutdown"),
+        (DRILL_COMMAND_PREFIX, "hasys drill "),
+        (LARGE_PACKETS_LOST, "any address with large packets"),
+        (NOT_OBSERVED, "the manager did not observe the cluster"),
+        (NO_ROLE, "the client certificate names no role of hasys"),
+        (RESYNCING, "it is brought up to date"),
+        (SILENCED, "silenced"),
+        (compat.NO_MAJORITY, "no majority: "),
+        (control_data.PLACEHOLDER_REASON, "not used here"),
+        (volume_plan._PLAN_PREFIX, "# plan: "),
+        (volume_plan.SPLIT_BRAIN, "split brain"),
+        (settings._START_CONF_MARKER, "# hasys starts and stops this cluster"),
+        (settings._WAS_MANUAL, "# previous mode: manual\n"),
+        (slots._COMMENT_PREFIX, "hasys slots: "),
+        (upstream.RELEASE_REQUEST_PREFIX, "hasys leaves: "),
+    ],
+)
+def test_token_is_unchanged(token: str, expected: str) -> None:
+    assert token == expected
+
+
+def test_codes_are_unchanged() -> None:
+    assert {*codes.Code} >= {"CertificateExpiring", "PathFault", "AdministratorOnly", "NotAMember", "UnknownKind"}
+    assert (codes.SAME, codes.DIFFERENT) == ("same", "different")
+    assert (REASON, PROCESSES_LINE) == ("hasys-reason", '{"processes": true}')
+
+
+@pytest.mark.parametrize(
+    ("token", "fault"),
+    [
+        ("10.0.0.2", PathFault("10.0.0.2")),
+        ("fd00::2 with large packets", PathFault("fd00::2", LostTraffic.LARGE_PACKETS)),
+        ("10.0.0.2 UDP port 7413", PathFault("10.0.0.2", LostTraffic.DATAGRAMS, "7413")),
+        ("any address with large packets", PathFault("any address", LostTraffic.LARGE_PACKETS)),
+    ],
+)
+def test_path_fault_is_written_and_parsed_as_stored(token: str, fault: PathFault) -> None:
+    assert (str(fault), PathFault.parse(token)) == (token, fault)
+
+
+@pytest.mark.parametrize(("timeout", "token"), [(10, "watchdog0 10s"), (2.5, "watchdog0 2.5s"), (0, "none")])
+def test_leader_parses_watchdog_timeout_that_guard_writes(timeout: float, token: str) -> None:
+    """The leader waits for this timeout before it gives the node's disk to another node."""
+    watchdog = WatchdogManager.__new__(WatchdogManager)
+    watchdog._settings = cast(Any, SimpleNamespace(device=Path("/dev/watchdog0")))
+    watchdog._device = cast(Any, SimpleNamespace(timeout=timeout) if timeout else None)
+    assert watchdog.name == token
+    assert GuardHealth(armed=True, watchdog=token).watchdog_timeout == timeout
+
+
+def test_actors_are_unchanged() -> None:
+    assert Event.__dataclass_fields__["actor"].default == "controller"
+    assert Caller(NODE, "n1").actor == "agent/n1"
+    assert Caller(MANAGER, "office", user=UserIdentity("kim")).actor == "kim via office"
+    assert [_is_user_action(pb.Event(actor=actor)) for actor in ("controller", "agent/n1", "kim")] == [
+        False,
+        False,
+        True,
+    ]
+
+
+def test_error_of_a_command_begins_with_program_name(capsys: pytest.CaptureFixture[str]) -> None:
+    """The volume workflow removes this prefix from the output of a step that ran on another node."""
+    with pytest.raises(SystemExit):
+        _exit(1, "xyzzy")
+    assert capsys.readouterr().err == "hasys: xyzzy\n"
+
+
+def test_placeholders_in_advice_are_unchanged() -> None:
+    event = pb.Event(node="n1", regarding=pb.Key(kind="Group", name="web"))
+    assert fill_placeholders("run GROUP NODE", event) == "run web n1"
+
+
+def test_markers_in_other_systems_are_still_recognized() -> None:
+    assert unit_files._HEADER.match("# Written by hasys (0a1b2c), anew at each upgrade\n")
+    assert nameserver._STAMP.fullmatch("hasys: history=1 epoch=2 node=n1")
+    assert table_marker._RECORD.search('comment "hasys origin boot 7"')
