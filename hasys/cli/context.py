@@ -34,7 +34,7 @@ def context_option(command: _Command) -> _Command:
         type=click.Path(),
         expose_value=False,
         callback=remember_context,
-        help="Client settings of a cluster.",
+        help="Client settings file of the cluster to use.",
     )(command)
 
 

@@ -12,7 +12,7 @@ from hasys.cli.language import echo
 
 JOIN_PORT_OPTION = click.option(
     "--door-port", type=click.IntRange(1, 65535), metavar="PORT",
-    help=f"Where the others come with their tokens. Default: {join_token.JOIN_PORT}.",
+    help=f"Port on which other members join with their tokens. Default: {join_token.JOIN_PORT}.",
 )  # fmt: skip
 
 

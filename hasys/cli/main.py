@@ -16,126 +16,145 @@ from hasys.cli.terminal_encoding import configure_stream
 
 _SET_UP, _USE, _ACT, _RUN, _MORE = (
     "Set up",
-    "Describe and see",
-    "Act",
+    "Configure and inspect",
+    "Operate",
     "Run (on the servers)",
-    "More",
+    "Other",
 )
 
 COMMANDS = {
-    "init": LazyCommand("hasys.cli.commands.init", "init", "Create a cluster, on its first machine.", _SET_UP),
+    "init": LazyCommand("hasys.cli.commands.init", "init", "Create a cluster (run on its first machine).", _SET_UP),
     "join": LazyCommand(
-        "hasys.cli.commands.join", "join", "Make this machine a member: the line that init printed.", _SET_UP
+        "hasys.cli.commands.join", "join", "Join this machine to a cluster with a join token.", _SET_UP
     ),
     "invite": LazyCommand(
-        "hasys.cli.commands.invite", "invite", "Another token for a member that has not joined.", _SET_UP
+        "hasys.cli.commands.invite", "invite", "Issue a new join token for a member that has not joined.", _SET_UP
     ),
-    "leave": LazyCommand("hasys.cli.commands.leave", "leave", "Take this machine out of its cluster.", _SET_UP),
+    "leave": LazyCommand("hasys.cli.commands.leave", "leave", "Remove this machine from its cluster.", _SET_UP),
     "install": LazyCommand(
-        "hasys.cli.commands.install", "install", "systemd units for a node (dry run prints them).", _SET_UP
+        "hasys.cli.commands.install", "install", "Print, install or remove the systemd units of a node.", _SET_UP
     ),
     "renew": LazyCommand(
-        "hasys.cli.commands.renew", "renew", "After an upgrade: replace hasys's processes here, in place.", _SET_UP
+        "hasys.cli.commands.renew", "renew", "Restart hasys's processes on this machine after an upgrade.", _SET_UP
     ),
     "doctor": LazyCommand(
-        "hasys.cli.commands.doctor", "doctor", "Check this machine, say how to mend what is found.", _SET_UP
+        "hasys.cli.commands.doctor", "doctor", "Check this machine for problems and suggest fixes.", _SET_UP
     ),
     "cert": LazyCommand("hasys.cli.commands.cert", "cert", "Show, renew and issue certificates.", _SET_UP),
     "demo": LazyCommand(
-        "hasys.cli.commands.misc", "demo", "A whole cluster on this machine, with a failover to watch.", _SET_UP
+        "hasys.cli.commands.misc", "demo", "Run a demo cluster on this machine and watch a failover.", _SET_UP
     ),
     "import": LazyCommand(
-        "hasys.cli.commands.import_config", "import_", "Manifests from keepalived or HA_SYS settings.", _SET_UP
+        "hasys.cli.commands.import_config", "import_", "Convert keepalived or HA_SYS settings to manifests.", _SET_UP
     ),
-    "new": LazyCommand("hasys.cli.commands.new", "new", "Prepare a service that survives its server.", _USE),
+    "new": LazyCommand("hasys.cli.commands.new", "new", "Set up a highly available database or directory.", _USE),
     "module": LazyCommand(
-        "hasys.cli.commands.module.commands", "module", "Protect a service with a few answers.", _USE
+        "hasys.cli.commands.module.commands", "module", "Make a service highly available with a module.", _USE
     ),
     "volume": LazyCommand(
-        "hasys.cli.commands.volume.commands", "volume", "Replicated volumes: create, grow, repair, remove.", _USE
+        "hasys.cli.commands.volume.commands", "volume", "Create, grow, repair and remove replicated volumes.", _USE
     ),
     "directory": LazyCommand(
-        "hasys.cli.commands.directory", "directory", "Replicated directories: state, comparison.", _USE
+        "hasys.cli.commands.directory", "directory", "Inspect and compare replicated directories.", _USE
     ),
-    "apply": LazyCommand("hasys.cli.commands.apply", "apply", "Create or change objects from manifests.", _USE),
+    "apply": LazyCommand("hasys.cli.commands.apply", "apply", "Create or update objects from manifests.", _USE),
     "get": LazyCommand("hasys.cli.commands.get", "get", "List objects, or print one.", _USE),
-    "describe": LazyCommand("hasys.cli.commands.get", "describe", "One object, its state and its latest events.", _USE),
+    "describe": LazyCommand(
+        "hasys.cli.commands.get", "describe", "Show objects in detail, with their status and latest events.", _USE
+    ),
     "delete": LazyCommand("hasys.cli.commands.apply", "delete", "Delete objects.", _USE),
     "status": LazyCommand(
-        "hasys.cli.commands.status", "status", "The cluster, its nodes and groups now (-w: live).", _USE
+        "hasys.cli.commands.status", "status", "Show the state of the cluster, its nodes and its groups.", _USE
     ),
-    "top": LazyCommand("hasys.cli.top.command", "top", "The same on a whole screen, with actions.", _USE),
-    "what-if": LazyCommand("hasys.cli.commands.what_if", "what_if", "What the loss of a node would do now.", _USE),
+    "top": LazyCommand("hasys.cli.top.command", "top", "Show a live full-screen view, with operator actions.", _USE),
+    "what-if": LazyCommand(
+        "hasys.cli.commands.what_if", "what_if", "Predict what would happen if a node failed now.", _USE
+    ),
     "networks": LazyCommand(
-        "hasys.cli.commands.networks", "networks", "Which network carries heartbeats between whom.", _USE
+        "hasys.cli.commands.networks", "networks", "Show which networks carry heartbeats between the nodes.", _USE
     ),
-    "try": LazyCommand("hasys.cli.commands.try_monitor", "try_", "What a monitor sees now, or would see.", _USE),
-    "events": LazyCommand("hasys.cli.commands.events", "events", "What happened and why.", _USE),
-    "history": LazyCommand("hasys.cli.commands.events", "history", "Who asked for what, and how it ended.", _USE),
-    "logs": LazyCommand("hasys.cli.commands.logs", "logs", "The log of hasys's processes on a node.", _USE),
+    "try": LazyCommand("hasys.cli.commands.try_monitor", "try_", "Run a monitor once and show the result.", _USE),
+    "events": LazyCommand("hasys.cli.commands.events", "events", "List events and their causes.", _USE),
+    "history": LazyCommand("hasys.cli.commands.events", "history", "Show past operations and group moves.", _USE),
+    "logs": LazyCommand("hasys.cli.commands.logs", "logs", "Print the log of hasys's processes on a node.", _USE),
     "check": LazyCommand(
-        "hasys.cli.commands.check", "check", "One line and a status for Nagios, Icinga, Zabbix.", _USE
+        "hasys.cli.commands.check", "check", "Check the cluster as a Nagios, Icinga or Zabbix plugin.", _USE
     ),
-    "support": LazyCommand("hasys.cli.commands.support", "support", "One file for somebody who helps from afar.", _USE),
+    "support": LazyCommand("hasys.cli.commands.support", "support", "Write a diagnostic archive for support.", _USE),
     "switchover": LazyCommand(
-        "hasys.cli.commands.operations", "switchover", "Move a group in order; waits for the result.", _ACT
+        "hasys.cli.commands.operations", "switchover", "Move a group gracefully to another node.", _ACT
     ),
     "failover": LazyCommand(
-        "hasys.cli.commands.operations", "failover", "Move a group by force: conditions are skipped.", _ACT
+        "hasys.cli.commands.operations", "failover", "Force a group to another node, skipping preconditions.", _ACT
     ),
     "resolve": LazyCommand(
-        "hasys.cli.commands.operations", "resolve", "Say which node is Active after a partition.", _ACT
+        "hasys.cli.commands.operations", "resolve", "Choose which node is Active after a partition.", _ACT
     ),
-    "fence-confirm": LazyCommand("hasys.cli.commands.operations", "fence_confirm", "Swear that a node is off.", _ACT),
-    "stop": LazyCommand(
-        "hasys.cli.commands.operations", "stop", "Stop a group on purpose: nothing but start starts it.", _ACT
+    "fence-confirm": LazyCommand(
+        "hasys.cli.commands.operations", "fence_confirm", "Confirm that a node is powered off.", _ACT
     ),
-    "start": LazyCommand("hasys.cli.commands.operations", "start", "Start it again.", _ACT),
-    "restart": LazyCommand(
-        "hasys.cli.commands.operations", "restart", "Restart a farm node by node; the others serve.", _ACT
+    "stop": LazyCommand("hasys.cli.commands.operations", "stop", "Stop a group until 'hasys start' is run.", _ACT),
+    "start": LazyCommand("hasys.cli.commands.operations", "start", "Start a stopped group.", _ACT),
+    "restart": LazyCommand("hasys.cli.commands.operations", "restart", "Restart a farm one node at a time.", _ACT),
+    "pause": LazyCommand("hasys.cli.commands.operations", "pause", "Disable automatic failover for a group.", _ACT),
+    "resume": LazyCommand("hasys.cli.commands.operations", "resume", "Re-enable automatic failover for a group.", _ACT),
+    "cancel": LazyCommand(
+        "hasys.cli.commands.operations", "cancel", "Cancel a scheduled switchover or a farm restart.", _ACT
     ),
-    "pause": LazyCommand("hasys.cli.commands.operations", "pause", "Switch a group's automatic failover off.", _ACT),
-    "resume": LazyCommand("hasys.cli.commands.operations", "resume", "Switch it on again.", _ACT),
-    "cancel": LazyCommand("hasys.cli.commands.operations", "cancel", "Take back what waits for its time.", _ACT),
-    "retry": LazyCommand("hasys.cli.commands.operations", "retry", "Run again only what failed.", _ACT),
-    "drain": LazyCommand("hasys.cli.commands.operations", "drain", "Move everything away from a node.", _ACT),
-    "undrain": LazyCommand("hasys.cli.commands.operations", "undrain", "Let a node be used again.", _ACT),
-    "drill": LazyCommand("hasys.cli.commands.drill", "drill", "Would a group come up on its other node? Try it.", _ACT),
+    "retry": LazyCommand("hasys.cli.commands.operations", "retry", "Retry the failed resources of a group.", _ACT),
+    "drain": LazyCommand(
+        "hasys.cli.commands.operations", "drain", "Move all groups off a node and keep them off.", _ACT
+    ),
+    "undrain": LazyCommand(
+        "hasys.cli.commands.operations", "undrain", "Allow a drained node to run groups again.", _ACT
+    ),
+    "drill": LazyCommand(
+        "hasys.cli.commands.drill", "drill", "Test whether a group would start on another node.", _ACT
+    ),
     "run": LazyCommand(
-        "hasys.cli.commands.run_command", "run_command", "Run a command on a node; kept in the history.", _ACT
+        "hasys.cli.commands.run_command", "run_command", "Run a command on a node and record it in the history.", _ACT
     ),
     "member": LazyCommand(
-        "hasys.cli.commands.member", "member", "Members of the cluster: list, add, remove, replace.", _ACT
+        "hasys.cli.commands.member", "member", "List, add, remove and replace cluster members.", _ACT
     ),
-    "site": LazyCommand("hasys.cli.commands.site", "site", "Another site takes over when this one is lost.", _ACT),
+    "site": LazyCommand(
+        "hasys.cli.commands.site", "site", "Move the cluster between sites, or recover from a site loss.", _ACT
+    ),
     "manager": LazyCommand(
-        "hasys.cli.commands.manager", "manager", "The web page for people: run it, let it into a cluster.", _ACT
+        "hasys.cli.commands.manager", "manager", "Run the web manager and enroll it in clusters.", _ACT
     ),
     "quarantine": LazyCommand(
         "hasys.cli.commands.quarantine", "quarantine", "List, export or delete quarantined data.", _ACT
     ),
-    "backup": LazyCommand("hasys.cli.commands.backup", "backup", "Write the whole store to a file.", _ACT),
-    "restore": LazyCommand("hasys.cli.commands.backup", "restore", "Begin the store anew from a backup.", _ACT),
+    "backup": LazyCommand("hasys.cli.commands.backup", "backup", "Back up the cluster's store to a file.", _ACT),
+    "restore": LazyCommand("hasys.cli.commands.backup", "restore", "Restore the cluster's store from a backup.", _ACT),
     "command-files": LazyCommand(
-        "hasys.cli.commands.command_files", "command_files", "Commands as files in a directory.", _RUN
+        "hasys.cli.commands.command_files",
+        "command_files",
+        "Watch a directory for command files and execute them.",
+        _RUN,
     ),
-    "node": LazyCommand("hasys.cli.commands.processes", "node", "The whole node in the foreground.", _RUN),
-    "witness": LazyCommand("hasys.cli.commands.processes", "witness", "The witness in the foreground.", _RUN),
-    "store": LazyCommand("hasys.cli.commands.processes", "store", "The store process alone, for systemd.", _RUN),
-    "agent": LazyCommand("hasys.cli.commands.processes", "agent", "The agent process alone, for systemd.", _RUN),
-    "guard": LazyCommand("hasys.cli.commands.processes", "guard", "The guard process alone, for systemd.", _RUN),
+    "node": LazyCommand(
+        "hasys.cli.commands.processes", "node", "Run a node in the foreground, or restart its processes.", _RUN
+    ),
+    "witness": LazyCommand("hasys.cli.commands.processes", "witness", "Run a witness in the foreground.", _RUN),
+    "store": LazyCommand(
+        "hasys.cli.commands.processes", "store", "Run only the store process (for systemd), or hold it.", _RUN
+    ),
+    "agent": LazyCommand("hasys.cli.commands.processes", "agent", "Run only the agent process (for systemd).", _RUN),
+    "guard": LazyCommand("hasys.cli.commands.processes", "guard", "Run only the guard process (for systemd).", _RUN),
     "health": LazyCommand(
-        "hasys.cli.commands.processes", "health", "The process that answers load balancers of others.", _RUN
+        "hasys.cli.commands.processes", "health", "Run the health endpoint for external load balancers.", _RUN
     ),
     "telemetry": LazyCommand(
-        "hasys.cli.commands.processes", "telemetry", "The process that exports metrics and traces.", _RUN
+        "hasys.cli.commands.processes", "telemetry", "Run the exporter of metrics and traces.", _RUN
     ),
-    "docs": LazyCommand("hasys.cli.commands.docs", "docs", "The manual of this version, page by page.", _MORE),
+    "docs": LazyCommand("hasys.cli.commands.docs", "docs", "Print a page of the manual or an example.", _MORE),
     "completion": LazyCommand(
-        "hasys.cli.commands.misc", "completion", "Completion script for bash, zsh or fish.", _MORE
+        "hasys.cli.commands.misc", "completion", "Print a completion script for bash, zsh or fish.", _MORE
     ),
     "version": LazyCommand(
-        "hasys.cli.commands.misc", "version", "The version of this program, and what it runs on.", _MORE
+        "hasys.cli.commands.misc", "version", "Print the versions of hasys and the software it runs on.", _MORE
     ),
 }
 """All commands, in the order in which ``hasys --help`` lists them."""
@@ -155,9 +174,15 @@ def _print_version(ctx: click.Context, parameter: click.Parameter, requested: bo
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 @click.option(
-    "--context", metavar="FILE", type=click.Path(), expose_value=False, callback=remember_context, is_eager=True,
-    help="Client settings; else $HASYS_CONTEXT, else ~/.config/hasys/client.yaml, else for root /etc/hasys/*/client.",
-)  # fmt: skip
+    "--context",
+    metavar="FILE",
+    type=click.Path(),
+    expose_value=False,
+    callback=remember_context,
+    is_eager=True,
+    help="Client settings file. Default: $HASYS_CONTEXT, then ~/.config/hasys/client.yaml, then (for root) "
+    "/etc/hasys/*/client.",
+)
 @click.option("--version", is_flag=True, is_eager=True, expose_value=False, callback=_print_version, hidden=True)
 def app() -> None:
     """Keep a service running when its server fails.

@@ -22,9 +22,16 @@ MAX_INPUT_BYTES = 4 << 20
 def file_option(*, required: bool) -> Callable[[_Command], _Command]:
     """Return the repeatable ``-f FILE|DIR|-`` option."""
     return click.option(
-        "-f", "--filename", "names", multiple=True, required=required, metavar="FILE|DIR|-", type=click.Path(),
-        help="A manifest, a folder of them (*.yaml, *.yml, *.json), or - for standard input. Can be repeated.",
-    )  # fmt: skip
+        "-f",
+        "--filename",
+        "names",
+        multiple=True,
+        required=required,
+        metavar="FILE|DIR|-",
+        type=click.Path(),
+        help="A manifest file, a directory of manifests (*.yaml, *.yml, *.json), or - for standard input. Can be "
+        "repeated.",
+    )
 
 
 def read_manifest_files(names: Sequence[str]) -> list[tuple[str, str]]:

@@ -31,10 +31,14 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="hasys.guard.unmount", description="Unmount a disk wherever it is mounted.")
     parser.add_argument("device")
     parser.add_argument("point")
-    parser.add_argument("--number", default="", help="of the device, if its name may lead to another one now")
-    parser.add_argument("--seq", default=0, type=int, help="the kernel's serial number of that disk")
-    parser.add_argument("--opened", action="store_true", help="also end who has only the device itself open")
-    parser.add_argument("--kill", action="store_true", help="kill the processes that use it")
+    parser.add_argument(
+        "--number", default="", help="device number, in case the device name now refers to another device"
+    )
+    parser.add_argument("--seq", default=0, type=int, help="the kernel's sequence number of the disk")
+    parser.add_argument(
+        "--opened", action="store_true", help="also check for processes that only have the device itself open"
+    )
+    parser.add_argument("--kill", action="store_true", help="kill the processes that use the disk")
     args = parser.parse_args()
     disk = Disk(args.device, args.number, args.seq) if args.number else disk_at(args.device)
     operations = LinuxDiskOperations(disk, args.point)

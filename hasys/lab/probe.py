@@ -141,10 +141,10 @@ class HttpProbe:
 def main() -> None:
     """Send requests until killed."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("record", type=int, help="number of the open file to record in")
+    parser.add_argument("record", type=int, help="file descriptor to write the records to")
     parser.add_argument("mode", choices=("icmp", "http"))
-    parser.add_argument("target", help="address, or address/port for http")
-    parser.add_argument("--period", type=float, default=0.005, help="seconds")
+    parser.add_argument("target", help="address to probe, or address/port for http")
+    parser.add_argument("--period", type=float, default=0.005, help="interval between probes, in seconds")
     options = parser.parse_args()
     address, _, port = options.target.partition("/")
     recorder = Recorder(options.record)

@@ -96,7 +96,7 @@ class Watcher:
 def main() -> None:
     """Send requests until killed."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("record", type=int, help="number of the open file to record in")
+    parser.add_argument("record", type=int, help="file descriptor to write the records to")
     parser.add_argument("interface")
     parser.add_argument("ipv4", type=ipaddress.IPv4Address)
     parser.add_argument("ipv6", type=ipaddress.IPv6Address)

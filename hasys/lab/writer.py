@@ -52,9 +52,9 @@ async def write(address: str, passwords: str, recorder: Recorder) -> None:
 async def main() -> None:
     """Write until killed."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("record", type=int, help="number of the open file to record in")
+    parser.add_argument("record", type=int, help="file descriptor to write the records to")
     parser.add_argument("address")
-    parser.add_argument("passwords", help="a file like ~/.pgpass; it may be missing")
+    parser.add_argument("passwords", help="password file in the format of ~/.pgpass; it need not exist")
     options = parser.parse_args()
     be_punctual(20)
     recorder = Recorder(options.record)

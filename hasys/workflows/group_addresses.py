@@ -30,14 +30,14 @@ def parse_virtual_address(text: str, option: str = "--address") -> VirtualAddres
 OPTION = "--site-address"
 _SITE_ADDRESS_MANIFEST = """\
 ---
-# Here clients find it while it runs at {site}.
+# Address for clients while the group runs at {site}.
 apiVersion: hasys/v1
 kind: VirtualIP
 metadata: {{name: {group}-ip-{site}, group: {group}}}
 spec: {{address: {address}, nodes: [{nodes}]{after}}}
 """
 _SITE_ADDRESS_EXAMPLE = """\
-# {nodes}: at {site}, in another network than {address}. Take the '#' away, and write an address that is free there.
+# {nodes}: at {site}, outside the network of {address}. Uncomment this object and enter a free address at that site.
 #---
 #apiVersion: hasys/v1
 #kind: VirtualIP
@@ -45,7 +45,7 @@ _SITE_ADDRESS_EXAMPLE = """\
 #spec: {{address: 198.51.100.100/24, nodes: [{nodes}]{after}}}
 """
 _DNS_NAME_EXAMPLE = """\
-# One name for all these addresses, if you have a name server that takes changes. Without one clients need each address:
+# One name for all these addresses, if your DNS server accepts dynamic updates. Otherwise, clients need them all:
 # hasys docs reference/names
 #---
 #apiVersion: hasys/v1

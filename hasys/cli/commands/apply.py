@@ -29,10 +29,16 @@ from hasys.workflows.wait import wait_until_gone, wait_until_running
 @click.command(cls=KubectlFlagsCommand)
 @click.argument("files", metavar="[FILE|DIR|-]...", nargs=-1, type=click.Path())
 @file_option(required=False)
-@click.option("--dry-run", is_flag=True, help="Check and show what would change; change nothing.")
-@click.option("--prune", is_flag=True, help="Remove resources that the input does not name, of groups that it names.")
-@click.option("--wait", is_flag=True, help="Until all of it runs.")
-@timeout_option("60s", "with --wait, and for what another group gives up")
+@click.option(
+    "--dry-run", is_flag=True, help="Validate the input and show what would change, without changing anything."
+)
+@click.option(
+    "--prune",
+    is_flag=True,
+    help="Delete resources that belong to a group in the input but are not in the input themselves.",
+)
+@click.option("--wait", is_flag=True, help="Wait until everything in the input is running.")
+@timeout_option("60s", "with --wait, and for another group to release an address or disk")
 @output_option("text", "json")
 @context_option
 def apply(
@@ -55,12 +61,17 @@ def apply(
 
 @click.command(cls=KubectlFlagsCommand)
 @click.argument("what", metavar="[KIND NAME...]", nargs=-1, shell_complete=complete_selection)
-@group_option("The group it belongs to, when several have the name.")
+@group_option("The object's group, if several groups have an object of that name.")
 @file_option(required=False)
-@click.option("--wait/--no-wait", default=True, show_default=True, help="Until no node can have it any more.")
-@click.option("--dry-run", is_flag=True, help="Say what would be deleted; change nothing.")
-@click.option("--ignore-not-found", "gone_is_fine", is_flag=True, help="What is not there is no fault.")
-@timeout_option("90s", "for it to be gone")
+@click.option(
+    "--wait/--no-wait",
+    default=True,
+    show_default=True,
+    help="Wait until the objects can no longer be active on any node.",
+)
+@click.option("--dry-run", is_flag=True, help="Show what would be deleted, without changing anything.")
+@click.option("--ignore-not-found", "gone_is_fine", is_flag=True, help="Do not treat a missing object as an error.")
+@timeout_option("90s", "for the deletion to finish")
 @output_option("text", "json")
 @context_option
 def delete(

@@ -57,7 +57,7 @@ def _write_file(file: Path, content: bytes) -> None:
 @click.command()
 @click.argument("files", nargs=-1, required=True, metavar="FILE...", type=click.Path(path_type=Path))
 @click.option("--config", "path", required=True, type=click.Path(path_type=Path), metavar="NODE.YAML",
-              help="Of the member whose empty data folder is filled.")  # fmt: skip
+              help="The node.yaml of the member to restore. Its data directory must be empty.")  # fmt: skip
 def restore(files: Sequence[Path], path: Path) -> None:
     """Restore the cluster's store from a backup.
 

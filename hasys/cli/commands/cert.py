@@ -32,7 +32,12 @@ from hasys.util.files import read_text, replace_files
 
 _EXPIRY_WARNING_PERIOD = datetime.timedelta(days=60)
 _CA_OPTION = click.option(
-    "--ca", "ca", required=True, type=click.Path(path_type=Path), metavar="DIR", help="The folder 'ca' that init wrote."
+    "--ca",
+    "ca",
+    required=True,
+    type=click.Path(path_type=Path),
+    metavar="DIR",
+    help="The CA directory ('ca') that 'hasys init' created.",
 )
 
 
@@ -41,7 +46,7 @@ def cert() -> None:
     """Show, renew and issue certificates."""
 
 
-@cert.command(short_help="Whose they are and when they end.")
+@cert.command(short_help="Show the owner and expiry date of certificates.")
 @click.argument("paths", nargs=-1, type=click.Path(path_type=Path), metavar="[FOLDER|FILE]...")
 @output_option("table", "json")
 @context_option
@@ -66,7 +71,7 @@ def show(paths: Sequence[Path], output: str) -> None:
         raise Refused(f"expired: {', '.join(expired)}: hasys cert renew FOLDER --ca DIR")
 
 
-@cert.command(short_help="A new key and two more years.")
+@cert.command(short_help="Renew certificates for two years, with new keys.")
 @click.argument("folders", nargs=-1, required=True, type=click.Path(path_type=Path), metavar="FOLDER...")
 @_CA_OPTION
 def renew(folders: Sequence[Path], ca: Path) -> None:
@@ -127,11 +132,21 @@ def keep(path: Path) -> None:
     )
 
 
-@cert.command(short_help="A certificate for another administrator, or a person with rights.")
+@cert.command(short_help="Issue a client certificate for an administrator or user.")
 @click.argument("name")
-@click.option("--person", is_flag=True, help="For who may do what kind Access says of NAME, and nothing else.")
+@click.option(
+    "--person",
+    is_flag=True,
+    help="Issue a user certificate, which has only the permissions that Access objects grant to NAME.",
+)
 @_CA_OPTION
-@click.option("--out", required=True, type=click.Path(path_type=Path), metavar="FOLDER", help="A new folder.")
+@click.option(
+    "--out",
+    required=True,
+    type=click.Path(path_type=Path),
+    metavar="FOLDER",
+    help="Directory to create for the certificate and client settings.",
+)
 @context_option
 def issue(name: str, person: bool, ca: Path, out: Path) -> None:
     """Issue a client certificate for NAME.

@@ -125,8 +125,14 @@ class PluginCommand(click.Command):
 
 
 @click.command(cls=PluginCommand)
-@group_option("This group alone.")
-@click.option("--timeout", type=DurationParam(), default="10s", show_default=True, help="For the cluster's answer.")
+@group_option("Check only this group.")
+@click.option(
+    "--timeout",
+    type=DurationParam(),
+    default="10s",
+    show_default=True,
+    help="How long to wait for the cluster to respond.",
+)
 @context_option
 def check(group: str, timeout: float) -> None:
     """Check the cluster as a monitoring plugin.

@@ -14,9 +14,14 @@ from hasys.node.command_files import (
 
 
 @click.command("command-files")
-@click.option("--directory", required=True, metavar="DIR", help="Where files appear; for trusted users alone.")
-@click.option("--node", required=True, metavar="NAME", help="The node that the files speak of: this one.")
-@click.option("--once", is_flag=True, help="Look once, do what is there, end.")
+@click.option(
+    "--directory",
+    required=True,
+    metavar="DIR",
+    help="Directory to watch. Only trusted users should be able to write to it.",
+)
+@click.option("--node", required=True, metavar="NAME", help="Name of this node, to which the command files apply.")
+@click.option("--once", is_flag=True, help="Execute the files that are present, then exit.")
 @context_option
 def command_files(directory: str, node: str, once: bool) -> None:
     """Watch DIR for command files and execute them.

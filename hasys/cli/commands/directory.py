@@ -95,7 +95,12 @@ def status(name: str, output: str) -> None:
 @directory.command()
 @click.argument("name", type=DirectoryNameParam(), metavar="[GROUP/]NAME")
 @click.option(
-    "--timeout", type=DurationParam(), default="1h", show_default=True, metavar="DURATION", help="Give up after it."
+    "--timeout",
+    type=DurationParam(),
+    default="1h",
+    show_default=True,
+    metavar="DURATION",
+    help="How long to wait for the comparison to finish.",
 )
 @context_option
 def compare(name: str, timeout: float) -> None:

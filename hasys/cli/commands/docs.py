@@ -48,7 +48,7 @@ def _complete_page(ctx: click.Context, parameter: click.Parameter, incomplete: s
 
 @click.command()
 @click.argument("page", default="README", shell_complete=_complete_page)
-@click.option("--list", "listed", is_flag=True, help="Print the name of every page and example.")
+@click.option("--list", "listed", is_flag=True, help="List the names of all pages and examples.")
 def docs(page: str, listed: bool) -> None:
     """Print a page of the manual or an example.
 

@@ -39,7 +39,7 @@ _STATE_LABELS = {GOOD: ("ok", "green"), WARN: ("look", "yellow"), BAD: ("BAD", "
     "path",
     type=click.Path(path_type=Path),
     metavar="FILE",
-    help="node.yaml: checks it as well. Default: this machine's in /etc/hasys.",
+    help="The node.yaml to check as well. Default: this machine's, in /etc/hasys.",
 )
 @output_option("table", "json")
 def doctor(path: Path | None, output: str) -> None:

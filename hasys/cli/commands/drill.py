@@ -23,11 +23,23 @@ TIMEOUT_MARGIN_SECONDS = 60.0
 
 @click.command()
 @click.argument("groups", type=GROUP, nargs=-1, required=True, metavar="GROUP...")
-@click.option("--on", "node", type=NODE, default="", metavar="NODE", help="Where; else the other node of the group.")
 @click.option(
-    "--limit", type=DurationParam(), default="30m", show_default=True, metavar="DURATION", help="Then it is ended."
+    "--on",
+    "node",
+    type=NODE,
+    default="",
+    metavar="NODE",
+    help="Node to run the drill on. Default: the group's other node.",
 )
-@click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Kept in the history.")
+@click.option(
+    "--limit",
+    type=DurationParam(),
+    default="30m",
+    show_default=True,
+    metavar="DURATION",
+    help="Stop the drill after this time.",
+)
+@click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Reason to record in the history.")
 @output_option("table", "json")
 @context_option
 def drill(groups: tuple[str, ...], node: str, limit: float, reason: str, output: str) -> None:

@@ -54,24 +54,46 @@ _MAX_EVENTS = 5000
 
 @click.command()
 @click.argument("what", metavar="[GROUP|KIND/NAME]", nargs=-1, shell_complete=complete_event_subject)
-@group_option("Only those about this group.")
-@click.option("-f", "--follow", "-w", "--watch", "follow", is_flag=True, help="Then every new one, until Ctrl-C.")
+@group_option("Show only events about this group.")
+@click.option("-f", "--follow", "-w", "--watch", "follow", is_flag=True, help="Keep printing new events until Ctrl-C.")
 @click.option(
-    "--limit", type=click.IntRange(1, _MAX_EVENTS), default=100, show_default=True, help="At most the newest N."
+    "--limit",
+    type=click.IntRange(1, _MAX_EVENTS),
+    default=100,
+    show_default=True,
+    help="Show at most this many of the newest entries.",
 )
-@click.option("--since", type=TimeParam(future=False), metavar="TIME", help="Not older: 06:00, 2h, '2026-12-24 06:00'.")
-@click.option("--until", type=TimeParam(future=False), metavar="TIME", help="Only those before this time.")
+@click.option(
+    "--since",
+    type=TimeParam(future=False),
+    metavar="TIME",
+    help="Show only events since this time, such as 06:00, 2h (ago) or '2026-12-24 06:00'.",
+)
+@click.option("--until", type=TimeParam(future=False), metavar="TIME", help="Show only events before this time.")
 @click.option(
     "--type",
     "types",
     type=click.Choice(EVENT_TYPES, case_sensitive=False),
     multiple=True,
-    help="Only these; Warning includes Critical. Repeatable.",
+    help="Show only events of this type. Warning includes Critical. Can be repeated.",
 )
-@click.option("--reason", "reasons", metavar="REASON", multiple=True, help="Only these, as NodeLost; repeatable.")
-@click.option("--node", "nodes", type=NODE, metavar="NODE", multiple=True, help="Only those of this node; repeatable.")
-@click.option("--grep", "text", metavar="TEXT", default="", help="Only those with this text, in English.")
-@click.option("--after", metavar="EVENT", default="", help="Only those after this one, as e1234: 'name' in JSON.")
+@click.option(
+    "--reason",
+    "reasons",
+    metavar="REASON",
+    multiple=True,
+    help="Show only events with this reason, such as NodeLost. Can be repeated.",
+)
+@click.option(
+    "--node", "nodes", type=NODE, metavar="NODE", multiple=True, help="Show only events of this node. Can be repeated."
+)
+@click.option("--grep", "text", metavar="TEXT", default="", help="Show only events whose English text contains TEXT.")
+@click.option(
+    "--after",
+    metavar="EVENT",
+    default="",
+    help="Show only events after this one. EVENT is the 'name' in the JSON output, such as e1234.",
+)
 @exact_option
 @output_option("table", "json")
 @context_option
@@ -107,9 +129,13 @@ def events(
 
 @click.command()
 @click.argument("name", metavar="[GROUP]", type=GROUP, required=False, default="")
-@group_option("The same as GROUP.")
+@group_option("Same as the GROUP argument.")
 @click.option(
-    "--limit", type=click.IntRange(1, _MAX_EVENTS), default=100, show_default=True, help="At most the newest N."
+    "--limit",
+    type=click.IntRange(1, _MAX_EVENTS),
+    default=100,
+    show_default=True,
+    help="Show at most this many of the newest entries.",
 )
 @exact_option
 @output_option("table", "json")
@@ -117,7 +143,7 @@ def events(
     "--svg",
     type=click.Path(path_type=Path, allow_dash=True),
     metavar="FILE",
-    help="Also draw the timelines of GROUP as a picture ('-': standard output, and nothing else).",
+    help="Also write the timelines of GROUP to an SVG file. With '-', print only the SVG to standard output.",
 )
 @context_option
 def history(name: str, group: str, limit: int, exact: bool, output: str, svg: Path | None) -> None:

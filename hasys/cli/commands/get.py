@@ -45,21 +45,31 @@ _TRANSLATED_FIELDS = ("reason", "message", "cause")
 _OPTIONAL_COLUMNS = {"Event": (*EVENT_OPTIONAL_COLUMNS, "AGE")}
 
 
-_GET_HELP = f"""List objects of KIND, or print those with a NAME.
+_GET_HELP = f"""List the objects of KIND, or only those named.
 
 KIND: {", ".join(f"{kind.plural} ({kind.aliases[0]})" if kind.aliases else kind.plural for kind in KINDS.values())};
-'resources' for every resource of the groups, 'all' for those, the groups and their monitors. KIND/NAME... and KIND,KIND
-work too.
+'resources' for all resources of the groups; or 'all' for the groups, their resources and their monitors. The forms
+KIND/NAME... and KIND,KIND are also accepted.
 """
 
 
 @click.command(cls=KubectlFlagsCommand, help=_GET_HELP)
 @click.argument("what", metavar="KIND [NAME]...", nargs=-1, shell_complete=complete_selection)
-@group_option("Only what belongs to this group.")
-@click.option("-l", "--selector", type=LabelsParam(), metavar="KEY=VALUE,...", help="Only what has these labels.")
-@click.option("-w", "--watch", is_flag=True, help="Then every change, until Ctrl-C.")
-@click.option("--stale", is_flag=True, help="What the asked server has, maybe old: works without a majority.")
-@click.option("--previous", count=True, help="The manifest before the last change; twice: before the last but one.")
+@group_option("Show only objects of this group.")
+@click.option(
+    "-l", "--selector", type=LabelsParam(), metavar="KEY=VALUE,...", help="Show only objects with these labels."
+)
+@click.option("-w", "--watch", is_flag=True, help="Keep printing changes until Ctrl-C.")
+@click.option(
+    "--stale",
+    is_flag=True,
+    help="Read the contacted server's local state, which may be out of date. Works without a majority.",
+)
+@click.option(
+    "--previous",
+    count=True,
+    help="Print the manifest as it was before the last change. Give the option twice for the version before that.",
+)
 @output_option("table", "wide", "yaml", "json", "name")
 @context_option
 def get(
@@ -77,7 +87,7 @@ def get(
 
 @click.command()
 @click.argument("what", metavar="KIND [NAME]...", nargs=-1, shell_complete=complete_selection)
-@group_option("The group it belongs to, when several have the name.")
+@group_option("The object's group, if several groups have an object of that name.")
 @exact_option
 @context_option
 def describe(what: Sequence[str], group: str, exact: bool) -> None:

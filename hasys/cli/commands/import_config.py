@@ -29,7 +29,7 @@ def _validate_nodes(context: click.Context, parameter: click.Parameter, values: 
 def _common_options(command: _Command) -> _Command:
     node_option = click.option(
         "--node", "nodes", multiple=True, required=True, callback=_validate_nodes, metavar="NAME[=PRIORITY]",
-        help="A node of the cluster that may run the groups, the preferred one first. Repeat it.",
+        help="A cluster node that may run the groups. Repeat for each node, starting with the preferred one.",
     )  # fmt: skip
     return click.argument("file", metavar="FILE|-", type=click.Path())(node_option(command))
 
@@ -65,9 +65,9 @@ def keepalived_(file: str, nodes: Sequence[str]) -> None:
 @import_.command("hasys-v5")
 @_common_options
 @click.option("--group", default="ha-group", show_default=True, metavar="NAME", help="Name of the group.")
-@click.option("--cluster", default="", metavar="NAME", help="Name of the cluster, to set its profile.")
-@click.option("--device", default="", metavar="PATH", help="The shared disk, with --mount-point.")
-@click.option("--mount-point", default="", metavar="PATH", help="Where it is mounted.")
+@click.option("--cluster", default="", metavar="NAME", help="Name of the cluster. Needed to set its timing profile.")
+@click.option("--device", default="", metavar="PATH", help="Device of the shared disk. Use with --mount-point.")
+@click.option("--mount-point", default="", metavar="PATH", help="Mount point of the shared disk.")
 def hasys_v5_(
     file: str, nodes: Sequence[str], group: str, cluster: str, device: str, mount_point: str
 ) -> None:  # fmt: skip

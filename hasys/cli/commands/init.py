@@ -34,45 +34,74 @@ _POLICY_NOTICES = {
 
 
 @click.command()
-@click.option("--cluster", metavar="NAME", help="Name of the cluster, a DNS label.")
-@click.option("--node", "nodes", multiple=True, metavar="NAME=ADDR[:PORT][,ADDR2]",
-              help="A server. The second address is on the second network (heartbeat).")  # fmt: skip
+@click.option("--cluster", metavar="NAME", help="Name of the cluster. Must be a DNS label.")
+@click.option(
+    "--node",
+    "nodes",
+    multiple=True,
+    metavar="NAME=ADDR[:PORT][,ADDR2]",
+    help="A server that votes and runs groups. ADDR2 is its address on the second (heartbeat) network. Can be "
+    "repeated.",
+)
 @click.option("--witness", "witnesses", multiple=True, metavar="NAME=ADDR[:PORT][,ADDR2]",
-              help="A small machine that votes and runs nothing.")  # fmt: skip
+              help="A small machine that votes but runs no groups.")  # fmt: skip
 @click.option("--observer", "observers", multiple=True, metavar="NAME=ADDR[:PORT][,ADDR2]",
-              help="A server that runs groups and does not vote.")  # fmt: skip
-@click.option("--site", "sites", multiple=True, metavar="NAME=SITE",
-              help="That member stands at another site, as in dr1=busan: groups come there by an operator's word"
-                   " alone.")  # fmt: skip
-@click.option("--profile", type=click.Choice(list(PROFILES)), show_default="default",
-              help="Timings: default (failover about 1.1 s), fast (about 0.6 s, quiet networks),"
-                   " wan (about 5 s, slow networks).")  # fmt: skip
-@click.option("--policy", metavar="NAME", default="",
-              shell_complete=lambda _context, _parameter, text: [p for p in POLICIES if p.startswith(text)],
-              help="Two nodes without a witness: what happens when one does not hear the other. safe (the default"
-                   " there): the Active goes on, nothing is taken over before an operator says so. arbiter: a lock on"
-                   " a shared disk decides. alone-allowed: the other takes over, and both serve when only the link"
-                   " between them is cut.")  # fmt: skip
-@click.option("--arbiter", metavar="PATH", default="",
-              help="With --policy arbiter: the disk that both nodes write to, named as both see it: 128 KiB, zeros"
-                   " at first.")  # fmt: skip
+              help="A server that runs groups but does not vote.")  # fmt: skip
+@click.option(
+    "--site",
+    "sites",
+    multiple=True,
+    metavar="NAME=SITE",
+    help="Place member NAME at a remote site, as in dr1=busan. By default, groups move there only on an "
+    "operator's command.",
+)
+@click.option(
+    "--profile",
+    type=click.Choice(list(PROFILES)),
+    show_default="default",
+    help="Timing profile: default (failover in about 1.1 s), fast (about 0.6 s, for quiet networks) or wan "
+    "(about 5 s, for slow networks).",
+)
+@click.option(
+    "--policy",
+    metavar="NAME",
+    default="",
+    shell_complete=lambda _context, _parameter, text: [p for p in POLICIES if p.startswith(text)],
+    help="What two nodes without a witness do when they lose contact. safe (default): the Active keeps "
+    "serving, and a takeover needs an operator's command. arbiter: a lock on a shared disk decides. "
+    "alone-allowed: the Standby takes over, so both nodes serve if only the link between them has failed.",
+)
+@click.option(
+    "--arbiter",
+    metavar="PATH",
+    default="",
+    help="Shared disk for --policy arbiter. It must have this path on both nodes, hold 128 KiB, and initially "
+    "contain only zeros.",
+)
 @click.option(
     "--store",
     type=click.Choice(["members", "etcd"]),
     default="members",
     show_default=True,
-    help="Who keeps the state: the members themselves, or an etcd that you run ('hasys docs reference/etcd').",
+    help="Where the cluster state is stored: on the members, or in an etcd that you operate. See 'hasys docs "
+    "reference/etcd'.",
 )
 @click.option("--etcd", "etcd_servers", multiple=True, metavar="HOST:PORT",
-              help="With --store etcd: each of its servers.")  # fmt: skip
-@click.option("--etcd-ca", type=click.Path(path_type=Path), metavar="FILE", help="The authority that etcd trusts.")
-@click.option("--etcd-cert", type=click.Path(path_type=Path), metavar="FILE", help="Certificate of a client of etcd.")
-@click.option("--etcd-key", type=click.Path(path_type=Path), metavar="FILE", help="Its key.")
+              help="An etcd server, for --store etcd. Repeat for each server.")  # fmt: skip
+@click.option(
+    "--etcd-ca", type=click.Path(path_type=Path), metavar="FILE", help="Certificate of the CA that etcd trusts."
+)
+@click.option("--etcd-cert", type=click.Path(path_type=Path), metavar="FILE", help="Client certificate for etcd.")
+@click.option("--etcd-key", type=click.Path(path_type=Path), metavar="FILE", help="Private key for --etcd-cert.")
 @click.option("--out", type=click.Path(path_type=Path), metavar="DIR",
-              help="Folder to write to. Default, for root: /etc/hasys/CLUSTER.")  # fmt: skip
-@click.option("--start/--no-start", "start", default=None,
-              help="On a member: start its service and let the others join ('hasys join'). Default: with the default"
-                   " folder; on a terminal it asks.")  # fmt: skip
+              help="Output directory. Default for root: /etc/hasys/CLUSTER.")  # fmt: skip
+@click.option(
+    "--start/--no-start",
+    "start",
+    default=None,
+    help="If this machine is a member, start its service and let the others join with 'hasys join'. Default: "
+    "start if the default directory is used; on a terminal, ask first.",
+)
 @JOIN_PORT_OPTION
 def init(
     cluster: str | None,

@@ -24,12 +24,22 @@ from hasys.node.installer import (
 
 
 @click.command()
-@click.option("--config", "path", required=True, type=click.Path(path_type=Path), metavar="FILE", help="node.yaml.")
-@click.option("--apply", "write", is_flag=True, help="Write the units instead of printing them (root).")
-@click.option("--start", is_flag=True, help="Write them, enable them, start the node, wait until it serves (root).")
-@click.option("--remove", is_flag=True, help="Stop the node in order and remove its units, nothing else (root).")
+@click.option(
+    "--config", "path", required=True, type=click.Path(path_type=Path), metavar="FILE", help="The node's node.yaml."
+)
+@click.option("--apply", "write", is_flag=True, help="Write the units instead of printing them (needs root).")
+@click.option(
+    "--start",
+    is_flag=True,
+    help="Write and enable the units, start the node, and wait until it is serving (needs root).",
+)
+@click.option(
+    "--remove",
+    is_flag=True,
+    help="Stop the node gracefully and remove its units. Nothing else is deleted (needs root).",
+)
 @click.option("--command-files", "directory", type=click.Path(path_type=Path), metavar="DIR",
-              help="A unit too that carries out the command files in DIR; needs --context.")  # fmt: skip
+              help="Also install a unit that executes the command files in DIR. Needs --context.")  # fmt: skip
 @click.option("--unit-dir", type=click.Path(path_type=Path), default=UNIT_DIR, show_default=True, metavar="DIR")
 @context_option
 def install(path: Path, write: bool, start: bool, remove: bool, directory: Path | None, unit_dir: Path) -> None:

@@ -22,7 +22,7 @@ from hasys.node.join_status import wait_for_cluster
 @click.command()
 @click.argument("token", required=False)
 @click.option("--home", type=click.Path(path_type=Path), metavar="DIR",
-              help="Folder for keys and data. Default: /etc/hasys/CLUSTER.")  # fmt: skip
+              help="Directory for keys and data. Default: /etc/hasys/CLUSTER.")  # fmt: skip
 def join(token: str | None, home: Path | None) -> None:
     """Join this machine to a cluster.
 

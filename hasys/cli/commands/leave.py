@@ -13,8 +13,8 @@ from hasys.node.local_config import load_local_config
 
 @click.command()
 @click.option("--config", "path", type=click.Path(path_type=Path), metavar="FILE",
-              help="node.yaml. Default: the one of this machine in /etc/hasys.")  # fmt: skip
-@click.option("--yes", is_flag=True, help="Do not ask.")
+              help="The member's node.yaml. Default: this machine's, in /etc/hasys.")  # fmt: skip
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def leave(path: Path | None, yes: bool) -> None:
     """Remove this machine from its cluster.
 

@@ -15,8 +15,15 @@ from hasys.model.farms import node_of
 
 @click.command()
 @click.argument("node", type=NODE)
-@click.option("-f", "--follow", is_flag=True, help="Then every new line, until Ctrl-C.")
-@click.option("-n", "--lines", type=click.IntRange(1, 100_000), default=100, show_default=True, help="The newest N.")
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new lines until Ctrl-C.")
+@click.option(
+    "-n",
+    "--lines",
+    type=click.IntRange(1, 100_000),
+    default=100,
+    show_default=True,
+    help="Number of most recent lines to print.",
+)
 @context_option
 def logs(node: str, follow: bool, lines: int) -> None:
     """Print the log of hasys's own processes on NODE.

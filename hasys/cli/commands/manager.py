@@ -35,13 +35,38 @@ for _command in (
 
 @manager.command()
 @click.option(
-    "--listen", metavar="ADDRESS:PORT", default="0.0.0.0:7443", show_default=True, help="Where browsers find it."
+    "--listen",
+    metavar="ADDRESS:PORT",
+    default="0.0.0.0:7443",
+    show_default=True,
+    help="Address and port of the web interface.",
 )
-@click.option("--data", metavar="DIR", type=click.Path(path_type=Path), help="Its folder.  [default: of this user]")
-@click.option("--database", metavar="URL", default="", help="A PostgreSQL for it instead of a file in its folder.")
-@click.option("--certificate", metavar="FILE", type=click.Path(path_type=Path), help="Of the page, with --key.")
-@click.option("--key", metavar="FILE", type=click.Path(path_type=Path), help="Its private key.")
-@click.option("--proxy", metavar="ADDRESS", default="", help="Of a reverse proxy on another machine.")
+@click.option(
+    "--data",
+    metavar="DIR",
+    type=click.Path(path_type=Path),
+    help="The manager's data directory.  [default: /var/lib/hasys-manager for root, otherwise "
+    "~/.local/share/hasys-manager]",
+)
+@click.option(
+    "--database",
+    metavar="URL",
+    default="",
+    help="URL of a PostgreSQL database to use instead of a file in the data directory.",
+)
+@click.option(
+    "--certificate",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="TLS certificate of the web interface. Use with --key.",
+)
+@click.option("--key", metavar="FILE", type=click.Path(path_type=Path), help="Private key for --certificate.")
+@click.option(
+    "--proxy",
+    metavar="ADDRESS",
+    default="",
+    help="Address of a reverse proxy on another machine whose X-Forwarded-For header is trusted.",
+)
 def run(listen: str, data: Path | None, database: str, certificate: Path | None, key: Path | None, proxy: str) -> None:
     """Run the web manager in the foreground.
 

@@ -35,12 +35,16 @@ _DEFAULT_NAMES = ("manager", *(f"manager-{number}" for number in range(2, 1000))
 MANAGER_NAME = ObjectNameParam("Manager")
 
 
-@click.command(short_help="Let a web manager in: prints a token for it.")
+@click.command(short_help="Print a token that enrolls a web manager in this cluster.")
 @click.argument("name", required=False, metavar="[NAME]")
 @click.option("--ceiling", type=click.Choice(_CEILINGS), default="operator", show_default=True,
-              help="Nobody may do more through it.")  # fmt: skip
-@click.option("--ca", type=click.Path(path_type=Path), metavar="FOLDER",
-              help="The authority that 'hasys init' wrote. Default: 'ca' beside the client settings.")  # fmt: skip
+              help="Highest role that any user can have through this manager.")  # fmt: skip
+@click.option(
+    "--ca",
+    type=click.Path(path_type=Path),
+    metavar="FOLDER",
+    help="The CA directory that 'hasys init' created. Default: 'ca' next to the client settings.",
+)
 @JOIN_PORT_OPTION
 @context_option
 def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | None) -> None:
@@ -106,7 +110,7 @@ def _manager_object(name: str, ceiling: Role, certificate: str) -> pb.Object:
     return wrap(pb.Manager(metadata=pb.Metadata(name=name), spec=spec))
 
 
-@click.command("list", short_help="The managers that are let in.")
+@click.command("list", short_help="List the enrolled web managers.")
 @output_option("table", "json")
 @context_option
 def list_(output: str) -> None:
@@ -128,7 +132,7 @@ def list_(output: str) -> None:
         )
 
 
-@click.command(short_help="Shut one out, at once.")
+@click.command(short_help="Revoke a web manager's access immediately.")
 @click.argument("name", type=MANAGER_NAME)
 @context_option
 def revoke(name: str) -> None:
@@ -142,10 +146,14 @@ def revoke(name: str) -> None:
     echo(f"{name} is shut out")
 
 
-@click.command(short_help="Let this machine's manager into a cluster.")
+@click.command(short_help="Enroll this machine's web manager in a cluster.")
 @click.argument("token", required=False)
-@click.option("--out", type=click.Path(path_type=Path), metavar="FOLDER",
-              help="A new folder for settings and keys.  [default: one of this user's manager]")  # fmt: skip
+@click.option(
+    "--out",
+    type=click.Path(path_type=Path),
+    metavar="FOLDER",
+    help="Directory to create for the settings and keys.  [default: in the data directory of this user's manager]",
+)
 def join(token: str | None, out: Path | None) -> None:
     """Enroll this machine's web manager in a cluster.
 

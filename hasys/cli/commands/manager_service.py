@@ -16,14 +16,23 @@ MANAGER_SERVICE = SandboxedService("hasys-manager", "manager: the web page for p
 
 @click.command()
 @click.option("--listen", metavar="ADDRESS:PORT", default="0.0.0.0:7443", show_default=True,
-              help="Where browsers find it.")  # fmt: skip
+              help="Address and port of the web interface.")  # fmt: skip
 @click.option("--certificate", metavar="FILE", type=click.Path(path_type=Path, exists=True, resolve_path=True),
-              help="Of the page, with --key.")  # fmt: skip
+              help="TLS certificate of the web interface. Use with --key.")  # fmt: skip
 @click.option("--key", metavar="FILE", type=click.Path(path_type=Path, exists=True, resolve_path=True),
-              help="Its private key.")  # fmt: skip
-@click.option("--proxy", metavar="ADDRESS", default="", help="Of a reverse proxy on another machine.")
-@click.option("--start", is_flag=True, help="Write it, start it now and at each boot, and print the page (root).")
-@click.option("--remove", is_flag=True, help="Stop it and remove the unit; its data stay (root).")
+              help="Private key for --certificate.")  # fmt: skip
+@click.option(
+    "--proxy",
+    metavar="ADDRESS",
+    default="",
+    help="Address of a reverse proxy on another machine whose X-Forwarded-For header is trusted.",
+)
+@click.option(
+    "--start",
+    is_flag=True,
+    help="Write the unit, start the service now and at each boot, and print its URL (needs root).",
+)
+@click.option("--remove", is_flag=True, help="Stop the service and remove the unit, but keep its data (needs root).")
 def install(listen: str, certificate: Path | None, key: Path | None, proxy: str, start: bool, remove: bool) -> None:
     """Install the web manager as a systemd service.
 
@@ -49,8 +58,14 @@ def install(listen: str, certificate: Path | None, key: Path | None, proxy: str,
 
 @click.command()
 @click.argument("name", required=False, default="")
-@click.option("--data", metavar="DIR", type=click.Path(path_type=Path), help="Its folder.  [default: of this user]")
-@click.option("--database", metavar="URL", default="", help="As 'hasys manager run' was given it.")
+@click.option(
+    "--data",
+    metavar="DIR",
+    type=click.Path(path_type=Path),
+    help="The manager's data directory.  [default: /var/lib/hasys-manager for root, otherwise "
+    "~/.local/share/hasys-manager]",
+)
+@click.option("--database", metavar="URL", default="", help="The database URL that was given to 'hasys manager run'.")
 def link(name: str, data: Path | None, database: str) -> None:
     """Print a one-time link with which the user NAME can set a new password.
 

@@ -34,18 +34,32 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.members import add_member, replace_member
 
 _ROLES = ("Voter", "Witness", "Observer")
-_CA_OPTION = click.option("--ca", type=click.Path(path_type=Path), metavar="FOLDER",
-                   help="The authority that 'hasys init' wrote. Default: 'ca' beside the client settings.")  # fmt: skip
-_ADDRESS_OPTION = click.option("--address", required=True, metavar="ADDR[:PORT][,ADDR2]", help="One IP per network.")
+_CA_OPTION = click.option(
+    "--ca",
+    type=click.Path(path_type=Path),
+    metavar="FOLDER",
+    help="The CA directory that 'hasys init' created. Default: 'ca' next to the client settings.",
+)
+_ADDRESS_OPTION = click.option(
+    "--address", required=True, metavar="ADDR[:PORT][,ADDR2]", help="The member's IP addresses, one per network."
+)
 _ROLE_OPTION = click.option("--role", type=click.Choice(_ROLES), default="Voter", show_default=True)
-_SITE_OPTION = click.option("--site", metavar="SITE", default="",
-                     help="Where it stands, if not at home: groups come there by an operator's word alone. An Observer"
-                          " of another site copies the log.")  # fmt: skip
-_OUT_OPTION = click.option("--out", type=click.Path(path_type=Path), metavar="DIR",
-                    help="Where to write the new member's folder (DIR/NAME), to copy it by hand. Default: beside the"
-                         " client settings, and the line to type on NAME is printed.")  # fmt: skip
+_SITE_OPTION = click.option(
+    "--site",
+    metavar="SITE",
+    default="",
+    help="The member's site, if it is not the primary site. By default, groups move there only on an "
+    "operator's command. An Observer at a remote site replicates the store's log.",
+)
+_OUT_OPTION = click.option(
+    "--out",
+    type=click.Path(path_type=Path),
+    metavar="DIR",
+    help="Write the new member's directory to DIR/NAME, for you to copy. Default: write it next to the client "
+    "settings and print the command to run on NAME.",
+)
 _SECRET_OPTION = click.option("--lease-secret", "secret", type=click.Path(path_type=Path), metavar="FILE",
-                       help="The cluster's lease.secret; else the one beside the authority.")  # fmt: skip
+                       help="The cluster's lease.secret file. Default: the one next to the CA.")  # fmt: skip
 
 
 @click.group()
@@ -146,7 +160,7 @@ def remove(name: str) -> None:
 @_CA_OPTION
 @_OUT_OPTION
 @_SECRET_OPTION
-@timeout_option("10m", "until NEW votes; the same command again goes on")
+@timeout_option("10m", "for NEW to become a voter. After a timeout, run the command again to resume")
 @context_option
 def replace(
     old: str,

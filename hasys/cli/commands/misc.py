@@ -17,7 +17,7 @@ _NO_BREAK_SPACE = "\xa0"
 
 @click.command()
 @click.option(
-    "-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True, help="Form of the output."
+    "-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True, help="Output format."
 )
 def version(output: str) -> None:
     """Print the version of hasys and of the software that it runs on.
@@ -69,8 +69,10 @@ def completion(shell: str) -> None:
 
 @click.command()
 @click.option("--keep", is_flag=True, help="Leave the cluster running and print commands to try.")
-@click.option("--data", is_flag=True, help="A PostgreSQL with its data on both servers; its rows are counted.")
-@click.option("--manager", is_flag=True, help="Open the web page on it: pull the plugs there.")
+@click.option("--data", is_flag=True, help="Run a PostgreSQL that is replicated to both servers, and count its rows.")
+@click.option(
+    "--manager", is_flag=True, help="Open the web manager for the demo cluster, and simulate failures from there."
+)
 def demo(keep: bool, data: bool, manager: bool) -> int:
     """Run a demo cluster on this machine (root).
 

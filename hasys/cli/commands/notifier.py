@@ -18,14 +18,18 @@ from hasys.node.sandboxed_service import SandboxedService
 
 NOTIFIER_DIR = Path("/var/lib/hasys-notifier")
 _MANAGER_DATA_OPTION = click.option(
-    "--data", metavar="DIR", type=click.Path(path_type=Path), help="The manager's directory.  [default: of this user]"
+    "--data",
+    metavar="DIR",
+    type=click.Path(path_type=Path),
+    help="The manager's data directory.  [default: /var/lib/hasys-manager for root, otherwise "
+    "~/.local/share/hasys-manager]",
 )
 _NOTIFIER_DATA_OPTION = click.option(
     "--data", metavar="DIR", type=click.Path(path_type=Path), default=NOTIFIER_DIR, show_default=True,
-    help="The notifier's directory.",
+    help="The notifier's data directory.",
 )  # fmt: skip
 _CLUSTER_OPTION = click.option(
-    "--cluster", metavar="ID", default="", help="Needed if the manager has several clusters."
+    "--cluster", metavar="ID", default="", help="ID of the cluster. Needed if the manager has several clusters."
 )
 
 
@@ -40,9 +44,14 @@ def notifier() -> None:
 @notifier.command(short_help="On the manager: print a token for a member's notifier.")
 @click.argument("member")
 @_CLUSTER_OPTION
-@click.option("--url", metavar="URL", default="", help="Where the member reaches the manager.  [default: its page]")
+@click.option(
+    "--url",
+    metavar="URL",
+    default="",
+    help="URL at which the member reaches the manager.  [default: the URL of the web interface]",
+)
 @click.option("--port", metavar="PORT", type=click.IntRange(1, 65535), default=7444, show_default=True,
-              help="Where this notifier answers the others.")  # fmt: skip
+              help="Port on which this notifier listens for the other notifiers.")  # fmt: skip
 @_MANAGER_DATA_OPTION
 def invite(member: str, cluster: str, url: str, port: int, data: Path | None) -> None:
     """Print the token for a notifier on MEMBER. An earlier token for that member stops working.
@@ -123,8 +132,8 @@ def run(data: Path) -> None:
 
 
 @notifier.command(short_help="On a member: run its notifier as a systemd service.")
-@click.option("--start", is_flag=True, help="Write the unit, and start it now and at each boot (root).")
-@click.option("--remove", is_flag=True, help="Stop the service and remove the unit; its data stay (root).")
+@click.option("--start", is_flag=True, help="Write the unit, and start the service now and at each boot (needs root).")
+@click.option("--remove", is_flag=True, help="Stop the service and remove the unit, but keep its data (needs root).")
 def install(start: bool, remove: bool) -> None:
     """Install the notifier as a systemd service. Without --start or --remove, print its unit.
 

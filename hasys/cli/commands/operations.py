@@ -37,17 +37,23 @@ _DEFAULT_TIMEOUT = "90s"
 """The default of ``--timeout``: how long to wait for an operation to finish."""
 _RESTART_TIMEOUT_SECONDS = 90.0
 """Time to wait for the restart of a process to finish."""
-_YES_HELP = "Without a majority: do not ask."
+_YES_HELP = "Do not ask for confirmation before overriding the quorum."
 _DRY_RUN_KEY = "hasys.dry_run"
 
 
 def _operation_options(command: _Command, default_timeout: str = _DEFAULT_TIMEOUT) -> _Command:
     """Add the options that all operations share: ``--reason``, ``--dry-run``, ``--timeout`` and ``--context``."""
-    reason = click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Kept in the history.")
-    dry_run = click.option(
-        "--dry-run", is_flag=True, expose_value=False, callback=_remember_dry_run, help="Only say what it would do."
+    reason = click.option(
+        "--reason", default="", metavar="TEXT", callback=decode_argument, help="Reason to record in the history."
     )
-    return reason(dry_run(timeout_option(default_timeout, "for the end")(context_option(command))))  # type: ignore[return-value]
+    dry_run = click.option(
+        "--dry-run",
+        is_flag=True,
+        expose_value=False,
+        callback=_remember_dry_run,
+        help="Show what would happen, without changing anything.",
+    )
+    return reason(dry_run(timeout_option(default_timeout, "for the operation to finish")(context_option(command))))  # type: ignore[return-value]
 
 
 def _remember_dry_run(ctx: click.Context, parameter: click.Parameter, requested: bool) -> None:
@@ -61,8 +67,20 @@ def _is_dry_run() -> bool:
 @click.command()
 @click.argument("group", type=GROUP)
 @click.argument("target", metavar="[NODE]", type=NODE, required=False, default="")
-@click.option("--to", "node", type=NODE, default="", metavar="NODE", help="Where to; else the best other node.")
-@click.option("--at", type=TimeParam(future=True), metavar="TIME", help="Not now: 02:00, 30m, '2026-12-24 02:00'.")
+@click.option(
+    "--to",
+    "node",
+    type=NODE,
+    default="",
+    metavar="NODE",
+    help="Node to move the group to. Default: the best other node.",
+)
+@click.option(
+    "--at",
+    type=TimeParam(future=True),
+    metavar="TIME",
+    help="Schedule the switchover for this time, such as 02:00, 30m (from now) or '2026-12-24 02:00'.",
+)
 @_operation_options
 def switchover(group: str, target: str, node: str, at: datetime | None, reason: str, timeout: float) -> None:
     """Move GROUP gracefully to another node.
@@ -106,8 +124,19 @@ def cancel(operation: str, reason: str, timeout: float) -> None:
 
 @click.command()
 @click.argument("group", type=GROUP)
-@click.option("--until", type=TimeParam(future=True), metavar="TIME", help="On again then: 06:00, '2026-12-24 06:00'.")
-@click.option("--for", "lasts", type=DurationParam(), metavar="DURATION", help="On again after that: 2h.")
+@click.option(
+    "--until",
+    type=TimeParam(future=True),
+    metavar="TIME",
+    help="Resume automatic failover at this time, such as 06:00 or '2026-12-24 06:00'.",
+)
+@click.option(
+    "--for",
+    "lasts",
+    type=DurationParam(),
+    metavar="DURATION",
+    help="Resume automatic failover after this duration, such as 2h.",
+)
 @_operation_options
 def pause(group: str, until: datetime | None, lasts: float | None, reason: str, timeout: float) -> None:
     """Disable automatic failover for GROUP.
@@ -126,7 +155,9 @@ def pause(group: str, until: datetime | None, lasts: float | None, reason: str, 
 
 @click.command()
 @click.argument("group", type=GROUP)
-@click.option("--to", "node", type=NODE, default="", metavar="NODE", help="Where; else on the best node.")
+@click.option(
+    "--to", "node", type=NODE, default="", metavar="NODE", help="Node to start the group on. Default: the best node."
+)
 @_operation_options
 def start(group: str, node: str, reason: str, timeout: float) -> None:
     """Start GROUP after 'hasys stop' or a monitor has stopped it.
@@ -138,10 +169,18 @@ def start(group: str, node: str, reason: str, timeout: float) -> None:
 
 @click.command()
 @click.argument("group", type=GROUP)
-@click.option("--force", is_flag=True, help="Needed: this is no planned move.")
-@click.option("--to", "node", type=NODE, required=True, metavar="NODE", help="Where to.")
-@click.option("--accept-loss", is_flag=True, help="Give up commits that NODE's copy of the database lacks.")
-@click.option("--accept-mixture", is_flag=True, help="Start from a copy in which old and new files are mixed.")
+@click.option(
+    "--force", is_flag=True, help="Required, to confirm that this is a forced move and not a planned switchover."
+)
+@click.option("--to", "node", type=NODE, required=True, metavar="NODE", help="Node to move the group to.")
+@click.option(
+    "--accept-loss", is_flag=True, help="Accept the loss of commits or writes that are missing from NODE's replica."
+)
+@click.option(
+    "--accept-mixture",
+    is_flag=True,
+    help="Start from an inconsistent replica, in which an interrupted resync left a mix of old and new files.",
+)
 @click.option("--yes", is_flag=True, help=_YES_HELP)
 @_operation_options
 def failover(
@@ -185,8 +224,13 @@ def _confirm_inconsistent_replica(spec: pb.OperationSpec) -> bool:
 
 @click.command()
 @click.argument("group", type=GROUP)
-@click.option("--node", type=NODE, required=True, metavar="NODE", help="The node that the role is for.")
-@click.option("--role", type=click.Choice(["active", "standby"]), required=True, help="standby: another node serves.")
+@click.option("--node", type=NODE, required=True, metavar="NODE", help="Node to assign the role to.")
+@click.option(
+    "--role",
+    type=click.Choice(["active", "standby"]),
+    required=True,
+    help="Role for NODE. With standby, another node serves the group.",
+)
 @click.option("--yes", is_flag=True, help=_YES_HELP)
 @_operation_options
 def resolve(group: str, node: str, role: str, yes: bool, reason: str, timeout: float) -> None:
@@ -201,7 +245,7 @@ def resolve(group: str, node: str, role: str, yes: bool, reason: str, timeout: f
 
 @click.command("fence-confirm")
 @click.argument("node", type=NODE)
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @_operation_options
 def fence_confirm(node: str, yes: bool, reason: str, timeout: float) -> None:
     """Confirm that NODE is powered off.
@@ -231,7 +275,7 @@ def _make_simple_command(
 
 @click.command()
 @click.argument("group", type=GROUP)
-@click.option("--yes", is_flag=True, help="Do not ask, though other groups need it.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation, even if other groups depend on GROUP.")
 @_operation_options
 def stop(group: str, yes: bool, reason: str, timeout: float) -> None:
     """Stop GROUP gracefully.
@@ -255,15 +299,19 @@ def _dependents_warning(spec: pb.OperationSpec) -> str:
 
 
 restart = _make_simple_command(
-    _OperationType.Restart, GROUP,
-    "Restart a GROUP of mode Farm node by node; the others serve meanwhile. 'hasys cancel' spares who is left.",
+    _OperationType.Restart,
+    GROUP,
+    "Restart the farm GROUP one node at a time.\n\nThe other nodes keep serving. 'hasys cancel' skips the "
+    "nodes that have not restarted yet.",
     default_timeout="1h",
-)  # fmt: skip
-resume = _make_simple_command(_OperationType.Resume, GROUP, "Switch the automatic failover of GROUP on again.")
-drain = _make_simple_command(
-    _OperationType.Drain, NODE, "Move everything away from NODE and give it nothing until 'hasys undrain'."
 )
-undrain = _make_simple_command(_OperationType.Undrain, NODE, "Let NODE be used again. Nothing moves back by itself.")
+resume = _make_simple_command(_OperationType.Resume, GROUP, "Re-enable automatic failover for GROUP.")
+drain = _make_simple_command(
+    _OperationType.Drain, NODE, "Move all groups off NODE, and place none there until 'hasys undrain'."
+)
+undrain = _make_simple_command(
+    _OperationType.Undrain, NODE, "Allow NODE to run groups again. Groups do not move back automatically."
+)
 
 
 def _complete_step(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:

@@ -18,7 +18,7 @@ from hasys.node.roles import supervise
 
 _CONFIG_OPTION = click.option(
     "--config", "path", required=True, type=click.Path(path_type=Path), metavar="FILE",
-    help="node.yaml, as 'hasys init' wrote it (or its folder).",
+    help="The node.yaml that 'hasys init' wrote, or its directory.",
 )  # fmt: skip
 
 
@@ -91,7 +91,7 @@ def _complete_node(ctx: click.Context, parameter: click.Parameter, incomplete: s
 @node.command("restart-process")
 @click.argument("name", metavar="NODE", shell_complete=_complete_node)
 @click.argument("role", type=click.Choice(["store", "guard", "agent"]))
-@click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Kept in the history.")
+@click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Reason to record in the history.")
 @context_option
 def node_restart_process(name: str, role: str, reason: str) -> None:
     """Restart one of hasys's own processes on NODE.
@@ -155,7 +155,7 @@ def node_volume(step: str, arguments: str) -> None:
 @store.command("hold")
 @_CONFIG_OPTION
 @click.option("--out", "file", required=True, type=click.Path(path_type=Path), metavar="FILE",
-              help="Where the last state is written, for 'hasys restore'.")  # fmt: skip
+              help="File to write the store's final state to, for 'hasys restore'.")  # fmt: skip
 def store_hold(path: Path, file: Path) -> None:
     """Keep this member's store stopped until Ctrl-C.
 

@@ -36,7 +36,7 @@ COMPLETE, INCOMPLETE, MISSING = "Complete", "Incomplete", "Missing"
 def _config_option(command: _Command) -> _Command:
     return click.option(
         "--config", "config", type=click.Path(path_type=Path), metavar="FILE",
-        help="node.yaml. Default: the one of this machine in /etc/hasys.",
+        help="The member's node.yaml. Default: this machine's, in /etc/hasys.",
     )(command)  # fmt: skip
 
 
@@ -84,7 +84,7 @@ def list_entries(output: str, config: Path | None) -> None:
 
 @quarantine.command()
 @click.argument("entry_id", metavar="ID")
-@click.option("--limit", type=click.IntRange(0), default=50, show_default=True, help="List at most so many files.")
+@click.option("--limit", type=click.IntRange(0), default=50, show_default=True, help="Maximum number of files to list.")
 @output_option("table", "json")
 @_config_option
 def inspect(entry_id: str, limit: int, output: str, config: Path | None) -> None:
@@ -139,7 +139,7 @@ def export(entry_id: str, target: Path, config: Path | None) -> None:
 
 @quarantine.command()
 @click.argument("entry_ids", nargs=-1, required=True, metavar="ID...")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @_config_option
 def delete(entry_ids: tuple[str, ...], yes: bool, config: Path | None) -> None:
     """Delete entries permanently. Their data may exist nowhere else."""

@@ -16,12 +16,17 @@ from hasys.node.installer import UNIT_DIR
 
 @click.command()
 @click.option("--unit-dir", type=click.Path(path_type=Path), default=UNIT_DIR, hidden=True)
-@click.option("--for-level", type=int, hidden=True, help="Refuse where a cluster needs a higher level; change nothing.")
+@click.option(
+    "--for-level",
+    type=int,
+    hidden=True,
+    help="Fail if a cluster needs a higher level than this one. Nothing is changed.",
+)
 @click.option(
     "--remove", is_flag=True, hidden=True, help="Stop every service of this installation and remove its units."
 )
-@click.option("--needed", is_flag=True, help="Only processes that began before this version was installed.")
-@click.option("--dry-run", is_flag=True, help="Say which processes would be replaced; change nothing.")
+@click.option("--needed", is_flag=True, help="Restart only processes that started before this version was installed.")
+@click.option("--dry-run", is_flag=True, help="Show which processes would be restarted, without changing anything.")
 @output_option("text", "json")
 def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry_run: bool, output: str) -> None:
     """Restart hasys's own processes on this machine with the installed version (root).

@@ -17,9 +17,11 @@ from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
 @click.command("run", context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
 @click.argument("node", type=NODE)
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
-@click.option("--timeout", default="60s", metavar="DURATION", help="Then it is killed (default 60s, at most 1h).")
-@click.option("--user", default="", metavar="USER", help="As whom (default root).")
-@click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Kept in the history.")
+@click.option(
+    "--timeout", default="60s", metavar="DURATION", help="Kill the command after this time. Default: 60s. Maximum: 1h."
+)
+@click.option("--user", default="", metavar="USER", help="User to run the command as. Default: root.")
+@click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Reason to record in the history.")
 @context_option
 def run_command(node: str, command: tuple[str, ...], timeout: str, user: str, reason: str) -> None:
     """Run COMMAND on NODE (administrators only).

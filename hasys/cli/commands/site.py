@@ -47,7 +47,7 @@ _KEEP_OFF_WARNING = (
     "The other sites form a majority without this one. Keep them off until they can reach this site, "
     "or they will serve too."
 )
-_YES_OPTION = click.option("--yes", is_flag=True, help="Do not ask.")
+_YES_OPTION = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
 @click.group()
@@ -60,10 +60,15 @@ def site() -> None:
 
 @site.command()
 @click.option("--config", "path", type=click.Path(path_type=Path), metavar="FILE",
-              help="node.yaml of the member here, if it is not below /etc/hasys.")  # fmt: skip
-@click.option("--others-are-off", is_flag=True, help="You swear it: do not wait until they were silent for 10m.")
+              help="The node.yaml of this machine's member, if it is not under /etc/hasys.")  # fmt: skip
+@click.option(
+    "--others-are-off",
+    is_flag=True,
+    help="Confirm that the other sites are powered off, instead of waiting until they have been unreachable "
+    "for 10 minutes.",
+)
 @_YES_OPTION
-@timeout_option("1m", "until this site leads")
+@timeout_option("1m", "for this site to take over")
 @context_option
 def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) -> None:
     """Make this site take over after the primary site is lost.
@@ -142,7 +147,7 @@ def confirm(yes: bool) -> None:
 @site.command("yield")
 @click.argument("site", default="")
 @_YES_OPTION
-@timeout_option("5m", "until its groups have stopped")
+@timeout_option("5m", "for the site's groups to stop")
 @context_option
 def yield_(site: str, yes: bool, timeout: float) -> None:
     """Make SITE step down when two sites are serving after a takeover.

@@ -25,7 +25,12 @@ _MAX_SERVICES = 8
 
 @click.command("checklist")
 @click.argument("site", default="")
-@click.option("--call", multiple=True, metavar="TEXT", help="Whom to call: 'Kim, 010-1234-5678'.")
+@click.option(
+    "--call",
+    multiple=True,
+    metavar="TEXT",
+    help="A contact to print on the page, such as 'Kim, 010-1234-5678'. Can be repeated.",
+)
 @context_option
 def checklist(site: str, call: Sequence[str]) -> None:
     """Print a one-page checklist for the loss of the primary site.

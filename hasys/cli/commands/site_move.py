@@ -22,10 +22,16 @@ from hasys.workflows.site_switchover import (
 
 @click.command("move")
 @click.argument("site")
-@click.option("--stop-time", type=DurationParam(), default=format_seconds(STOP_TIMEOUT_SECONDS), show_default=True,
-              metavar="DURATION", help="For the groups to stop; else they start again where they were.")  # fmt: skip
-@click.option("--yes", is_flag=True, help="Do not ask.")
-@timeout_option("5m", "until all runs there")
+@click.option(
+    "--stop-time",
+    type=DurationParam(),
+    default=format_seconds(STOP_TIMEOUT_SECONDS),
+    show_default=True,
+    metavar="DURATION",
+    help="How long the groups may take to stop. If they take longer, they start again where they were.",
+)
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@timeout_option("5m", "until everything is running at SITE")
 @context_option
 def move(site: str, stop_time: float, yes: bool, timeout: float) -> None:
     """Move the whole cluster to SITE without losing data.

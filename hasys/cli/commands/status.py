@@ -31,9 +31,9 @@ _STALE_AFTER_SECONDS = 2.5
 
 @click.command()
 @click.argument("name", metavar="[GROUP]", type=GROUP, required=False, default="")
-@group_option("The same as GROUP.")
-@click.option("-w", "--watch", is_flag=True, help="Live: follows every change until Ctrl-C.")
-@click.option("--repeat", is_flag=True, help="With -w -o json: each second too, as a sign of life.")
+@group_option("Same as the GROUP argument.")
+@click.option("-w", "--watch", is_flag=True, help="Keep showing changes until Ctrl-C.")
+@click.option("--repeat", is_flag=True, help="With -w -o json, also print the status every second as a heartbeat.")
 @output_option("table", "json")
 @context_option
 def status(name: str, group: str, watch: bool, repeat: bool, output: str) -> None:

@@ -29,8 +29,14 @@ from hasys.v1 import objects_pb2 as pb
 @click.command("try")
 @click.argument("monitors", metavar="[MONITOR]...", nargs=-1, type=ObjectNameParam("Monitor"))
 @file_option(required=False)
-@group_option("The group it belongs to, when several have the name.")
-@click.option("--node", type=NODE, default="", metavar="NODE", help="Where to look. Default: where it would look now.")
+@group_option("The object's group, if several groups have an object of that name.")
+@click.option(
+    "--node",
+    type=NODE,
+    default="",
+    metavar="NODE",
+    help="Node to run the monitor on. Default: where it would normally run now.",
+)
 @output_option("table", "json")
 @context_option
 def try_(monitors: Sequence[str], names: Sequence[str], group: str, node: str, output: str) -> int:

@@ -26,8 +26,8 @@ _COLUMNS = ("GROUP", "NOW", "THEN", "EXPECTED", "AT MOST", "REASON")
 
 @click.command("what-if")
 @click.argument("node", type=NODE, required=False, default="")
-@click.option("--interface", default="", metavar="NAME", help="Of NODE only this interface loses its link.")
-@click.option("--site", is_flag=True, help="Everybody at the site of NODE.")
+@click.option("--interface", default="", metavar="NAME", help="Assume that only this interface of NODE loses its link.")
+@click.option("--site", is_flag=True, help="Assume that every member at NODE's site fails.")
 @output_option("table", "json")
 @context_option
 def what_if(node: str, interface: str, site: bool, output: str) -> None:

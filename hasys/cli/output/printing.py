@@ -44,7 +44,7 @@ _UNLIMITED_WIDTH = 100_000
 def output_option(*formats: str) -> Callable[[_Command], _Command]:
     """Return the ``-o FORMAT`` option. The first format is the default."""
     return click.option(
-        "-o", "--output", type=click.Choice(formats), default=formats[0], show_default=True, help="Form of the output."
+        "-o", "--output", type=click.Choice(formats), default=formats[0], show_default=True, help="Output format."
     )
 
 
@@ -78,7 +78,7 @@ def format_short_time(value: Timestamp, now: datetime) -> str:
 
 def exact_option(command: _Command) -> _Command:
     """Add the ``--exact`` option to a command."""
-    help_text = "Times as in JSON: UTC, to the millisecond. Else a terminal shows those of this machine's clock."
+    help_text = "Show times in UTC with milliseconds, as in JSON. By default, a terminal shows local time."
     return click.option("--exact", is_flag=True, help=help_text)(command)
 
 

@@ -94,14 +94,33 @@ def show(name: str) -> None:
 
 @module.command()
 @click.argument("name", metavar="MODULE|FOLDER|FILE", shell_complete=_complete_module_name)
-@click.option("--set", "settings", multiple=True, metavar="NAME=ANSWER", help="An answer; what is missing is asked.")
+@click.option(
+    "--set",
+    "settings",
+    multiple=True,
+    metavar="NAME=ANSWER",
+    help="Set a module parameter. Missing parameters are prompted for. Can be repeated.",
+)
 @site_address_option
-@click.option("--group", default="", metavar="NAME", help="Name of the group. Default: that of the module.")
-@click.option("--node", "nodes", multiple=True, metavar="NODE", help="Servers, the preferred one first. Default: all.")
-@click.option("--out", type=click.Path(path_type=Path), metavar="FILE", help="Write the manifest, change nothing.")
-@click.option("--key", default="", metavar="FINGERPRINT", help="Of who signed FILE: trust it from now on.")
-@click.option("--yes", is_flag=True, help="Do not ask before it is applied.")
-@timeout_option("5m", "for all of it to run")
+@click.option("--group", default="", metavar="NAME", help="Name of the group. Default: the module's name.")
+@click.option(
+    "--node",
+    "nodes",
+    multiple=True,
+    metavar="NODE",
+    help="A server to run on. Repeat for each, starting with the preferred one. Default: all servers.",
+)
+@click.option(
+    "--out", type=click.Path(path_type=Path), metavar="FILE", help="Write the manifest to FILE instead of applying it."
+)
+@click.option(
+    "--key",
+    default="",
+    metavar="FINGERPRINT",
+    help="Fingerprint of the key that signed the module file. The key is trusted from now on.",
+)
+@click.option("--yes", is_flag=True, help="Apply without asking for confirmation.")
+@timeout_option("5m", "until everything is running")
 @context_option
 def install(
     name: str, settings: Sequence[str], elsewhere: Sequence[str], group: str, nodes: Sequence[str], out: Path | None,
@@ -128,12 +147,25 @@ def install(
 
 @module.command()
 @click.argument("group", metavar="GROUP")
-@click.option("--set", "settings", multiple=True, metavar="NAME=ANSWER", help="Another answer than the last time.")
+@click.option(
+    "--set", "settings", multiple=True, metavar="NAME=ANSWER", help="Change a module parameter. Can be repeated."
+)
 @site_address_option
-@click.option("--from", "name", default="", metavar="FOLDER|FILE", help="The module, if it does not come with hasys.")
-@click.option("--key", default="", metavar="FINGERPRINT", help="Of who signed FILE: trust it from now on.")
-@click.option("--yes", is_flag=True, help="Do not ask before it is applied.")
-@timeout_option("5m", "for all of it to run")
+@click.option(
+    "--from",
+    "name",
+    default="",
+    metavar="FOLDER|FILE",
+    help="Directory or file of the module, if it is not included with hasys.",
+)
+@click.option(
+    "--key",
+    default="",
+    metavar="FINGERPRINT",
+    help="Fingerprint of the key that signed the module file. The key is trusted from now on.",
+)
+@click.option("--yes", is_flag=True, help="Apply without asking for confirmation.")
+@timeout_option("5m", "until everything is running")
 @context_option
 def upgrade(
     group: str, settings: Sequence[str], elsewhere: Sequence[str], name: str, key: str, yes: bool, timeout: float
@@ -166,10 +198,16 @@ def new_module(folder: Path) -> None:
 
 @module.command()
 @click.argument("name", metavar="MODULE|FOLDER", shell_complete=_complete_module_name)
-@click.option("--set", "settings", multiple=True, metavar="NAME=ANSWER", help="An answer that its test does not give.")
+@click.option(
+    "--set",
+    "settings",
+    multiple=True,
+    metavar="NAME=ANSWER",
+    help="Set a parameter that the module's test does not set. Can be repeated.",
+)
 @click.option(
     "--times", type=click.IntRange(0), default=1, show_default=True, metavar="N",
-    help="How often each fault is played; 0: only its files are looked at.",
+    help="Number of times to inject each fault. With 0, only the module's files are validated.",
 )  # fmt: skip
 def check(name: str, settings: Sequence[str], times: int) -> int:
     """Validate a module's objects and run its test.
@@ -198,7 +236,9 @@ def check(name: str, settings: Sequence[str], times: int) -> int:
 
 @module.command()
 @click.argument("folder", type=click.Path(path_type=Path, exists=True, file_okay=False))
-@click.option("--out", type=click.Path(path_type=Path), metavar="FILE", help="Default: NAME-VERSION.hasys.")
+@click.option(
+    "--out", type=click.Path(path_type=Path), metavar="FILE", help="File to write. Default: NAME-VERSION.hasys."
+)
 @context_option
 def pack(folder: Path, out: Path | None) -> None:
     """Package a module as a signed file for distribution."""

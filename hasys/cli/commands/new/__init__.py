@@ -26,21 +26,35 @@ def new() -> None:
 
 
 @new.command()
-@click.option("--address", metavar="ADDR/PREFIX", help="The virtual IP at which clients find it.")
+@click.option("--address", metavar="ADDR/PREFIX", help="Virtual IP address that clients connect to.")
 @click.option(
-    "--read-address", metavar="ADDR/PREFIX", help="Another one, for who only reads: on a server that follows."
+    "--read-address",
+    metavar="ADDR/PREFIX",
+    help="A second virtual IP address for read-only clients, placed on a standby server.",
 )
-@click.option("--cluster", metavar="VERSION/NAME", help="As pg_lsclusters calls it. Default: the one on this server.")
+@click.option(
+    "--cluster",
+    metavar="VERSION/NAME",
+    help="The PostgreSQL cluster, as pg_lsclusters names it. Default: the only one on this server.",
+)
 @click.option(
     "--alone",
     type=click.Choice(replicated_postgresql.ALONE_CHOICES),
-    help="When one copy is left: go on, or let commits wait.",
+    help="What to do when only one replica is left: keep committing (GoOn), or block commits until there is a "
+    "second one (Wait).",
 )
-@click.option("--disk", "device", metavar="PATH", help="No copies: an empty disk that all servers share.")
+@click.option(
+    "--disk",
+    "device",
+    metavar="PATH",
+    help="Create the database on this empty disk, which all servers share, instead of replicating it.",
+)
 @site_address_option
 @click.option("--group", default="db", show_default=True, metavar="NAME", help="Name of the group.")
-@click.option("--out", type=click.Path(path_type=Path), metavar="FILE", help="The manifest. Default: GROUP.yaml.")
-@click.option("--apply", "at_once", is_flag=True, help="Apply it too, and wait until all of it runs.")
+@click.option(
+    "--out", type=click.Path(path_type=Path), metavar="FILE", help="Manifest file to write. Default: GROUP.yaml."
+)
+@click.option("--apply", "at_once", is_flag=True, help="Also apply the manifest, and wait until everything is running.")
 @context_option
 def postgresql(
     address: str | None,
@@ -94,10 +108,14 @@ def postgresql(
 
 
 @new.command("mariadb")
-@click.option("--volume", required=True, metavar="NAME", help="The replicated volume: 'hasys volume create' makes it.")
-@click.option("--address", metavar="ADDR/PREFIX", help="The virtual IP at which clients find it.")
+@click.option(
+    "--volume", required=True, metavar="NAME", help="Name of the replicated volume, created with 'hasys volume create'."
+)
+@click.option("--address", metavar="ADDR/PREFIX", help="Virtual IP address that clients connect to.")
 @site_address_option
-@click.option("--group", default="", metavar="NAME", help="The volume's group, if several have one of that name.")
+@click.option(
+    "--group", default="", metavar="NAME", help="The volume's group, if several groups have a volume of that name."
+)
 @click.option("--out", type=click.Path(path_type=Path), default="mariadb.yaml", show_default=True, metavar="FILE")
 @context_option
 def new_mariadb(volume: str, address: str | None, elsewhere: Sequence[str], group: str, out: Path) -> None:
@@ -121,12 +139,17 @@ def new_mariadb(volume: str, address: str | None, elsewhere: Sequence[str], grou
 @new.command("directory")
 @click.argument("path", metavar="PATH")
 @click.option(
-    "--unit", default="", metavar="SERVICE", help="The service of systemd that uses it, like mariadb.service."
+    "--unit",
+    default="",
+    metavar="SERVICE",
+    help="The systemd service that uses the directory, such as mariadb.service.",
 )
-@click.option("--address", metavar="ADDR/PREFIX", help="The virtual IP at which clients find that.")
+@click.option("--address", metavar="ADDR/PREFIX", help="Virtual IP address that the service's clients connect to.")
 @site_address_option
 @click.option("--group", default="data", show_default=True, metavar="NAME", help="Name of the group.")
-@click.option("--out", type=click.Path(path_type=Path), metavar="FILE", help="The manifest. Default: GROUP.yaml.")
+@click.option(
+    "--out", type=click.Path(path_type=Path), metavar="FILE", help="Manifest file to write. Default: GROUP.yaml."
+)
 @context_option
 def new_directory(
     path: str, unit: str, address: str | None, elsewhere: Sequence[str], group: str, out: Path | None

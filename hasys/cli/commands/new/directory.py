@@ -22,7 +22,7 @@ from hasys.workflows.group_addresses import GroupAddresses, VirtualAddress, reso
 from hasys.workflows.servers import check_servers, eligible_nodes
 
 _MANIFEST = """\
-# {path}, the same on {nodes}: hasys apply -f {file} --wait
+# {path}, replicated on {nodes}: hasys apply -f {file} --wait
 apiVersion: hasys/v1
 kind: Group
 metadata: {{name: {group}}}
@@ -33,10 +33,10 @@ kind: ReplicatedDirectory
 metadata: {{name: {group}-data, group: {group}}}
 spec:
   path: {path}
-  firstCopy: {first}            # whose files count; what lies there on the others is set aside
+  firstCopy: {first}            # source of the initial sync; existing files on the other nodes are quarantined
 """
 _BOTH_MAY_WRITE = """\
-  bothMayWrite: true       # while the link between the servers is cut; later the files of one are set aside
+  bothMayWrite: true       # both servers write while their link is down; one side's files are then quarantined
 """
 _UNIT_MANIFEST = """\
 ---

@@ -63,8 +63,8 @@ spec:
   start: [sh, {folder}/start]
   stop: [mariadb-admin, --no-defaults, -S, {folder}/sock, -u, mysql, shutdown]
   status: [mariadb-admin, --no-defaults, -S, {folder}/sock, -u, mysql, --silent, ping]
-  startTimeout: 5m                             # recovery after a crash included
-  stopTimeout: 50s                             # below failover.stopTimeout of the group, 60s if it says nothing
+  startTimeout: 5m                             # includes crash recovery
+  stopTimeout: 50s                             # less than the group's failover.stopTimeout (default 60s)
 """
 
 

@@ -36,9 +36,9 @@ kind: PostgreSQL
 metadata: {{name: {group}-server, group: {group}}}
 spec:
   cluster: {cluster}
-  firstCopy: {first}                  # its data count; every other node gets a copy of them
-  alone: {alone}                    # when one copy is left: GoOn, or Wait with every commit for a second one
-  clients: [{networks}]   # let in with TLS and a password; others: pg_hba.conf of every node
+  firstCopy: {first}                  # source of the initial sync to all other nodes
+  alone: {alone}                    # with one replica left: GoOn keeps committing, Wait blocks commits
+  clients: [{networks}]   # allowed with TLS and a password; add others to pg_hba.conf on every node
 ---
 apiVersion: hasys/v1
 kind: VirtualIP
@@ -47,7 +47,7 @@ spec: {{address: {address}, after: [{group}-server]{only}}}
 """
 _READERS_MANIFEST = """\
 ---
-# For who only reads, and can bear data that are a moment old: on a server that follows, as long as there is one.
+# Address for read-only clients that tolerate slightly stale data. It stays on a standby while one is available.
 apiVersion: hasys/v1
 kind: Group
 metadata: {{name: {group}-read}}

@@ -38,7 +38,7 @@ kind: Group
 metadata: {{name: {group}}}
 spec:
   nodes: [{nodes}]
-  failover: {{mode: Auto, stopTimeout: 3m}}      # above the stop time of the database
+  failover: {{mode: Auto, stopTimeout: 3m}}      # longer than the database's stopTimeout
 ---
 apiVersion: hasys/v1
 kind: SharedDisk
@@ -54,13 +54,13 @@ apiVersion: hasys/v1
 kind: Database
 metadata: {{name: {group}-server, group: {group}}}
 spec:
-  after: [{group}-disk, {group}-ip]              # stops before its address goes, so it can tell its clients
+  after: [{group}-disk, {group}-ip]              # stops before its address is removed, so it can notify its clients
   user: postgres
   workingDirectory: {point}
   start: [{programs}/pg_ctl, -D, {point}/data, -w, -t, "300", start]
   stop: [{programs}/pg_ctl, -D, {point}/data, -m, fast, -w, stop]
   status: [{programs}/pg_isready, -q, -h, {point}]
-  startTimeout: 5m                             # recovery after a crash included
+  startTimeout: 5m                             # includes crash recovery
   stopTimeout: 2m
 """
 

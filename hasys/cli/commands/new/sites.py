@@ -16,5 +16,5 @@ _Command = TypeVar("_Command", bound=Callable[..., Any])
 
 def site_address_option(command: _Command) -> _Command:
     """Add the ``--site-address`` option, which gives the group's client address at another site."""
-    text = "Where they find it at another site, which has a network of its own."
+    text = "Virtual IP address at a remote site that has its own network. Can be repeated."
     return click.option(OPTION, "elsewhere", multiple=True, metavar="SITE=ADDR/PREFIX", help=text)(command)

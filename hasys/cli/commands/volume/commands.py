@@ -49,7 +49,12 @@ class VolumeNameType(click.ParamType[str]):
 VOLUME = VolumeNameType()
 DEFAULT_BACKUP_DIR = "/var/lib/hasys/set-aside"
 _GROUP_OPTION = click.option(
-    "-g", "--group", type=GROUP, default="", metavar="GROUP", help="Its group, if several have one."
+    "-g",
+    "--group",
+    type=GROUP,
+    default="",
+    metavar="GROUP",
+    help="The volume's group, if several groups have a volume of that name.",
 )
 
 
@@ -76,19 +81,34 @@ def volume() -> None:
 
 @volume.command()
 @click.argument("name")
-@click.option("-g", "--group", type=GROUP, required=True, metavar="GROUP", help="Whose node mounts it; made if new.")
-@click.option("--mount", required=True, metavar="FOLDER", help="Where, on the node that has the group.")
 @click.option(
-    "--disk", "disks", multiple=True, metavar="[NODE=]PATH", help="An empty partition, disk or logical volume."
+    "-g",
+    "--group",
+    type=GROUP,
+    required=True,
+    metavar="GROUP",
+    help="Group that mounts the volume. It is created if it does not exist.",
 )
-@click.option("--size", type=SizeType(), metavar="SIZE", help="Instead: a file of this size on each node.")
-@click.option("--fs", type=click.Choice(FILE_SYSTEMS), default="ext4", show_default=True, help="File system.")
+@click.option("--mount", required=True, metavar="FOLDER", help="Mount point on the node that runs the group.")
 @click.option(
-    "--address", "addresses", multiple=True, metavar="NODE=IP", help="For the replication: a network of its own."
+    "--disk",
+    "disks",
+    multiple=True,
+    metavar="[NODE=]PATH",
+    help="An empty partition, disk or logical volume. Repeat with NODE= if the path differs between the nodes.",
+)
+@click.option("--size", type=SizeType(), metavar="SIZE", help="Use a file of this size on each node instead of a disk.")
+@click.option("--fs", type=click.Choice(FILE_SYSTEMS), default="ext4", show_default=True, help="File system to create.")
+@click.option(
+    "--address",
+    "addresses",
+    multiple=True,
+    metavar="NODE=IP",
+    help="A node's address on a dedicated replication network. Repeat for each node.",
 )
 @click.option(
     "--reconnect", type=DurationParam(), default=f"{DEFAULT_RECONNECT_SECONDS}s", show_default=True, metavar="DURATION",
-    help="Between two attempts to find a lost copy; there is no last one.",
+    help="Interval between attempts to reconnect to a lost replica. The attempts never stop.",
 )  # fmt: skip
 @context_option
 def create(
@@ -142,9 +162,16 @@ def status(name: str, group: str, output: str) -> None:
 @volume.command()
 @click.argument("name", type=VOLUME)
 @_GROUP_OPTION
-@click.option("--tries", type=click.IntRange(1, 100), default=3, show_default=True, help="How often.")
 @click.option(
-    "--every", type=DurationParam(), default="10s", show_default=True, metavar="DURATION", help="Time of each."
+    "--tries", type=click.IntRange(1, 100), default=3, show_default=True, help="Number of connection attempts."
+)
+@click.option(
+    "--every",
+    type=DurationParam(),
+    default="10s",
+    show_default=True,
+    metavar="DURATION",
+    help="How long to wait for each attempt.",
 )
 @context_option
 def connect(name: str, group: str, tries: int, every: float) -> None:
@@ -165,8 +192,20 @@ def connect(name: str, group: str, tries: int, every: float) -> None:
 @volume.command()
 @click.argument("name", type=VOLUME)
 @_GROUP_OPTION
-@click.option("--victim", type=NODE, required=True, metavar="NODE", help="Whose changes are set aside.")
-@click.option("--aside", default=DEFAULT_BACKUP_DIR, show_default=True, metavar="FOLDER", help="Where, on that node.")
+@click.option(
+    "--victim",
+    type=NODE,
+    required=True,
+    metavar="NODE",
+    help="Node whose changes are saved in the image and then discarded.",
+)
+@click.option(
+    "--aside",
+    default=DEFAULT_BACKUP_DIR,
+    show_default=True,
+    metavar="FOLDER",
+    help="Directory on the victim node in which to save the image.",
+)
 @context_option
 def resolve(name: str, group: str, victim: str, aside: str) -> None:
     """Resolve a split brain, saving the victim's data in an image.
@@ -189,7 +228,7 @@ def resolve(name: str, group: str, victim: str, aside: str) -> None:
 @volume.command()
 @click.argument("name", type=VOLUME)
 @_GROUP_OPTION
-@click.option("--repair", is_flag=True, help="Take the blocks that differ from the Active.")
+@click.option("--repair", is_flag=True, help="Overwrite the blocks that differ with the data of the Active.")
 @context_option
 def verify(name: str, group: str, repair: bool) -> None:
     """Compare all blocks of both replicas while the volume is in use.
@@ -209,7 +248,9 @@ def verify(name: str, group: str, repair: bool) -> None:
 @volume.command()
 @click.argument("name", type=VOLUME)
 @_GROUP_OPTION
-@click.option("--size", type=SizeType(), metavar="SIZE", help="New size of its files or logical volumes.")
+@click.option(
+    "--size", type=SizeType(), metavar="SIZE", help="New size of the volume's backing files or logical volumes."
+)
 @context_option
 def grow(name: str, group: str, size: int | None) -> None:
     """Grow the file system while it is in use.
@@ -229,7 +270,12 @@ def grow(name: str, group: str, size: int | None) -> None:
 @volume.command()
 @click.argument("name", type=VOLUME)
 @_GROUP_OPTION
-@click.option("--erase", default="", metavar="NAME", help="Its data too, on both nodes: type its name once more.")
+@click.option(
+    "--erase",
+    default="",
+    metavar="NAME",
+    help="Also erase the data on both nodes. Repeat the volume's name to confirm.",
+)
 @context_option
 def remove(name: str, group: str, erase: str) -> None:
     """Remove a volume from its group and from DRBD.
