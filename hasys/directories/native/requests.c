@@ -88,7 +88,7 @@ static int is_durable(PyObject *batches, long long key, long long durable)
     return PyLong_AsLongLong(batch) <= durable;
 }
 
-/* Return whether the write-intent log on disk already covers this byte range. Mirrors Primary.ahead. */
+/* Return whether the write-intent log on disk already covers this byte range. Mirrors Primary.before_change. */
 static int is_intent_logged(Requests *self, PyObject *id, uint64_t offset, uint64_t size)
 {
     PyObject *checkpoints = PyObject_GetAttr(self->primary, s_checkpoints);
