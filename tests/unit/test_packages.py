@@ -32,6 +32,35 @@ def test_installed_package_is_queried_with_new_cluster_level() -> None:
     assert f"renew --for-level {LEVEL}\n" in RELEASE.render_template("rpm/hasys.spec", {"TREE": "/tree"})
 
 
+@pytest.mark.parametrize("name", ["hasys-manager", "hasys-notifier"])
+@pytest.mark.parametrize("from_package", [True, False])
+@pytest.mark.parametrize("restart_status", [0, 1])
+def test_upgrade_restarts_manager_and_notifier_that_run_from_the_package(
+    tmp_path: Path, name: str, from_package: bool, restart_status: int
+) -> None:
+    """An old process loads modules and translations on first use, and the upgrade may have moved those files."""
+    home, units, calls = tmp_path / "home", tmp_path / "units", tmp_path / "calls"
+    (home / "bin").mkdir(parents=True)
+    units.mkdir()
+    script = RELEASE.render_template("home/package")
+    programs = {
+        "package": script.replace("/usr/lib/hasys", str(home)).replace("/etc/systemd/system", str(units)),
+        "choose-python": "#!/bin/sh\n",
+        "bin/python": f'#!/bin/sh\necho "python $*" >> {calls}\n',
+        "bin/systemctl": f'#!/bin/sh\necho "systemctl $*" >> {calls}\nexit {restart_status}\n',
+    }
+    for path, text in programs.items():
+        (home / path).write_text(text)
+        (home / path).chmod(0o755)
+    python = home / "bin/python" if from_package else "/opt/venv/bin/python"
+    (units / f"{name}.service").write_text(f"[Service]\nExecStart={python} -P -m hasys manager run\n")
+
+    subprocess.run([home / "package", "installed"], env={"PATH": f"{home}/bin:/usr/bin:/bin"}, check=True)
+
+    restart = [f"systemctl try-restart {name}.service"] if from_package else []
+    assert calls.read_text().splitlines()[1:] == [*restart, "python -I -m hasys renew"]
+
+
 def test_files_shared_between_python_versions_are_packaged_once(tmp_path: Path) -> None:
     texts = {"python3.11/a.py": "x" * 3000, "python3.12/a.py": "x" * 3000, "python3.12/b.py": "y" * 3000}
     for name, text in texts.items():
