@@ -10,10 +10,10 @@ from types import SimpleNamespace
 import pytest
 
 from hasys.api.client import Context
-from hasys.cli.commands import site
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.site_recovery import find_yielding_site
 from hasys.workflows.site_switchover import stop_and_yield
 
 pytestmark = pytest.mark.anyio
@@ -63,16 +63,15 @@ async def test_named_site_yields_regardless_of_which_server_responds_first(
         yield SimpleNamespace(status=status)
 
     monkeypatch.setattr("hasys.api.client.Client", client)
-    monkeypatch.setattr(site, "require_context_path", lambda: tmp_path / "client.yaml")
     for target, server, primary_site in (
         ("", "192.0.2.1", ""),
         ("n1", "192.0.2.1", ""),
         ("busan", "198.51.100.7", "busan"),
     ):
-        servers, view = await site._find_yielding_site(target)
+        servers, view = await find_yielding_site(tmp_path / "client.yaml", target)
         assert (servers, view.cluster.home) == ((f"{server}:7411",), primary_site)
     with pytest.raises(Refused, match="names no server of a site 'pusan'"):
-        await site._find_yielding_site("pusan")
+        await find_yielding_site(tmp_path / "client.yaml", "pusan")
 
 
 async def test_stopped_groups_restart_when_yield_is_refused() -> None:

@@ -1,0 +1,104 @@
+"""The steps of a site takeover that need root on a member: reading its log and restarting its store."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.convert import seconds
+from hasys.config import NodeConfig
+from hasys.config.reading import load
+from hasys.model.errors import Refused
+from hasys.model.timing import format_seconds
+from hasys.node import paths as node_paths
+from hasys.node.machine_identity import load_local_members
+from hasys.util.role_lock import RoleLock
+from hasys.v1 import api_pb2 as api
+from hasys.workflows.site_recovery import check_takeover_allowed, wait_for_quorum
+
+if TYPE_CHECKING:
+    from hasys.store.state_machine import ClusterStateMachine  # The store is slow to import.
+
+
+@dataclass(frozen=True, slots=True)
+class TakeoverPlan:
+    """A takeover to which the checks have found no obstacle."""
+
+    status: api.StatusResponse
+    state: ClusterStateMachine
+    """The cluster state according to the local log."""
+    unreachable_seconds: float
+    others_have_quorum: bool
+    """Whether the other sites form a majority without this one."""
+
+
+def load_recovering_member(path: Path | None) -> NodeConfig:
+    """Return the configuration of the local member. Raise :class:`Refused` unless it can start a takeover."""
+    members = [load(path)] if path is not None else load_local_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml"))
+    if len(members) != 1:
+        raise Refused(
+            f"type it on a member of the site that is to take over: {len(members)} members are found in"
+            f" {node_paths.CLUSTERS_DIR}, --config names another one"
+        )
+    if not members[0].me.has_store:
+        raise Refused(f"{members[0].name} has no copy of the log: type it on a member that has ('hasys member list')")
+    if os.geteuid() != 0:
+        raise Refused("only root may let a site take over")
+    return members[0]
+
+
+def plan_takeover(context_path: Path, config: NodeConfig, *, others_are_off: bool) -> TakeoverPlan:
+    """Plan the takeover without changing anything. Raises :class:`Refused` when something prevents it."""
+    from hasys.store.log.files import LogDirectory
+    from hasys.store.raft.competing_sites import CHECK_VALID_SECONDS, voting_sites
+    from hasys.store.sites.generations import replay_log
+
+    status = asyncio.run(check_takeover_allowed(context_path, config))
+    with _refuse_on_os_error(config):
+        # Replay the log here, because a restarted store applies nothing by itself.
+        state, _, members = replay_log(LogDirectory(config.data_dir), config)
+    successor = state.successor
+    if successor and not others_are_off:
+        raise Refused(
+            f"{successor} is to go on with everything, and may do so: if you know that it is off: --others-are-off"
+        )
+    if state.primary_site == config.me.site and not successor:
+        raise Refused(f"site {config.me.site or 'one'} leads already, when it has a majority: nothing to take over")
+    unreachable_seconds = seconds(status.cluster.silent)
+    if unreachable_seconds < CHECK_VALID_SECONDS and not others_are_off:
+        raise Refused(
+            f"the others were heard {format_seconds(round(unreachable_seconds))} ago: "
+            f"after {format_seconds(CHECK_VALID_SECONDS)} of silence this site may take"
+            " over; if you know that they are off: --others-are-off"
+        )
+    return TakeoverPlan(status, state, unreachable_seconds, config.me.site in voting_sites(members.current.members))
+
+
+def execute_takeover(context_path: Path, config: NodeConfig, unusable_groups: set[str], timeout: float) -> None:
+    """Schedule the takeover, restart the local store, and wait until the store has a quorum.
+
+    ``unusable_groups`` are the groups that cannot start from the replicas on this node.
+    """
+    from hasys.store.log.files import LogDirectory
+    from hasys.store.sites.generations import schedule_takeover
+
+    with _refuse_on_os_error(config):
+        schedule_takeover(LogDirectory(config.data_dir), config, unusable_groups)
+    holder = RoleLock(config.run_dir, "store").holder()
+    if holder is not None:
+        os.kill(holder.pid, signal.SIGTERM)  # Its supervisor restarts it, and the new store takes over.
+    asyncio.run(wait_for_quorum(context_path, config, timeout))
+
+
+@contextmanager
+def _refuse_on_os_error(config: NodeConfig) -> Iterator[None]:
+    try:
+        yield
+    except OSError as e:
+        raise Refused(f"{e.filename or config.data_dir}: {e.strerror}") from None

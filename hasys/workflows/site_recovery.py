@@ -1,0 +1,138 @@
+"""The API requests of a site takeover, and the selection of the site that steps down when two sites serve.
+
+The members disagree about the leader in these situations, so each function addresses particular servers. It therefore
+takes the path of the client settings instead of a client.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, TypeVar
+
+from hasys.config import NodeConfig
+from hasys.model.errors import HasysError, Refused
+from hasys.v1 import api_pb2 as api
+from hasys.workflows.progress import with_timeout
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+
+_Result = TypeVar("_Result")
+_POLL_SECONDS = 0.2
+_STORE_RESTART_SECONDS = 10.0
+"""The longest time that a store needs to restart with a new cluster generation."""
+_STATUS_TIMEOUT_SECONDS = 3.0
+"""Time limit for another member to report whether there is a leader."""
+
+
+async def find_yielding_site(context_path: Path, site: str) -> tuple[tuple[str, ...], api.StatusResponse]:
+    """Return the servers of the site that is to step down, and the status that they report. Raises :class:`Refused`."""
+    from hasys.api.client import Client, load_context
+
+    context = load_context(context_path)
+    async with Client(context) as any_client:
+        status = await any_client.status()
+    site_name = next((node.site for node in status.nodes if node.name == site), site or status.cluster.home)
+    addresses = {address for node in status.nodes if node.site == site_name for address in node.addresses}
+    servers = tuple(server for server in context.servers if server.rpartition(":")[0].strip("[]") in addresses)
+    if site_name == status.cluster.home:
+        return servers or context.servers, status
+    if not servers:
+        raise Refused(f"{context_path} names no server of a site {site!r}")
+    async with Client(replace(context, servers=servers)) as site_client:
+        return servers, await site_client.status()
+
+
+async def surviving_servers_if_behind(context_path: Path, yielding_servers: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the servers of the surviving site if it answers and its cluster generation is not the newer one."""
+    from hasys.api.client import load_context
+
+    others = tuple(server for server in load_context(context_path).servers if server not in yielding_servers)
+    status = await _fetch_member_status(context_path, others) if others else None
+    return others if status is not None and status.cluster.behind else ()
+
+
+async def run_on_servers(
+    context_path: Path, servers: tuple[str, ...], task: Callable[[Client], Awaitable[_Result]]
+) -> _Result:
+    """Run ``task`` with a client that is configured with only the given servers."""
+    from hasys.api.client import Client, load_context
+
+    async with Client(replace(load_context(context_path), servers=servers)) as cluster:
+        return await task(cluster)
+
+
+async def check_takeover_allowed(context_path: Path, config: NodeConfig) -> api.StatusResponse:
+    """Return the status of the local store after checking that this member may start a takeover.
+
+    Raises :class:`Refused` if any member is in contact with a working leader, or if another member of this site must
+    start the takeover. If two members started one at the same time, both would serve.
+    """
+    others = [member for member in config.stores if member.name != config.name]
+    timeouts = [_STORE_RESTART_SECONDS if member.site == config.me.site else 0.0 for member in others]
+    poll = partial(_poll_member_status, context_path)
+    responses = await asyncio.gather(*map(poll, (member.api_endpoints for member in others), timeouts))
+    for member, response in zip(others, responses, strict=True):
+        if response is not None and response.cluster.quorum and not response.cluster.heir:
+            raise Refused(
+                f"{member.name} answers, and {response.cluster.leader} leads: move groups with 'hasys switchover'"
+            )
+    local_status = await _fetch_member_status(context_path, config.me.api_endpoints)
+    if local_status is None:
+        raise Refused(f"the store of {config.name} does not answer: 'hasys doctor' says why")
+    if local_status.cluster.quorum and not local_status.cluster.heir:
+        raise Refused(f"{local_status.cluster.leader} leads: move groups with 'hasys switchover'")
+    candidates = [(-local_status.resource_version, config.name)]
+    candidates += [
+        (-response.resource_version, member.name)
+        for member, response in zip(others, responses, strict=True)
+        if response is not None and member.site == config.me.site
+    ]
+    if (first := min(candidates)[1]) != config.name:
+        raise Refused(f"{first} is at this site too, and the one to begin: type it there")
+    return local_status
+
+
+async def _poll_member_status(
+    context_path: Path, endpoints: tuple[str, ...], timeout: float
+) -> api.StatusResponse | None:
+    """Call :func:`_fetch_member_status` until the member answers or ``timeout`` expires.
+
+    The member's store may be restarting because another operator has just ordered a takeover there.
+    """
+    deadline = time.monotonic() + timeout
+    while (response := await _fetch_member_status(context_path, endpoints)) is None:
+        if time.monotonic() >= deadline:
+            break
+        await asyncio.sleep(_POLL_SECONDS)
+    return response
+
+
+async def _fetch_member_status(context_path: Path, endpoints: tuple[str, ...]) -> api.StatusResponse | None:
+    """Return a member's own view of the status, without following the leader, or None if it does not answer."""
+    from hasys.api.client import Client, load_context
+
+    async with Client(replace(load_context(context_path), servers=endpoints, follow_leader=False)) as client:
+        try:
+            return await client.status(timeout=_STATUS_TIMEOUT_SECONDS)
+        except HasysError:
+            return None
+
+
+async def wait_for_quorum(context_path: Path, config: NodeConfig, timeout: float) -> None:
+    """Wait until the member's own store reports a quorum. Raises ``TimedOut`` after ``timeout`` seconds."""
+
+    async def poll() -> None:
+        while True:
+            status = await _fetch_member_status(context_path, config.me.api_endpoints)
+            if status is not None and status.cluster.quorum:
+                return
+            await asyncio.sleep(_POLL_SECONDS)
+
+    await with_timeout(timeout, poll(), lambda: f"the store of {config.name} does not lead yet")
