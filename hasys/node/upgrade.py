@@ -14,10 +14,11 @@ import shlex
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import TYPE_CHECKING, TypeVar
 
 import hasys
 from hasys.config import NodeConfig
@@ -36,6 +37,10 @@ from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+_Result = TypeVar("_Result")
 TURN_SECONDS = 15.0
 """The length of the time slot in which one member may begin a restart. The next member's turn follows."""
 TURN_MARGIN_SECONDS = 4.0
@@ -252,27 +257,26 @@ def _measure_guard_start() -> float:
     return max(durations)
 
 
-def _fetch_status(config: NodeConfig) -> api.StatusResponse:
-    async def fetch() -> api.StatusResponse:
-        from hasys.api.client import Client, from_node_config
+def _query_cluster(config: NodeConfig, query: Callable[[Client], Awaitable[_Result]]) -> _Result:
+    """Run ``query`` with a client that has the member's settings and a short timeout, and return its result."""
+    from hasys.api.client import Client, from_node_config
 
+    async def connect_and_run() -> _Result:
         async with Client(replace(from_node_config(config), patience=_REQUEST_TIMEOUT_SECONDS)) as client:
-            return await client.status()
+            return await query(client)
 
-    return asyncio.run(fetch())
+    return asyncio.run(connect_and_run())
+
+
+def _fetch_status(config: NodeConfig) -> api.StatusResponse:
+    return _query_cluster(config, lambda client: client.status())
 
 
 def _fetch_lease_ttl(config: NodeConfig, cluster: str) -> float:
     """Return the lease TTL from the ``Cluster`` object. node.yaml has only the value that the cluster began with."""
+    from hasys.api.schema.convert import timing_of
 
-    async def fetch() -> float:
-        from hasys.api.client import Client, from_node_config
-        from hasys.api.schema.convert import timing_of
-
-        async with Client(replace(from_node_config(config), patience=_REQUEST_TIMEOUT_SECONDS)) as client:
-            return timing_of((await client.get("Cluster", cluster)).cluster.spec).ttl
-
-    return asyncio.run(fetch())
+    return timing_of(_query_cluster(config, lambda client: client.get("Cluster", cluster)).cluster.spec).ttl
 
 
 class RestartPreconditions:
@@ -382,18 +386,11 @@ def check_level_supported(level: int, config: NodeConfig) -> None:
     An unreachable cluster does not block the downgrade, because the older store exits by itself when it reads a higher
     level.
     """
-
-    async def fetch() -> int:
-        from hasys.api.client import Client, from_node_config
-
-        async with Client(replace(from_node_config(config), patience=_REQUEST_TIMEOUT_SECONDS)) as client:
-            (cluster_object,) = (await client.list("Cluster", stale=True)).objects
-            return cluster_object.cluster.status.level or BASE_LEVEL
-
     try:
-        needed = asyncio.run(fetch())
+        (cluster_object,) = _query_cluster(config, lambda client: client.list("Cluster", stale=True)).objects
     except HasysError:
         return
+    needed = cluster_object.cluster.status.level or BASE_LEVEL
     if needed > level:
         raise Refused(
             f"{config.name}: the cluster {config.cluster} needs level {needed}, that version understands {level}: "
