@@ -4,13 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from hasys.model.errors import TimedOut
-
-if TYPE_CHECKING:
-    pass  # Slow to import, so it is loaded only on use.
-
 
 _Result = TypeVar("_Result")
 

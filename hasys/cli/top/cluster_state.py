@@ -95,11 +95,6 @@ class Subject:
     """One of ``groups``, ``nodes``, ``monitors`` and ``events``."""
     key: str
 
-    @property
-    def group(self) -> str:
-        """The name of the object's group, or "" for a node or an event."""
-        return self.key.partition("/")[0] if self.panel in ("groups", "monitors") else ""
-
 
 COLUMNS = {
     "groups": ("GROUP", "PHASE", "ACTIVE", "STANDBY", "FAILOVER", "REASON"),

@@ -61,7 +61,6 @@ def _group_lines(snapshot: ClusterSnapshot, name: str) -> Iterator[str]:
 def _flow_lines(snapshot: ClusterSnapshot, view: api.GroupView) -> Iterator[str]:
     """Yield the steps of a group in start order, each with its result and its last output."""
     steps = {r.name: s for r in snapshot.objects if r.group == view.name and (s := resource_in(snapshot.objects[r]))}
-    order = _start_order(steps)
     views = {r.name: r for r in view.resources}
     order = [*_start_order(steps), *(name for name in views if name not in steps)]
     yield "flow (in order of start)"

@@ -180,18 +180,6 @@ class EtcdClient:
         finally:
             call.cancel()
 
-    async def list_alarms(self, *, timeout: float) -> frozenset[str]:
-        """Return etcd's active alarms (``NOSPACE``, ``CORRUPT``). Raises the same errors as :meth:`txn`."""
-        endpoint = self.current_endpoint
-        call = self._get_channel(endpoint).unary_unary(
-            "/etcdserverpb.Maintenance/Alarm", pb.AlarmRequest.SerializeToString, pb.AlarmResponse.FromString
-        )
-        try:
-            response: pb.AlarmResponse = await call(pb.AlarmRequest(), timeout=timeout)
-        except grpc.aio.AioRpcError as e:
-            raise _translate_error(e, endpoint, timeout) from None
-        return frozenset(pb.AlarmType.Name(alarm.alarm) for alarm in response.alarms)
-
     async def get_version(self, endpoint: str, *, timeout: float) -> str:
         """Return the release that a server runs, such as ``3.5.16``. Raises the same errors as :meth:`txn`."""
         call = self._get_channel(endpoint).unary_unary(
