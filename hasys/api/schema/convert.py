@@ -43,7 +43,7 @@ def _default_seconds(descriptor: Descriptor, name: str) -> float:
     return seconds(parse_duration(options.Extensions[rules_pb2.rule].default_value))
 
 
-def nanoseconds(value: Duration) -> int:
+def nanoseconds(value: Duration | Timestamp) -> int:
     return value.seconds * 1_000_000_000 + value.nanos
 
 

@@ -6,8 +6,7 @@ import re
 from collections.abc import Callable
 from typing import NamedTuple
 
-from google.protobuf.timestamp_pb2 import Timestamp
-
+from hasys.api.schema.convert import nanoseconds
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import group_of
 from hasys.v1 import api_pb2 as api
@@ -49,8 +48,8 @@ def compile_filter(event_filter: api.EventFilter) -> Callable[[pb.Object], bool]
     for name in event_filter.types:
         if name not in EVENT_TYPES:
             raise Invalid((), f"there is no event of type {name[:40]!r}: use one of {', '.join(EVENT_TYPES)}")
-    since = _nanoseconds(event_filter.since) if event_filter.HasField("since") else None
-    until = _nanoseconds(event_filter.until) if event_filter.HasField("until") else None
+    since = nanoseconds(event_filter.since) if event_filter.HasField("since") else None
+    until = nanoseconds(event_filter.until) if event_filter.HasField("until") else None
     types, reasons = frozenset(event_filter.types), frozenset(event_filter.reasons)
     nodes, groups, text = frozenset(event_filter.nodes), frozenset(event_filter.groups), event_filter.text.casefold()
 
@@ -65,7 +64,7 @@ def compile_filter(event_filter: api.EventFilter) -> Callable[[pb.Object], bool]
         if (types and event.type not in types) or (reasons and event.reason not in reasons):
             return False
         if since is not None or until is not None:
-            time_ns = _nanoseconds(event.time)
+            time_ns = nanoseconds(event.time)
             if (since is not None and time_ns < since) or (until is not None and time_ns >= until):
                 return False
         if nodes and event.node not in nodes and not (event.regarding.kind == "Node" and event.regarding.name in nodes):
@@ -75,10 +74,6 @@ def compile_filter(event_filter: api.EventFilter) -> Callable[[pb.Object], bool]
         return not text or any(text in value.casefold() for value in _searchable_text(event))
 
     return matches
-
-
-def _nanoseconds(time: Timestamp) -> int:
-    return time.seconds * 1_000_000_000 + time.nanos
 
 
 def _searchable_text(event: pb.Event) -> tuple[str, ...]:
