@@ -17,7 +17,8 @@ from hasys.model.errors import ConfigRefused
 from hasys.node import paths as node_paths
 
 _META_KEY = "hasys.cli.context"
-_Command = TypeVar("_Command", bound=Callable[..., Any])
+CommandFunction = TypeVar("CommandFunction", bound=Callable[..., Any])
+"""The function of a click command, which an option decorator returns with its type unchanged."""
 
 
 def remember_context(ctx: click.Context, parameter: click.Parameter, value: str | None) -> None:
@@ -26,7 +27,7 @@ def remember_context(ctx: click.Context, parameter: click.Parameter, value: str 
         ctx.find_root().meta[_META_KEY] = value
 
 
-def context_option(command: _Command) -> _Command:
+def context_option(command: CommandFunction) -> CommandFunction:
     """Add ``--context FILE`` to a command, so that the option is also accepted after the command name."""
     return click.option(
         "--context",

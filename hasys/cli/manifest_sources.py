@@ -5,21 +5,19 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
 
 import click
 
+from hasys.cli.context import CommandFunction
 from hasys.model.encodings import decode
 from hasys.model.errors import Refused
-
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 
 _SUFFIXES = (".yaml", ".yml", ".json")
 MAX_INPUT_BYTES = 4 << 20
 """The size limit of one input, which equals the limit that a server has for one request."""
 
 
-def file_option(*, required: bool) -> Callable[[_Command], _Command]:
+def file_option(*, required: bool) -> Callable[[CommandFunction], CommandFunction]:
     """Return the repeatable ``-f FILE|DIR|-`` option."""
     return click.option(
         "-f",

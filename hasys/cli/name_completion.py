@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from hasys.api.schema.kinds import find_kind, metadata
+from hasys.cli.context import CommandFunction
 from hasys.model.errors import HasysError
-
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 
 TIMEOUT_SECONDS = 2.0
 """The longest time that shell completion waits for the cluster."""
@@ -61,13 +60,13 @@ class ObjectNameParam(click.ParamType[str]):
 GROUP, NODE = ObjectNameParam("Group"), ObjectNameParam("Node")
 
 
-def group_option(help_text: str) -> Callable[[_Command], _Command]:
+def group_option(help_text: str) -> Callable[[CommandFunction], CommandFunction]:
     """Return a decorator that adds ``-g GROUP``.
 
     For kubectl users, ``-n`` is an alias, and ``-A`` is accepted although all groups are already the default.
     """
 
-    def decorate(command: _Command) -> _Command:
+    def decorate(command: CommandFunction) -> CommandFunction:
         all_groups_option = click.option("-A", "--all-groups", is_flag=True, expose_value=False, hidden=True)
         return all_groups_option(
             click.option(

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, TypeVar
 
 import click
 
 from hasys.api.schema.manifest import load
+from hasys.cli.context import CommandFunction
 from hasys.cli.manifest_sources import read_manifest_files
 from hasys.importing import hasys_v5, keepalived
 from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_fault, to_comment_text
 from hasys.model.errors import Refused
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 _SAMPLE_LINES = 10
 """The number of untranslated lines that are shown for a file from which nothing could be imported."""
 
@@ -26,7 +25,7 @@ def _validate_nodes(context: click.Context, parameter: click.Parameter, values: 
     return values
 
 
-def _common_options(command: _Command) -> _Command:
+def _common_options(command: CommandFunction) -> CommandFunction:
     node_option = click.option(
         "--node", "nodes", multiple=True, required=True, callback=_validate_nodes, metavar="NAME[=PRIORITY]",
         help="A cluster node that may run the groups. Repeat for each node, starting with the preferred one.",

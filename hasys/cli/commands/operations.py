@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from datetime import datetime
 from functools import partial
-from typing import Any, TypeVar
 
 import click
 
 from hasys.api.schema.convert import duration, format_elapsed, nanoseconds
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import RESOURCE_KINDS
-from hasys.cli.context import context_option
+from hasys.cli.context import CommandFunction, context_option
 from hasys.cli.language import translate
 from hasys.cli.name_completion import GROUP, NODE, ObjectNameParam, argument_or_option, fetch_object_names
 from hasys.cli.output.printing import print_message
@@ -31,7 +30,6 @@ from hasys.workflows.operations import (
 )
 
 _OperationType = pb.OperationSpec.Type
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 
 _DEFAULT_TIMEOUT = "90s"
 """The default of ``--timeout``: how long to wait for an operation to finish."""
@@ -41,7 +39,7 @@ _YES_HELP = "Do not ask for confirmation before overriding the quorum."
 _DRY_RUN_KEY = "hasys.dry_run"
 
 
-def _operation_options(command: _Command, default_timeout: str = _DEFAULT_TIMEOUT) -> _Command:
+def _operation_options(command: CommandFunction, default_timeout: str = _DEFAULT_TIMEOUT) -> CommandFunction:
     """Add the options that all operations share: ``--reason``, ``--dry-run``, ``--timeout`` and ``--context``."""
     reason = click.option(
         "--reason", default="", metavar="TEXT", callback=decode_argument, help="Reason to record in the history."

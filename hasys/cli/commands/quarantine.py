@@ -8,16 +8,17 @@ from __future__ import annotations
 import os
 import stat
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from itertools import islice
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 from rich.text import Text
 
+from hasys.cli.context import CommandFunction
 from hasys.cli.language import echo
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.directories.storage import standby_view
@@ -27,13 +28,11 @@ from hasys.model.rates import format_bytes
 from hasys.node.local_config import load_local_config
 from hasys.util.quarantine import Quarantine, QuarantineEntry, copy_tree, disk_usage, has_space
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
-
 COMPLETE, INCOMPLETE, MISSING = "Complete", "Incomplete", "Missing"
 """The states of an entry. The data of a missing entry was removed by hand, or its disk is not mounted."""
 
 
-def _config_option(command: _Command) -> _Command:
+def _config_option(command: CommandFunction) -> CommandFunction:
     return click.option(
         "--config", "config", type=click.Path(path_type=Path), metavar="FILE",
         help="The member's node.yaml. Default: this machine's, in /etc/hasys.",

@@ -7,7 +7,7 @@ import os
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Any, TypeAlias, TypeVar
+from typing import TypeAlias
 
 import click
 from google.protobuf.timestamp_pb2 import Timestamp
@@ -16,11 +16,11 @@ from rich.console import Console, RenderableType
 from rich.text import Text
 
 from hasys.api.schema.convert import format_time
+from hasys.cli.context import CommandFunction
 from hasys.cli.language import translate
 from hasys.cli.output.tables import MESSAGE_INDENT, Table, TableLayout, wrap_text
 from hasys.v1.api_pb2 import MemberView, NodeView
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 TimeFormatter: TypeAlias = Callable[[Timestamp], str]
 
 _GOOD, _CHANGING, _BAD, _INACTIVE = "green", "yellow", "bold red", "dim"
@@ -41,7 +41,7 @@ _UNLIMITED_WIDTH = 100_000
 """The console width that is used when the output is not a terminal, so that no line is wrapped."""
 
 
-def output_option(*formats: str) -> Callable[[_Command], _Command]:
+def output_option(*formats: str) -> Callable[[CommandFunction], CommandFunction]:
     """Return the ``-o FORMAT`` option. The first format is the default."""
     return click.option(
         "-o", "--output", type=click.Choice(formats), default=formats[0], show_default=True, help="Output format."
@@ -76,7 +76,7 @@ def format_short_time(value: Timestamp, now: datetime) -> str:
     return f"{local:%m-%d %H:%M}" if abs(now - local) < _HALF_A_YEAR else f"{local:%Y-%m-%d}"
 
 
-def exact_option(command: _Command) -> _Command:
+def exact_option(command: CommandFunction) -> CommandFunction:
     """Add the ``--exact`` option to a command."""
     help_text = "Show times in UTC with milliseconds, as in JSON. By default, a terminal shows local time."
     return click.option("--exact", is_flag=True, help=help_text)(command)

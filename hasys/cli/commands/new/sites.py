@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, TypeVar
-
 import click
 
+from hasys.cli.context import CommandFunction
 from hasys.workflows.group_addresses import (
     OPTION,
 )
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 
-
-def site_address_option(command: _Command) -> _Command:
+def site_address_option(command: CommandFunction) -> CommandFunction:
     """Add the ``--site-address`` option, which gives the group's client address at another site."""
     text = "Virtual IP address at a remote site that has its own network. Can be repeated."
     return click.option(OPTION, "elsewhere", multiple=True, metavar="SITE=ADDR/PREFIX", help=text)(command)
